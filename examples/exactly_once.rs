@@ -83,6 +83,7 @@ struct Log {
 struct Batches(BTreeMap<i64, Bytes>);
 
 impl Batches {
+    /// Returns the callback with which `PartitionLog` stores an appended batch.
     fn store(&mut self) -> impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode> {
         |batch| {
             self.0.insert(batch.offsets().end, batch.parts().concat().into());
@@ -185,6 +186,7 @@ struct Broker {
 
 // [
 impl Broker {
+    /// Runs `call` with the group coordinator's shard, log and environment.
     fn groups<T>(
         &mut self,
         call: impl FnOnce(&mut GroupShard, &mut Log, &mut GroupEnv<'_>) -> T,
@@ -198,6 +200,7 @@ impl Broker {
         )
     }
 
+    /// Runs `call` with the transaction coordinator's shard, log and environment.
     fn transactions<T>(
         &mut self,
         call: impl FnOnce(&mut TransactionShard, &mut Log, &mut TransactionEnv<'_>) -> T,

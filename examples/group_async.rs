@@ -93,7 +93,7 @@ impl CoordinatorTask {
             }
             self.execute_outputs();
             let deadline = self.groups.next_deadline();
-            let wait =
+            let wait_ms =
                 deadline.map_or(i64::MAX, |deadline| deadline.millis_since(self.clock.monotonic()));
             tokio::select! {
                 // Take all queued requests, so that they share an append.
@@ -118,7 +118,7 @@ impl CoordinatorTask {
                     // The outcome of the append is unknown. A real broker reloads the partition.
                     Err(_) => break,
                 },
-                () = sleep(Duration::from_millis(u64::try_from(wait).unwrap_or(0))) => {}
+                () = sleep(Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0))) => {}
             }
         }
         self.call(GroupCoordinator::close);

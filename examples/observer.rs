@@ -39,6 +39,7 @@ fn main() -> Result<(), BoxError> {
     let mut config =
         ReplicaConfig::new(quorum, cluster_id.as_str(), ListenerName::new("CONTROLLER"));
     config.can_become_voter = false;
+    // As in Kafka, bootstrap servers get the node ids -2, -3, and so on.
     for (address, index) in controllers.split(',').zip(2..) {
         let (host, port) = address.rsplit_once(':').ok_or("an address is HOST:PORT")?;
         config.bootstrap.push(Node { id: -index, host: host.into(), port: port.parse()? });
@@ -160,17 +161,18 @@ fn send_request(
         let address = (to.host.as_str(), to.port).to_socket_addrs()?.next().ok_or("no address")?;
         let mut stream = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
         stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
-        let (sent_request, bytes) =
+        let (header_prefix, bytes) =
             encode_request(&Request::ApiVersions, &sender, &PeerVersions::default(), 0)?;
-        let (_, versions) = PeerVersions::decode(sent_request, exchange(&mut stream, &bytes)?)?;
+        let (_, versions) = PeerVersions::decode(header_prefix, exchange(&mut stream, &bytes)?)?;
         (to.clone(), stream, versions)
     };
-    let (sent_request, bytes) = encode_request(request, &sender, &versions, 0)?;
-    let response = decode_answer(sent_request, exchange(&mut stream, &bytes)?, &config.listener)?;
+    let (header_prefix, bytes) = encode_request(request, &sender, &versions, 0)?;
+    let response = decode_answer(header_prefix, exchange(&mut stream, &bytes)?, &config.listener)?;
     *connection = Some((node, stream, versions));
     Ok(response)
 }
 
+/// Sends one length-prefixed request, and reads the response.
 fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<Bytes, BoxError> {
     stream.write_all(&[&u32::try_from(request.len())?.to_be_bytes(), request].concat())?;
     let (mut length, mut response) = ([0; 4], Vec::new());

@@ -72,9 +72,9 @@ fn main() -> Result {
         one.fetch_from(&mut two)?;
     }
 
-    let [first, second] =
+    let [log_one, log_two] =
         [&one, &two].map(|it| it.logs.get(&FIRST_PARTITION).map(|(_, storage)| storage));
-    assert_eq!(first, second);
+    assert_eq!(log_one, log_two);
     println!("The logs are equal.");
     Ok(())
 }

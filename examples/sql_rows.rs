@@ -80,11 +80,11 @@ fn append_within(
         position: None,
     };
     let mut entry = read_producer(transaction, log, batch.producer_id)?;
-    let outcome = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
-        Ok(outcome) => outcome,
+    let verdict = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
+        Ok(verdict) => verdict,
         Err(error) => return Ok(ProduceResult::Refused(error)),
     };
-    match outcome {
+    match verdict {
         ProducerVerdict::Duplicate(original) => {
             return Ok(ProduceResult::WrittenBefore { base_offset: original.first_offset() });
         }

@@ -61,14 +61,13 @@ fn main() {
     };
     broker.load();
 
-    let topology = TopologyEpoch::new(3);
-    broker.log =
-        Log(Some(StreamsGroup { current: topology, belief: Belief::NEW, life: Life::Live }));
+    let epoch = TopologyEpoch::new(3);
+    broker.log = Log(Some(StreamsGroup { current: epoch, belief: Belief::NEW, life: Life::Live }));
     broker.observe();
     broker.heartbeat("a member joins with topology 3");
     broker.push("it pushes the description");
-    let (set, _) = broker.write_barrier("the log commits the barrier");
-    broker.plugin.set(&set, DESCRIPTION);
+    let (call, _) = broker.write_barrier("the log commits the barrier");
+    broker.plugin.set(&call, DESCRIPTION);
     broker.print_row("the plugin takes it", "");
 
     broker.crash("the broker dies before it knows");
@@ -76,9 +75,9 @@ fn main() {
 
     broker.heartbeat("the member's next heartbeat");
     broker.push("it pushes again");
-    let (set, groups) = broker.write_barrier("it was uncertain already");
-    broker.plugin.set(&set, DESCRIPTION);
-    broker.manager.set_ended(&set, Ending::Done, &groups, &mut broker.random, broker.now);
+    let (call, groups) = broker.write_barrier("it was uncertain already");
+    broker.plugin.set(&call, DESCRIPTION);
+    broker.manager.set_ended(&call, Ending::Done, &groups, &mut broker.random, broker.now);
     broker.execute_effects("the plugin stores it");
     broker.describe("a client describes the group");
 

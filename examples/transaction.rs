@@ -82,21 +82,21 @@ impl Broker {
             self.effects_until_crash -= 1;
             match output {
                 TransactionOutput::Append(write) => {
-                    let end = |log: &Vec<_>| i64::try_from(log.len()).unwrap_or(i64::MAX);
-                    let (first, log) = (end(&self.state_log), &mut self.state_log);
+                    let end_offset = |log: &Vec<_>| i64::try_from(log.len()).unwrap_or(i64::MAX);
+                    let (base_offset, log) = (end_offset(&self.state_log), &mut self.state_log);
                     log.extend(
                         write.records().map(|(key, value)| (key.into(), value.map(Into::into))),
                     );
-                    self.coordinator.appended_at(write.id(), Ok(first), env);
+                    self.coordinator.appended_at(write.id(), Ok(base_offset), env);
                     // This log has no other replicas.
-                    self.coordinator.committed(end(log), env);
+                    self.coordinator.committed(end_offset(log), env);
                 }
                 TransactionOutput::WriteMarker { mark, marker, partition } => {
                     let log = self.partitions.entry(partition.clone()).or_default();
                     log.push(LogEntry::Marker(marker.commit));
                     let outcome = MarkOutcome::Answered(ErrorCode::None);
-                    let marked = (partition.topic.as_str(), partition.partition, outcome);
-                    self.coordinator.marked(mark, [marked], env);
+                    let result = (partition.topic.as_str(), partition.partition, outcome);
+                    self.coordinator.marked(mark, [result], env);
                 }
                 TransactionOutput::Respond { response, .. } => last_response = Some(response),
                 _ => panic!("an output of a feature that is not enabled"),
@@ -149,8 +149,8 @@ fn produce(broker: &mut Broker) {
         keep_prepared: false,
         expected: None,
     };
-    let started = broker.send_request(|it, env| it.init_producer_id(RequestId(1), &init, env));
-    let TransactionResponse::InitProducerId(Ok(producer)) = started else { return };
+    let response = broker.send_request(|it, env| it.init_producer_id(RequestId(1), &init, env));
+    let TransactionResponse::InitProducerId(Ok(producer)) = response else { return };
 
     let (orders, payments) = (TopicName::from("orders"), TopicName::from("payments"));
     let partitions = &[

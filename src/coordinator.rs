@@ -59,6 +59,7 @@ impl Status {
 #[non_exhaustive]
 pub enum CoordinatorError {
     /// This broker is not the coordinator, because it does not lead the partition.
+    #[doc(alias = "NOT_COORDINATOR")]
     #[error("partition {partition} has its coordinator elsewhere")]
     Elsewhere {
         /// The partition of the coordinator's log.
@@ -106,12 +107,12 @@ struct CoordinatorEntry<M> {
 /// assert_eq!(coordinators.find("payments-0"), Err(elsewhere));
 ///
 /// // The broker is elected, reads the partition, and serves it.
-/// coordinators.elected(22, 5, "machine");
+/// coordinators.elected(22, 5, "handle");
 /// let loading = CoordinatorError::Loading { partition: 22 };
 /// assert_eq!(coordinators.find("payments-0"), Err(loading));
 /// assert_eq!(coordinators.all().count(), 1);
 /// assert!(coordinators.loaded(22, 5));
-/// assert_eq!(coordinators.find("payments-0"), Ok(&mut "machine"));
+/// assert_eq!(coordinators.find("payments-0"), Ok(&mut "handle"));
 /// ```
 #[derive(Clone, Debug)]
 pub struct Coordinators<M> {

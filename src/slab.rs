@@ -1,4 +1,4 @@
-//! Tables with stable keys: [`Slab`], and [`Registry`], which is a slab with a hash index by name.
+//! Tables with stable keys: [`Slab`], and [`NamedSlab`], which is a slab with a hash index by name.
 //!
 //! The crate `slab` cannot reinsert an entry under its former key, which a rollback needs.
 
@@ -98,7 +98,7 @@ impl<T> Slab<T> {
     }
 }
 
-/// An entry of a [`Registry`]. Names are strings, or bytes that need not be UTF-8.
+/// An entry of a [`NamedSlab`]. Names are strings, or bytes that need not be UTF-8.
 pub(crate) trait Named<N: ?Sized = str> {
     /// The name, which does not change.
     fn name(&self) -> &N;
@@ -113,14 +113,14 @@ fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
 
 /// A [`Slab`] of entries with distinct names, and a hash index from name to key.
 #[derive(Debug)]
-pub(crate) struct Registry<T, N: ?Sized = str> {
+pub(crate) struct NamedSlab<T, N: ?Sized = str> {
     entries: Slab<T>,
     index: HashTable<u32>,
     hasher: FixedState,
     names: PhantomData<fn(&N)>,
 }
 
-impl<T: Clone, N: ?Sized> Clone for Registry<T, N> {
+impl<T: Clone, N: ?Sized> Clone for NamedSlab<T, N> {
     fn clone(&self) -> Self {
         Self {
             entries: self.entries.clone(),
@@ -131,7 +131,7 @@ impl<T: Clone, N: ?Sized> Clone for Registry<T, N> {
     }
 }
 
-impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
+impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             entries: Slab::default(),
@@ -173,7 +173,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
     #[inline]
     #[track_caller]
-    pub(crate) fn occupied_mut(&mut self, key: u32) -> Option<&mut T> {
+    pub(crate) fn existing_mut(&mut self, key: u32) -> Option<&mut T> {
         let entry = self.get_mut(key);
         debug_assert!(entry.is_some(), "the key {key} is vacant");
         entry
@@ -255,32 +255,31 @@ mod tests {
 
     #[test]
     fn keys_are_stable_and_are_reused() {
-        let mut registry = Registry::new(3);
-        let insert = |registry: &mut Registry<String>, name: &str| {
-            registry.find_or_insert(name, || name.into())
-        };
+        let mut slab = NamedSlab::new(3);
+        let insert =
+            |slab: &mut NamedSlab<String>, name: &str| slab.find_or_insert(name, || name.into());
         let names: Vec<String> = (0..100).map(|index| format!("name {index}")).collect();
         for (key, name) in (0..).zip(&names) {
-            assert_eq!(insert(&mut registry, name), key);
+            assert_eq!(insert(&mut slab, name), key);
         }
-        assert_eq!(registry.remove(7).as_deref(), Some("name 7"));
-        assert_eq!(registry.remove(7), None);
-        assert_eq!((registry.find("name 7"), registry.get(7)), (None, None));
-        assert_eq!((registry.len(), registry.iter().count()), (99, 99));
-        assert_eq!(insert(&mut registry, "another"), 7);
-        assert_eq!(insert(&mut registry, "another"), 7);
+        assert_eq!(slab.remove(7).as_deref(), Some("name 7"));
+        assert_eq!(slab.remove(7), None);
+        assert_eq!((slab.find("name 7"), slab.get(7)), (None, None));
+        assert_eq!((slab.len(), slab.iter().count()), (99, 99));
+        assert_eq!(insert(&mut slab, "another"), 7);
+        assert_eq!(insert(&mut slab, "another"), 7);
         for (key, name) in (0..).zip(&names).filter(|(key, _)| *key != 7) {
-            assert_eq!(registry.find(name), Some(key));
+            assert_eq!(slab.find(name), Some(key));
         }
         assert_eq!(
-            registry.iter_mut().nth(7).map(|(key, name)| (key, name.as_str())),
+            slab.iter_mut().nth(7).map(|(key, name)| (key, name.as_str())),
             Some((7, "another"))
         );
 
-        let (first, second) = (registry.remove(3), registry.remove(5));
-        registry.restore(3, first.unwrap());
-        registry.restore(3, second.unwrap());
-        assert_eq!((registry.find("name 3"), registry.find("name 5")), (Some(3), None));
-        assert_eq!(insert(&mut registry, "one more"), 5);
+        let (first, second) = (slab.remove(3), slab.remove(5));
+        slab.restore(3, first.unwrap());
+        slab.restore(3, second.unwrap());
+        assert_eq!((slab.find("name 3"), slab.find("name 5")), (Some(3), None));
+        assert_eq!(insert(&mut slab, "one more"), 5);
     }
 }

@@ -418,14 +418,14 @@ mod tests {
     fn ids_that_contain_a_foldhash_constant_do_not_collide() {
         let constants = [0xc0ac_29b7_c97c_50dd_u64, 0x3f84_d5b5_b547_0917];
         for constant in constants.into_iter().flat_map(|word| [word, word.swap_bytes()]) {
-            let hashes = |id: fn(u64, u64) -> Uuid| {
+            let distinct_hashes = |id: fn(u64, u64) -> Uuid| {
                 let ids = (0..1000).map(move |index| TopicId::from(id(constant, index)));
                 let hashes = ids.map(|id| id.seeded_hash(&FixedState::with_seed(7)));
                 hashes.collect::<alloc::collections::BTreeSet<_>>().len()
             };
-            assert_eq!(hashes(Uuid::from_u64_pair), 1000, "{constant:x}");
+            assert_eq!(distinct_hashes(Uuid::from_u64_pair), 1000, "{constant:x}");
             assert_eq!(
-                hashes(|word, index| Uuid::from_u64_pair(index, word)),
+                distinct_hashes(|word, index| Uuid::from_u64_pair(index, word)),
                 1000,
                 "{constant:x}"
             );

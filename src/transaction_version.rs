@@ -25,6 +25,7 @@ impl TransactionVersion {
     }
 
     /// Whether the coordinator bumps the producer epoch at each commit or abort.
+    #[doc(alias = "supportsEpochBump")]
     pub const fn raises_epoch(self) -> bool {
         self.0 >= 2
     }

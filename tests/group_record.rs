@@ -76,11 +76,11 @@ fn a_group_id_too_long_for_a_key_is_rejected_and_nothing_written() {
 
 #[test]
 fn keys_of_other_record_types_are_rejected() {
-    let other = |key_type| Err(GroupRecordError::KeyType { key_type });
+    let unknown = |key_type| Err(GroupRecordError::KeyType { key_type });
     for key_type in [-1, 0, 1, 2, 5, 10, 12, 16, 18, i16::MAX] {
         let mut bytes = key_type.to_be_bytes().to_vec();
         bytes.extend([0, 1, b'g']);
-        assert_eq!(GroupRecordKey::decode(&bytes), other(key_type));
+        assert_eq!(GroupRecordKey::decode(&bytes), unknown(key_type));
     }
 }
 
@@ -105,6 +105,7 @@ fn a_share_groups_hash_is_always_encoded() {
 
 #[test]
 fn a_streams_group_encodes_only_non_default_tagged_fields() {
+    // -2: it is uncertain which topology description the plugin stores (KIP-1331).
     let uncertain =
         StreamsGroupMetadataValue { stored_description_topology_epoch: -2, ..streams_metadata() };
     let stored =
@@ -173,8 +174,8 @@ fn malformed_records_return_specific_errors() {
     assert_eq!(consumer("0000 0000000b 01 00 ffffffff0f 00"), E::Truncated);
     let twice = "0000 0000000b 02 00 08 0000000000000001 00 08 0000000000000001";
     assert_eq!(consumer(twice), E::TagOrder { tag: 0 });
-    let last_twice = "0000 0000000b 02 ffffffff0f 00 ffffffff0f 00";
-    assert_eq!(consumer(last_twice), E::TagOrder { tag: u32::MAX });
+    let max_tag_twice = "0000 0000000b 02 ffffffff0f 00 ffffffff0f 00";
+    assert_eq!(consumer(max_tag_twice), E::TagOrder { tag: u32::MAX });
 
     let streams = |tags: &str| {
         let value = from_hex(&format!("0000 00000003 0000000000000000 {tags}"));

@@ -239,9 +239,9 @@ proptest! {
         let mut image = ClusterImage::new();
         let mut model = Model::default();
         let mut history = Vec::new();
-        for (step, changes) in deltas {
+        for (offset_delta, changes) in deltas {
             history.push((image.clone(), model.clone()));
-            let (delta, outcome) = apply_to_model(&model, model.offset + step, &changes);
+            let (delta, outcome) = apply_to_model(&model, model.offset + offset_delta, &changes);
             let result = image.apply(&delta);
             prop_assert_eq!(result.is_ok(), outcome.is_some(), "{:?}", result);
             if let (Ok(changes), Some((next, changed_topics))) = (result, outcome) {

@@ -6,7 +6,7 @@
     clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::std_instead_of_core,
-    reason = "a program that measures, and fails by panicking"
+    reason = "a benchmark, and fails by panicking"
 )]
 
 #[path = "../support/ratio.rs"]

@@ -307,26 +307,26 @@ pub(crate) struct EvictionBaseline {
     by_last_use: BTreeMap<(i64, i32), u32>,
     by_size: BTreeMap<(bool, u32, i32), u32>,
     by_id: HashTable<(i32, u32)>,
-    partitions: Vec<Baseline>,
+    sessions: Vec<Baseline>,
     now: i64,
     random: Pcg64Mcg,
 }
 
 impl EvictionBaseline {
     pub(crate) fn new(count: usize) -> Self {
-        let mut sessions = Self {
+        let mut baseline = Self {
             by_last_use: BTreeMap::new(),
             by_size: BTreeMap::new(),
             by_id: HashTable::new(),
-            partitions: Vec::new(),
+            sessions: Vec::new(),
             now: 0,
             random: Pcg64Mcg::new(7),
         };
         for index in 0..count as u32 {
-            sessions.partitions.push(Baseline::new(PARTITIONS_PER_TOPIC));
-            sessions.insert(index);
+            baseline.sessions.push(Baseline::new(PARTITIONS_PER_TOPIC));
+            baseline.insert(index);
         }
-        sessions
+        baseline
     }
 
     fn insert(&mut self, index: u32) {
@@ -344,7 +344,7 @@ impl EvictionBaseline {
         if let Ok(found) = self.by_id.find_entry(hash_session_id(id), |&(other, _)| other == id) {
             found.remove();
         }
-        self.partitions[index as usize] = Baseline::new(PARTITIONS_PER_TOPIC);
+        self.sessions[index as usize] = Baseline::new(PARTITIONS_PER_TOPIC);
         self.insert(index);
     }
 }

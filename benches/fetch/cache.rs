@@ -202,7 +202,7 @@ fn begin_incremental_fetch(criterion: &mut Criterion, sessions: usize) {
             let id = baseline.id(baseline_random.next_u32() as usize % sessions);
             baseline.touch(id);
         },
-        || host.accept(random.next_u32() as usize % sessions),
+        || host.begin_fetch(random.next_u32() as usize % sessions),
     );
 }
 
@@ -411,7 +411,7 @@ impl ManySessions {
         self.lru_index = (self.lru_index + 1) % self.sessions.len();
     }
 
-    fn accept(&mut self, session: usize) {
+    fn begin_fetch(&mut self, session: usize) {
         self.now += 1;
         let now = Monotonic::from_millis(self.now);
         let next = &mut self.sessions[session];

@@ -10,7 +10,7 @@
     clippy::indexing_slicing,
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
-    reason = "a program that measures, with small numbers"
+    reason = "a benchmark, with small numbers"
 )]
 
 mod baseline;

@@ -84,10 +84,10 @@ fn baseline_assign(
     members: &[MemberSpec<'_>],
     subscriptions: Subscriptions,
 ) -> (Vec<(u32, i32)>, Vec<usize>) {
-    let mut starts = Vec::with_capacity(topics.len());
+    let mut topic_starts = Vec::with_capacity(topics.len());
     let mut count = 0;
     for topic in topics {
-        starts.push(count);
+        topic_starts.push(count);
         count += topic.partitions.unwrap_or_default() as usize;
     }
     let mut is_owned = vec![false; count];
@@ -99,7 +99,7 @@ fn baseline_assign(
         let quota = min_quota + usize::from(remainder > 0);
         for &(topic, partitions) in member.owned {
             for &partition in partitions {
-                is_owned[starts[topic as usize] + partition as usize] = true;
+                is_owned[topic_starts[topic as usize] + partition as usize] = true;
                 let is_below_quota = assigned.len() - start < quota;
                 if is_below_quota { &mut assigned } else { &mut unassigned }
                     .push((topic, partition));
@@ -108,7 +108,7 @@ fn baseline_assign(
         remainder -= usize::from(assigned.len() - start > min_quota);
         ends.push(assigned.len());
     }
-    for (topic, &start) in (0..).zip(&starts) {
+    for (topic, &start) in (0..).zip(&topic_starts) {
         let partitions = topics[topic as usize].partitions.unwrap_or_default() as usize;
         let unowned =
             (0..).zip(&is_owned[start..start + partitions]).filter(|(_, is_owned)| !**is_owned);

@@ -79,7 +79,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
 struct Baseline {
     index: HashMap<String, u32, FixedState>,
     topic_rounds: Vec<(u64, u32)>,
-    groups: Vec<u64>,
+    group_rounds: Vec<u64>,
     round: u64,
 }
 
@@ -89,7 +89,7 @@ impl Baseline {
         index.extend((0..topics).map(|topic| (topic_name(topic), topic)));
         let groups = topics / 10;
         let topic_rounds = (0..topics).map(|topic| (0, topic % groups)).collect();
-        Self { index, topic_rounds, groups: vec![0; groups as usize], round: 0 }
+        Self { index, topic_rounds, group_rounds: vec![0; groups as usize], round: 0 }
     }
 
     fn change(&mut self, names: &[String]) -> u32 {
@@ -99,7 +99,7 @@ impl Baseline {
             let Some(&topic) = self.index.get(name) else { continue };
             let (changed_in_round, group) = &mut self.topic_rounds[topic as usize];
             *changed_in_round = self.round;
-            self.groups[*group as usize] = self.round;
+            self.group_rounds[*group as usize] = self.round;
             changed_count += 1;
         }
         changed_count

@@ -155,7 +155,7 @@ impl Host {
     /// Runs a rebalance: all members re-join, the leader first, and then sync.
     fn rebalance(&mut self, group_id: &str, members: &[String]) {
         let protocols = PROTOCOLS.map(|name| GroupProtocol { name, metadata: &SUBSCRIPTION });
-        let (mut generation, mut leader_members) = (0, None);
+        let (mut generation, mut joined_members) = (0, None);
         for (index, member_id) in members.iter().enumerate() {
             let join = JoinGroup {
                 version: 9,
@@ -176,13 +176,13 @@ impl Host {
                     let JoinAnswer { generation: response_generation, members, .. } = response;
                     generation = response_generation;
                     if !members.is_empty() {
-                        leader_members = Some(members);
+                        joined_members = Some(members);
                     }
                 },
             );
         }
-        let leader_members = leader_members.expect("one member is the leader");
-        let assignments: Vec<_> = { leader_members.iter() }
+        let joined_members = joined_members.expect("one member is the leader");
+        let assignments: Vec<_> = { joined_members.iter() }
             .map(|it| MemberAssignment { member_id: &it.member_id, assignment: &ASSIGNMENT })
             .collect();
         for (index, member_id) in members.iter().enumerate() {
@@ -205,9 +205,9 @@ impl Host {
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for count in [1_000, 100_000, 1_000_000] {
-        let [heartbeat, rebalance] = ["heartbeat", "rebalance of 100"]
+        let [heartbeat_name, rebalance_name] = ["heartbeat", "rebalance of 100"]
             .map(|case_name| format!("classic/{case_name}/{count}"));
-        if !is_measuring(&heartbeat) && !is_measuring(&rebalance) && count > 1_000 {
+        if !is_measuring(&heartbeat_name) && !is_measuring(&rebalance_name) && count > 1_000 {
             continue;
         }
         let small_groups = count - LARGE_GROUPS;
@@ -225,7 +225,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
-            &heartbeat,
+            &heartbeat_name,
             || {
                 let (group, member) = &ids[next_index(&mut baseline_cursor)];
                 baseline.heartbeat(group, member);
@@ -247,7 +247,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let protocols = PROTOCOLS.map(|name| (name, &SUBSCRIPTION));
         paired(
             criterion,
-            &rebalance,
+            &rebalance_name,
             || {
                 let (group, members) = baseline_cursor.next().expect("the cycle is not empty");
                 baseline.rebalance(group, members, &protocols, &ASSIGNMENT);

@@ -27,6 +27,7 @@ struct Group {
 struct JoinResponse {
     request: u64,
     generation: i32,
+    /// The protocol type, the protocol name, the leader's id and the member id.
     strings: [Arc<str>; 4],
     members: Vec<(Arc<str>, Bytes)>,
 }
@@ -96,11 +97,11 @@ impl Baseline {
             }
             member.pending_request = request;
         }
-        let leader_members = self.begin_generation(group_id);
+        let member_list = self.begin_generation(group_id);
         for (request, member) in (0..).zip(members) {
             let group = self.groups.get(group_id);
             if request == 0 {
-                for (member, _) in &leader_members {
+                for (member, _) in &member_list {
                     group.members.get(member).assignment = assignment.clone();
                 }
                 black_box(encode_group_metadata(group));
@@ -133,36 +134,36 @@ impl Baseline {
                 members: std::mem::take(&mut all_members),
             });
         }
-        let mut leader_members = Vec::new();
+        let mut member_list = Vec::new();
         while let Some(JoinResponse { request, generation, strings, members }) =
             self.responses.pop_front()
         {
             black_box((request, generation, strings));
             if !members.is_empty() {
-                leader_members = members;
+                member_list = members;
             }
         }
-        leader_members
+        member_list
     }
 }
 
 fn encode_group_metadata(group: &Group) -> Vec<u8> {
     let mut out = Vec::new();
-    let string = |string: &str, out: &mut Vec<u8>| {
+    let put_string = |string: &str, out: &mut Vec<u8>| {
         out.extend_from_slice(&(string.len() as i16).to_be_bytes());
         out.extend_from_slice(string.as_bytes());
     };
     out.extend_from_slice(&[0, 3]);
-    string(&group.protocol_type, &mut out);
+    put_string(&group.protocol_type, &mut out);
     out.extend_from_slice(&group.generation.to_be_bytes());
-    string(&group.protocol, &mut out);
-    string(&group.members.entries[0].0, &mut out);
+    put_string(&group.protocol, &mut out);
+    put_string(&group.members.entries[0].0, &mut out);
     out.extend_from_slice(&[0; 12]);
     for (id, member) in &group.members.entries {
-        string(id, &mut out);
+        put_string(id, &mut out);
         out.extend_from_slice(&[0xff; 2]);
-        string("consumer", &mut out);
-        string("/10.0.0.1", &mut out);
+        put_string("consumer", &mut out);
+        put_string("/10.0.0.1", &mut out);
         out.extend_from_slice(&[0; 8]);
         for bytes in [&member.protocols[0].1, &member.assignment] {
             out.extend_from_slice(&(bytes.len() as i32).to_be_bytes());

@@ -17,8 +17,8 @@ pub(crate) fn topic_id(topic: u32) -> TopicId {
 /// The replicas of a partition, each in a different rack, placed as Kafka places them: leaders
 /// round-robin, and followers with a shift that grows with each round.
 pub(crate) fn replicas(partition: i32, brokers: i32) -> [i32; 3] {
-    let racks = brokers / 3;
-    let (leader, shift) = (partition % brokers, partition / brokers % racks);
+    let brokers_per_rack = brokers / 3;
+    let (leader, shift) = (partition % brokers, partition / brokers % brokers_per_rack);
     [leader, (leader + 1 + 3 * shift) % brokers, (leader + 2 + 3 * shift) % brokers]
 }
 

@@ -33,6 +33,7 @@ struct Member {
 /// The members of each group, and a queue of responses.
 pub(crate) struct Baseline {
     groups: Table<Table<Member>>,
+    /// The request id, member epoch and heartbeat interval of each response.
     responses: VecDeque<(u64, i32, i32)>,
     now: i64,
 }
@@ -161,7 +162,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let groups = ids.iter().cloned().zip(&epochs);
         let groups = groups.map(|((group, member), &epoch)| (group, vec![(member, epoch)]));
         let mut baseline = Baseline::new(groups, CLIENT_ID_AND_HOST);
-        let (mut baseline_cursor, mut case_cursor) = (0, 0);
+        let (mut baseline_cursor, mut coordinator_cursor) = (0, 0);
         paired(
             criterion,
             &name,
@@ -175,7 +176,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 );
             },
             || {
-                let group = next_index(&mut case_cursor, count);
+                let group = next_index(&mut coordinator_cursor, count);
                 _ = send_heartbeat(&mut host, &heartbeat(group, epochs[group]));
             },
         );
@@ -194,7 +195,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 criterion,
                 &name,
                 || baseline.commit(&request(next_index(&mut baseline_cursor, active_groups))),
-                || commit(&mut host, &request(next_index(&mut case_cursor, active_groups))),
+                || commit(&mut host, &request(next_index(&mut coordinator_cursor, active_groups))),
             );
         }
     }

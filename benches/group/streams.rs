@@ -11,6 +11,7 @@ use crate::streams_host::{GROUP, Host, minimal_heartbeat};
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for members in [10, 500] {
+        // Each member is a stream thread.
         let (mut host, threads) = Host::stable(members);
         let requests: Vec<_> =
             threads.iter().map(|thread| minimal_heartbeat(&thread.id, thread.epoch)).collect();

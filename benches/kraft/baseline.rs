@@ -8,6 +8,7 @@ pub(crate) struct Voter {
     pub(crate) id: i32,
     pub(crate) directory_id: [u8; 16],
     pub(crate) endpoints: Vec<(String, String, u16)>,
+    /// The lowest and the highest supported `kraft.version`.
     pub(crate) versions: (i16, i16),
 }
 

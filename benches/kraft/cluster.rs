@@ -86,7 +86,7 @@ pub(crate) struct Cluster {
     header: RequestHeader<'static>,
     next_request_id: u64,
     /// The number of calls into replicas so far.
-    pub(crate) events: u64,
+    pub(crate) replica_calls: u64,
 }
 
 fn node_id(index: usize) -> i32 {
@@ -186,7 +186,7 @@ impl Cluster {
                 listener: ListenerName::new(LISTENER),
             },
             next_request_id: 0,
-            events: 0,
+            replica_calls: 0,
         };
         while cluster.nodes.iter().any(|node| node.replica.log().high_watermark() == 0) {
             cluster.advance(10);
@@ -194,9 +194,9 @@ impl Cluster {
         cluster
     }
 
-    fn index_with_role(&self, kind: ReplicaRole) -> usize {
+    fn index_with_role(&self, role: ReplicaRole) -> usize {
         let mut nodes = self.nodes.iter();
-        let index = nodes.position(|node| node.replica.role() == kind);
+        let index = nodes.position(|node| node.replica.role() == role);
         index.expect("a replica has this role")
     }
 
@@ -229,7 +229,7 @@ impl Cluster {
         let epoch = replica.epoch();
         replica.prepare_append(epoch, vec![value.clone()], now).expect("the replica is the leader");
         replica.schedule_append(now).expect("the replica is the leader");
-        self.events += 2;
+        self.replica_calls += 2;
         self.run();
     }
 
@@ -242,7 +242,7 @@ impl Cluster {
         (0..NODES).for_each(|index| self.execute_effects(index));
         while let Some(message) = self.messages.pop_front() {
             let (now, header) = (self.now, &self.header);
-            self.events += 1;
+            self.replica_calls += 1;
             match message {
                 Message::Request { from, to, correlation, request } => {
                     let node = &mut self.nodes[to];
@@ -287,7 +287,7 @@ impl Cluster {
                 return;
             }
             replica.handle_timeout(random, now);
-            self.events += 1;
+            self.replica_calls += 1;
         }
     }
 
@@ -314,15 +314,15 @@ impl Cluster {
             ReplicaEffect::Append(batch) => node.append(batch),
             ReplicaEffect::Flush { end_offset } => {
                 node.replica.flushed(end_offset, &mut node.random, now);
-                self.events += 1;
+                self.replica_calls += 1;
             }
             ReplicaEffect::Deliver { to: end, .. } => {
                 node.replica.applied(end, &mut node.random, now);
-                self.events += 1;
+                self.replica_calls += 1;
             }
             ReplicaEffect::LoadSnapshot(snapshot) => {
                 node.replica.applied(snapshot.offset, &mut node.random, now);
-                self.events += 1;
+                self.replica_calls += 1;
             }
             _ => {}
         }

@@ -17,7 +17,7 @@ const NOW: Monotonic = Monotonic::from_millis(1_000);
 /// The largest number of voters.
 const MAX_VOTERS: usize = 21;
 
-/// Benchmarks four counts of voters.
+/// Benchmarks quorums of 3, 5, 9 and 21 voters.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for voters in [3, 5, 9, MAX_VOTERS] {
         let mut baseline = Baseline::new(voters);

@@ -9,7 +9,7 @@
     clippy::indexing_slicing,
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
-    reason = "a program that measures"
+    reason = "a benchmark"
 )]
 
 mod baseline;

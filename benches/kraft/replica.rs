@@ -7,8 +7,8 @@ use criterion::Criterion;
 use std::hint::black_box;
 use std::time::Instant;
 
-/// A batch is copied once to the disk of each of the three replicas.
-const COPIES: usize = 3;
+/// The number of replicas. A batch is copied once to the disk of each.
+const REPLICAS: usize = 3;
 /// The number of batches over which the calls into replicas are counted.
 const BATCHES: u32 = 100_000;
 
@@ -18,7 +18,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let value = value(size);
         let mut cluster = Cluster::new();
         cluster.append(&value);
-        let mut disks: Vec<_> = (0..COPIES).map(|_| Disk::new()).collect();
+        let mut disks: Vec<_> = (0..REPLICAS).map(|_| Disk::new()).collect();
         let baseline = || {
             for disk in &mut disks {
                 disk.write(black_box(&value));
@@ -43,15 +43,15 @@ fn print_call_rate() {
     let value = Bytes::from_static(b"12345678");
     let mut cluster = Cluster::new();
     cluster.append(&value);
-    let before = cluster.events;
+    let before = cluster.replica_calls;
     let start = Instant::now();
     for _ in 0..BATCHES {
         cluster.append(&value);
     }
     let seconds = start.elapsed().as_secs_f64();
-    let events = cluster.events - before;
+    let calls = cluster.replica_calls - before;
     let (per_batch, total) =
-        (events / u64::from(BATCHES), u32::try_from(events).expect("the count fits in u32"));
+        (calls / u64::from(BATCHES), u32::try_from(calls).expect("the count fits in u32"));
     let millions_per_second = f64::from(total) / seconds / 1e6;
     println!("figure {name}: {millions_per_second:.2} million a second, {per_batch} a batch");
 }

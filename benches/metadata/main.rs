@@ -12,7 +12,7 @@
     clippy::indexing_slicing,
     clippy::std_instead_of_alloc,
     clippy::std_instead_of_core,
-    reason = "a program that measures, with small numbers"
+    reason = "a benchmark, with small numbers"
 )]
 
 #[path = "../../tests/support/large_cluster.rs"]
@@ -25,7 +25,7 @@ mod ratio;
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::metadata::record::MetadataRecord;
-use large_cluster::{election, records};
+use large_cluster::{leader_change, records};
 use metadata_log::{batch, snapshot};
 use std::collections::HashMap;
 use std::hint::black_box;
@@ -64,6 +64,7 @@ fn load(snapshot_bytes: &[u8]) -> MetadataLoader {
 
 fn main() {
     let mut criterion = ratio::criterion();
+    // `size` is the number of partitions per topic.
     for size in [100, 10_000] {
         let topics = PARTITIONS / size;
         let values = records(topics as u32, size);
@@ -76,7 +77,7 @@ fn main() {
         );
 
         let changes: Vec<_> =
-            (0..1_024).map(|n| election((n * 31 % topics) as u32, n * 7_919 % size)).collect();
+            (0..1_024).map(|n| leader_change((n * 31 % topics) as u32, n * 7_919 % size)).collect();
         let mut batches: Vec<_> = changes.chunks(1).map(|change| batch(0, 1, change)).collect();
         let (mut table, mut loader) = (baseline_load(&values), load(&snapshot_bytes));
         let (mut changes, mut indexes) = (changes.iter().cycle(), (0..batches.len()).cycle());

@@ -8,7 +8,7 @@
     clippy::indexing_slicing,
     clippy::std_instead_of_core,
     clippy::unwrap_used,
-    reason = "a program that measures, and fails by panicking"
+    reason = "a benchmark, and fails by panicking"
 )]
 
 #[path = "../../tests/support/metadata_log.rs"]

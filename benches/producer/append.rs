@@ -69,20 +69,20 @@ fn new_producers(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
         let (mut baseline_states, mut states) =
             (BaselineStates::new(), ProducerStates::new(config()));
-        let (mut baseline_next, mut next) = (0, 0);
+        let (mut baseline_next_id, mut next_id) = (0, 0);
         let baseline = || {
-            if baseline_next == producers {
-                (baseline_states, baseline_next) = (BaselineStates::new(), 0);
+            if baseline_next_id == producers {
+                (baseline_states, baseline_next_id) = (BaselineStates::new(), 0);
             }
-            baseline_append(&mut baseline_states, baseline_next, 0);
-            baseline_next += 1;
+            baseline_append(&mut baseline_states, baseline_next_id, 0);
+            baseline_next_id += 1;
         };
         let case = || {
-            if next == producers {
-                (states, next) = (ProducerStates::new(config()), 0);
+            if next_id == producers {
+                (states, next_id) = (ProducerStates::new(config()), 0);
             }
-            append(&mut states, next, 0);
-            next += 1;
+            append(&mut states, next_id, 0);
+            next_id += 1;
         };
         paired(criterion, &format!("append/new/{producers}"), baseline, case);
     }

@@ -40,7 +40,7 @@ fn all_expired(criterion: &mut Criterion, producers: i64) {
     if is_measuring(&name) {
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
-                let mut table = table(producers);
+                let mut table = baseline_table(producers);
                 let start = Instant::now();
                 let remaining =
                     table.iter().filter(|(_, timestamp)| **timestamp > black_box(LAST_TIMESTAMP));
@@ -73,7 +73,7 @@ fn all_expired(criterion: &mut Criterion, producers: i64) {
     group.finish();
 }
 
-fn table(producers: i64) -> HashMap<i64, i64, FixedState> {
+fn baseline_table(producers: i64) -> HashMap<i64, i64, FixedState> {
     let mut table = HashMap::with_hasher(FixedState::with_seed(1));
     table.extend((0..producers).map(|id| (id, LAST_TIMESTAMP)));
     table

@@ -368,20 +368,20 @@ mod tests {
 
     #[test]
     fn joining_a_cluster_requires_cluster_id_broker_id_and_data_dir() {
-        let member = "--controllers a:1,b:2 --cluster-id c --id 7 --data-dir d";
-        let args = parse(&format!("{member} --listener internal")).unwrap();
+        let cluster_args = "--controllers a:1,b:2 --cluster-id c --id 7 --data-dir d";
+        let args = parse(&format!("{cluster_args} --listener internal")).unwrap();
         assert!(args.is_clustered() && !Args::default().is_clustered());
         assert_eq!((args.cluster.controllers.len(), &*args.cluster.listener), (2, "INTERNAL"));
-        for (line, named) in [
-            (member.replace(" --data-dir d", ""), "--data-dir"),
-            (member.replace(" --id 7", ""), "--id"),
-            (member.replace(" --cluster-id c", ""), "--cluster-id"),
-            (format!("{member} --topic demo"), "--topic"),
-            (format!("{member} --ignore-feature metadata.version"), "share.version"),
+        for (line, expected_text) in [
+            (cluster_args.replace(" --data-dir d", ""), "--data-dir"),
+            (cluster_args.replace(" --id 7", ""), "--id"),
+            (cluster_args.replace(" --cluster-id c", ""), "--cluster-id"),
+            (format!("{cluster_args} --topic demo"), "--topic"),
+            (format!("{cluster_args} --ignore-feature metadata.version"), "share.version"),
             ("--rack north".to_owned(), "--controllers"),
         ] {
             let error = parse(&line).unwrap_err().to_string();
-            assert!(error.split("Usage").next().unwrap().contains(named), "{error}");
+            assert!(error.split("Usage").next().unwrap().contains(expected_text), "{error}");
         }
     }
 

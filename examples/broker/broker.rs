@@ -16,7 +16,7 @@ use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
 use crate::random::SystemRandom;
 use crate::scheduler::Scheduler;
-use crate::stats::{StateStats, Stats};
+use crate::stats::{GroupAndSessionStats, Stats};
 use crate::storage::Store;
 use crate::tasks::Tasks;
 use crate::topics::{MetadataCache, Topics};
@@ -53,9 +53,9 @@ impl Broker {
         let (stored_metadata, node) = StoredMetadata::open(&args, store.as_ref())?;
         let cache = Arc::new(MetadataCache::new(node));
 
-        let producers = args.static_config().producers()?.with_hash_seed(random.next_u64());
+        let producer_config = args.static_config().producers()?.with_hash_seed(random.next_u64());
         let logs =
-            Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producers));
+            Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producer_config));
         let mut config = args.static_config().replication();
         let half_pool = i32::try_from(limits.pool_bytes / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes =
@@ -83,7 +83,7 @@ impl Broker {
             stats: Arc::clone(&stats),
             defaults: BrokerDefaults::of(&args),
             topic_bytes_max: limits.topics,
-            topic_memory: Mutex::new(Allocation::of(&logs.client_resources.records)),
+            topic_memory: Mutex::new(Allocation::of(&logs.user_topic_resources.records)),
         });
         let metadata_source = stored_metadata.start(&args, Arc::clone(&publisher), producer_ids)?;
         Ok(Self {
@@ -127,9 +127,9 @@ impl Broker {
     }
 
     /// The statistics of the fetch session cache and the group coordinators.
-    pub(crate) fn state_stats(&self) -> StateStats {
+    pub(crate) fn group_and_session_stats(&self) -> GroupAndSessionStats {
         let stats = self.replicas.sessions.stats();
-        StateStats {
+        GroupAndSessionStats {
             sessions: stats.sessions,
             partitions: stats.partitions,
             evictions: stats.evictions(),

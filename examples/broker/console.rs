@@ -110,11 +110,11 @@ pub(crate) fn fatal(error: impl Display) {
 }
 
 /// Waits until the queued lines are written, or until `FLUSH_TIMEOUT` expires.
-pub(crate) fn finish() {
+pub(crate) fn flush() {
     for stream in [&STDOUT, &STDERR] {
-        let (done, is_done) = sync_channel(1);
+        let (done, acknowledgement) = sync_channel(1);
         if stream.0.try_send(Message::Flush(done)).is_ok() {
-            let _ = is_done.recv_timeout(FLUSH_TIMEOUT);
+            let _ = acknowledgement.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }

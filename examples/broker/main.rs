@@ -89,7 +89,7 @@ fn main() -> ExitCode {
     if let Err(error) = &result {
         console::fatal(error);
     }
-    console::finish();
+    console::flush();
     result.unwrap_or(ExitCode::FAILURE)
 }
 
@@ -128,18 +128,18 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
     );
     let address = listener.local_addr()?;
-    let (ready, is_ready) = oneshot::channel();
-    let is_ready = async {
+    let (ready_sender, ready_receiver) = oneshot::channel();
+    let ready = async {
         // A broker that fails to join the cluster never accepts connections.
-        if is_ready.await.is_err() {
+        if ready_receiver.await.is_err() {
             std::future::pending::<()>().await;
         }
     };
-    tokio::spawn(Arc::clone(&broker).run(listener, is_ready));
+    tokio::spawn(Arc::clone(&broker).run(listener, ready));
     let serve = || {
         log_start(&broker);
         console::print_async(format_args!("listening on {address}"));
-        let _receiver_is_never_dropped = ready.send(());
+        let _receiver_is_never_dropped = ready_sender.send(());
     };
     if let MetadataSource::Quorum(quorum) = &broker.metadata_source {
         run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
@@ -150,9 +150,9 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     // Scripts read the final counters. On a terminal they are printed only with `--stats` or
     // `--stats-json`.
     if broker.args.stats_json || !io::stdout().is_terminal() {
-        console::print_async(broker.stats.json(broker.state_stats()));
+        console::print_async(broker.stats.json(broker.group_and_session_stats()));
     } else if broker.args.stats {
-        console::print_async(broker.stats.line(broker.state_stats()));
+        console::print_async(broker.stats.line(broker.group_and_session_stats()));
     }
     info!("stopped");
     Ok(ExitCode::SUCCESS)
@@ -184,10 +184,10 @@ async fn run_in_cluster(
     };
     tokio::spawn(quorum.replicator().run());
     let stop = watch::Sender::new(Shutdown::NotRequested);
-    let mut member = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));
+    let mut lifecycle = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));
     loop {
         tokio::select! {
-            result = &mut member => return Ok(result?),
+            result = &mut lifecycle => return Ok(result?),
             () = print_stats_until_shutdown(broker, signals) => stop.send_modify(|stop| {
                 *stop = if *stop == Shutdown::NotRequested { Shutdown::Controlled } else { Shutdown::Immediate };
             }),
@@ -245,14 +245,14 @@ async fn print_stats_until_shutdown(broker: &Broker, signals: &mut Signals) {
         tokio::select! {
             _ = stats_interval.tick() => {
                 if broker.args.stats {
-                    console::print_async(broker.stats.line(broker.state_stats()));
+                    console::print_async(broker.stats.line(broker.group_and_session_stats()));
                 }
                 if broker.args.stats_json {
-                    console::print_async(broker.stats.json(broker.state_stats()));
+                    console::print_async(broker.stats.json(broker.group_and_session_stats()));
                 }
             }
             signal = signals.next() => match signal {
-                Signal::PrintStats => console::print_async(broker.stats.json(broker.state_stats())),
+                Signal::PrintStats => console::print_async(broker.stats.json(broker.group_and_session_stats())),
                 Signal::Shutdown => break,
             },
         }

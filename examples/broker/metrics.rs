@@ -57,7 +57,7 @@ fn render(broker: &Broker) -> String {
             "# HELP kafka_{name} {help}\n# TYPE kafka_{name} {kind}\nkafka_{name} {value}\n"
         );
     };
-    let (state_stats, stats) = (broker.state_stats(), &broker.stats);
+    let (group_and_session_stats, stats) = (broker.group_and_session_stats(), &broker.stats);
     let (mut leaders, mut under_replicated, mut under_min_isr) = (0, 0, 0);
     broker.replicas.inspect(|replication| {
         for partition in replication.manager().partitions().filter(|it| it.is_leader()) {
@@ -82,22 +82,26 @@ fn render(broker: &Broker) -> String {
     let (ids, open) = broker.coordinators.transaction_counts();
     add("transactional_ids", &ids, "Transactional ids that this broker coordinates.");
     add("open_transactions", &open, "Open transactions that this broker coordinates.");
-    add("groups", &state_stats.groups.groups, "Groups that this broker coordinates.");
-    add("group_members", &state_stats.groups.members, "Members of the coordinated groups.");
+    add("groups", &group_and_session_stats.groups.groups, "Groups that this broker coordinates.");
+    add(
+        "group_members",
+        &group_and_session_stats.groups.members,
+        "Members of the coordinated groups.",
+    );
     add(
         "group_offsets",
-        &state_stats.groups.offsets,
+        &group_and_session_stats.groups.offsets,
         "Committed offsets of the coordinated groups.",
     );
-    add("fetch_sessions", &state_stats.sessions, "Fetch sessions in the cache.");
+    add("fetch_sessions", &group_and_session_stats.sessions, "Fetch sessions in the cache.");
     add(
         "fetch_session_partitions",
-        &state_stats.partitions,
+        &group_and_session_stats.partitions,
         "Partitions in cached fetch sessions.",
     );
     add(
         "fetch_session_evictions_total",
-        &state_stats.evictions,
+        &group_and_session_stats.evictions,
         "Fetch sessions that were evicted.",
     );
     add(
@@ -105,8 +109,8 @@ fn render(broker: &Broker) -> String {
         &stats.records_appended.value(),
         "Records appended by producers.",
     );
-    let records = &broker.logs.client_resources.records;
-    add("memory_free_bytes", &records.available(), "Unused bytes of --memory-bytes.");
+    let record_memory = &broker.logs.user_topic_resources.records;
+    add("memory_free_bytes", &record_memory.available(), "Unused bytes of --memory-bytes.");
     add(
         "metadata_lag",
         &broker.metadata_source.lag(),

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(crate) struct ProducerIds {
     ids: Mutex<producer::ProducerIds>,
-    /// Allocates the blocks of a single node.
+    /// Allocates the blocks in single-node mode, where there is no controller to ask.
     journal: Option<Arc<Journal>>,
     /// Notified when a broker in a cluster needs the next block.
     block_needed: Notify,

@@ -35,7 +35,7 @@ impl SystemRandom {
 impl Random for SystemRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         // The bias is below one in 2^32, too small to matter here.
-        let below = self.next_u64() % u64::from(bound.get());
-        u32::try_from(below).unwrap_or(0)
+        let value = self.next_u64() % u64::from(bound.get());
+        u32::try_from(value).unwrap_or(0)
     }
 }

@@ -55,6 +55,7 @@ pub(crate) struct ClientStats {
     /// Connections that have sent the software name in `ApiVersions`.
     pub(crate) connections: Counter,
     pub(crate) fetches: FetchCounts,
+    /// Fetch sessions created with topic ids, and with topic names.
     pub(crate) sessions_by_id: Counter,
     pub(crate) sessions_by_name: Counter,
     pub(crate) partitions_returned: Counter,
@@ -152,7 +153,7 @@ pub(crate) struct Stats {
 
 /// The statistics of the fetch session cache and of the groups.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct StateStats {
+pub(crate) struct GroupAndSessionStats {
     pub(crate) sessions: u64,
     pub(crate) partitions: u64,
     pub(crate) evictions: u64,
@@ -172,8 +173,8 @@ impl Stats {
     }
 
     /// Formats the main counters as one human-readable line.
-    pub(crate) fn line(&self, state_stats: StateStats) -> String {
-        let StateStats { sessions, partitions, evictions, .. } = state_stats;
+    pub(crate) fn line(&self, stats: GroupAndSessionStats) -> String {
+        let GroupAndSessionStats { sessions, partitions, evictions, .. } = stats;
         format!(
             "sessions {sessions}  partitions cached {partitions}  evictions {evictions}  \
              fetches full {} incremental {} sessionless {} error {}  partitions read {} returned {}  \
@@ -190,20 +191,20 @@ impl Stats {
     }
 
     /// Formats all counters as one `stats {json}` line.
-    pub(crate) fn json(&self, state_stats: StateStats) -> String {
+    pub(crate) fn json(&self, stats: GroupAndSessionStats) -> String {
         let clients: Vec<_> = lock(&self.clients)
             .iter()
             .filter(|(_, client)| !lock(&client.api_versions).is_empty())
             .map(|(key, client)| client.json(key))
             .collect();
         let all = json!({
-            "sessions": state_stats.sessions,
-            "partitions_cached": state_stats.partitions,
-            "evictions": state_stats.evictions,
+            "sessions": stats.sessions,
+            "partitions_cached": stats.partitions,
+            "evictions": stats.evictions,
             "fetches": self.fetches.json(),
             "partitions_read": self.partitions_read.value(),
             "partitions_returned": self.partitions_returned.value(),
-            "groups": groups_json(state_stats.groups),
+            "groups": groups_json(stats.groups),
             "records_appended": self.records_appended.value(),
             "duplicates": self.duplicates.value(),
             "responses_dropped": self.responses_dropped.value(),

@@ -53,7 +53,7 @@ impl Topic {
 /// The memory that a topic takes without records.
 pub(crate) fn topic_memory(partitions: usize, configs: &ConfigOverrides) -> usize {
     let configs = configs.values().map(|value| CONFIG_BYTES + value.len());
-    // The image and the journal keep the configs too.
+    // The image and `metadata.journal` keep the configs too.
     TOPIC_BYTES + partitions * PARTITION_BYTES + 3 * configs.sum::<usize>()
 }
 

@@ -19,28 +19,28 @@ const LAST_OFFSET_DELTA: usize = 23;
 /// Whether `tail`, all that follows the last valid batch, is a torn write. The valid batches end at
 /// `end_offset`.
 pub(crate) fn is_torn(tail: &[u8], end_offset: i64) -> bool {
-    let written = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    if written < HEADER_BYTES {
+    let nonzero_len = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    if nonzero_len < HEADER_BYTES {
         return true;
     }
     let Ok(length) = usize::try_from(i32::from_be_bytes(field(tail, LENGTH))) else { return false };
     let size = LENGTH_END + length;
     // Records can end with zeros, so a batch of exactly its size counts as written in full.
-    let is_incomplete = written < size && tail.len() != size;
-    is_incomplete && field(tail, MAGIC) == [2] && !has_corrupt_length(tail, written, end_offset)
+    let is_incomplete = nonzero_len < size && tail.len() != size;
+    is_incomplete && field(tail, MAGIC) == [2] && !has_corrupt_length(tail, nonzero_len, end_offset)
 }
 
 /// Whether the first batch is complete and only its length field, which the checksum does not
 /// cover, is corrupt: at some other length the checksum matches or the next batch begins.
-fn has_corrupt_length(tail: &[u8], written: usize, end_offset: i64) -> bool {
-    let offsets = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
-    let next = end_offset.saturating_add(offsets).to_be_bytes();
+fn has_corrupt_length(tail: &[u8], nonzero_len: usize, end_offset: i64) -> bool {
+    let offset_count = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
+    let next_base_offset = end_offset.saturating_add(offset_count).to_be_bytes();
     let expected = u32::from_be_bytes(field(tail, CHECKSUM));
     let (mut checksum, mut checked_until) = (0, CHECKSUMMED_FROM);
     (HEADER_BYTES..=tail.len()).any(|end| {
         let (batch, rest) = tail.split_at(end);
-        let is_followed = rest.starts_with(&next);
-        if !is_followed && end + next.len() < written {
+        let is_followed = rest.starts_with(&next_base_offset);
+        if !is_followed && end + next_base_offset.len() < nonzero_len {
             return false;
         }
         checksum = crc32c::crc32c_append(checksum, batch.split_at(checked_until).1);

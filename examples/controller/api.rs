@@ -18,7 +18,7 @@ const OTHER_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
 
 /// A decoded request, classified by its handler.
 #[derive(Debug)]
-pub(crate) enum Body {
+pub(crate) enum RoutedRequest {
     /// A request of the Raft protocol.
     Quorum(Box<Received>),
     /// Another request, which the node handles without the replica.
@@ -29,7 +29,7 @@ pub(crate) enum Body {
 #[derive(Debug)]
 pub(crate) enum Decoded {
     /// A request that the node has to handle.
-    Request(Body),
+    Request(RoutedRequest),
     /// A response that was built without the node.
     Response(Bytes),
 }
@@ -52,13 +52,14 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
         .any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
     // Replicas name the topic only by its id. A fetch by topic name is a client's read of this
     // node's state machine.
-    let is_read = api_key == ApiKey::Fetch as i16 && version < FIRST_FETCH_VERSION_WITH_TOPIC_IDS;
-    if is_other || is_read {
+    let is_client_fetch =
+        api_key == ApiKey::Fetch as i16 && version < FIRST_FETCH_VERSION_WITH_TOPIC_IDS;
+    if is_other || is_client_fetch {
         let (_, request) = decode_request(frame)?;
-        return Ok(Decoded::Request(Body::Other(ReplyTo::new(header), request.into())));
+        return Ok(Decoded::Request(RoutedRequest::Other(ReplyTo::new(header), request.into())));
     }
     match Received::decode(frame) {
-        Ok(received) => Ok(Decoded::Request(Body::Quorum(received.into()))),
+        Ok(received) => Ok(Decoded::Request(RoutedRequest::Quorum(received.into()))),
         Err(WireError::UnsupportedVersion { api_key, .. })
             if api_key == ApiKey::ApiVersions as i16 =>
         {

@@ -16,7 +16,7 @@
 //! # How a replica is embedded
 //!
 //! ```text
-//!  connections of others          one thread                    connections to others
+//!  inbound connections            one thread                    outbound connections
 //!  server.rs ── Input::Request ──► node/  ◄── Input::Response ── peers/
 //!            ◄─ response ───────── Replica ── Effect::Send ────►
 //!                                  storage/, machine/
@@ -119,14 +119,14 @@ async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
     let (inputs, input_receiver) = mpsc::channel(INPUT_CAPACITY);
-    let connections = args.connections;
+    let max_connections = args.max_connections;
     let address = listener.local_addr()?;
     let node = Node::start(&args, address, inputs.clone())?;
     // Install the signal handlers before printing the "listening" line.
     let mut signals = Signals::new()?;
     print_line(&format!("listening on {address}"));
     let mut node_task = tokio::task::spawn_blocking(move || node.run(input_receiver));
-    tokio::spawn(server::run(listener, connections, inputs.clone()));
+    tokio::spawn(server::run(listener, max_connections, inputs.clone()));
     loop {
         let signal = tokio::select! {
             result = &mut node_task => return result?.map(|()| true),

@@ -18,8 +18,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Accepts connections forever. At the connection limit, it waits until a connection closes.
-pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::Sender<Input>) {
-    let slots = Arc::new(Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS)));
+pub(crate) async fn run(listener: TcpListener, max_connections: usize, node: mpsc::Sender<Input>) {
+    let slots = Arc::new(Semaphore::new(max_connections.clamp(1, Semaphore::MAX_PERMITS)));
     loop {
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
         match listener.accept().await {

@@ -65,18 +65,24 @@ fn print(response: &DescribeQuorumResponse) -> Result<bool, Failure> {
     let voters = partition.current_voters.iter().map(|replica| ("voter", replica));
     let observers = partition.observers.iter().map(|replica| ("observer", replica));
     let replicas: Vec<_> = voters.chain(observers).collect();
-    let end = replicas.iter().map(|(_, replica)| replica.log_end_offset).max().unwrap_or(0);
+    let max_end_offset =
+        replicas.iter().map(|(_, replica)| replica.log_end_offset).max().unwrap_or(0);
     for (role, replica) in replicas {
-        print_line(&row(response, role, replica, end));
+        print_line(&row(response, role, replica, max_end_offset));
     }
     Ok(true)
 }
 
-fn row(response: &DescribeQuorumResponse, role: &str, replica: &ReplicaState, end: i64) -> String {
+fn row(
+    response: &DescribeQuorumResponse,
+    role: &str,
+    replica: &ReplicaState,
+    max_end_offset: i64,
+) -> String {
     let id = replica.replica_id;
     let directory = DirectoryId::from_uuid(replica.replica_directory_id);
     let directory = directory.map_or_else(|| "-".to_owned(), |directory| directory.to_string());
-    let lag = end.saturating_sub(replica.log_end_offset);
+    let lag = max_end_offset.saturating_sub(replica.log_end_offset);
     let caught_up = match replica.last_caught_up_timestamp {
         timestamp @ 0.. => {
             let ago = SystemClock::new().timestamp().as_millis().saturating_sub(timestamp).max(0);

@@ -89,7 +89,7 @@ impl Log {
     /// Appends a batch. Returns its base offset, or an error code.
     pub(crate) fn append(&mut self, store: &Store, mut batch: Vec<u8>) -> Result<i64, i16> {
         let base_offset = self.end;
-        let records = record_count(&batch).ok_or(CORRUPT_MESSAGE)?;
+        let count = record_count(&batch).ok_or(CORRUPT_MESSAGE)?;
         // [
         let header = RecordBatch::read(&batch).and_then(|batch| {
             batch.check_from_client()?;
@@ -115,7 +115,7 @@ impl Log {
         // [
         append.commit(SystemClock::new().timestamp());
         // ]
-        self.end += records;
+        self.end += count;
         self.objects.insert(self.end, name);
         Ok(base_offset)
     }

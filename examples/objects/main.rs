@@ -57,12 +57,12 @@ struct Broker {
 impl Broker {
     fn log(&self, topic: &str, partition: i32) -> io::Result<Arc<Mutex<Log>>> {
         let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
-        let name = (topic.to_owned(), partition);
-        if let Some(log) = logs.get(&name) {
+        let key = (topic.to_owned(), partition);
+        if let Some(log) = logs.get(&key) {
             return Ok(Arc::clone(log));
         }
         let log = Arc::new(Mutex::new(Log::open(&self.store, topic, partition)?));
-        logs.insert(name, Arc::clone(&log));
+        logs.insert(key, Arc::clone(&log));
         Ok(log)
     }
 
@@ -245,10 +245,10 @@ async fn main() -> io::Result<()> {
     let store = Store(directory.into());
     std::fs::create_dir_all(&store.0)?;
     // [
-    // Each start claims a block of producer ids, so that none is assigned twice.
-    let start_count = store.list("start-")?.len();
-    store.put_if_absent(&format!("start-{start_count}"), &[])?;
-    let first_id = i64::try_from(start_count).unwrap_or(i64::MAX) << 32;
+    // Each broker start claims a block of producer ids, so that none is assigned twice.
+    let previous_starts = store.list("start-")?.len();
+    store.put_if_absent(&format!("start-{previous_starts}"), &[])?;
+    let first_id = i64::try_from(previous_starts).unwrap_or(i64::MAX) << 32;
     // ]
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let broker = Arc::new(Broker {

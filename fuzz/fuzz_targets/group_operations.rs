@@ -98,14 +98,14 @@ impl Host {
     /// Completes the write in flight.
     fn complete_write(&mut self, error: Option<ErrorCode>, is_replicated: bool) {
         let Some(write) = self.in_flight_write.take() else { return };
-        let first = i64::try_from(self.log.len()).expect("a short log");
+        let base_offset = i64::try_from(self.log.len()).expect("a short log");
         if error.is_none() {
             let records = write.records();
             self.log.extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
         }
         let end = i64::try_from(self.log.len()).expect("a short log");
         self.call(self.now, |groups, env| {
-            groups.appended(write.id(), error.map_or(Ok(first), Err), env);
+            groups.appended(write.id(), error.map_or(Ok(base_offset), Err), env);
             if is_replicated {
                 groups.committed(end, env);
             }
@@ -153,12 +153,12 @@ fn streams_heartbeat(
     let task_lists: [&[(&str, &[i32])]; 4] =
         [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[arbitrary])]];
     let reports_tasks = member_epoch == 0 || input.choose(&[false, true]);
-    let mut list = || {
+    let mut choose_tasks = || {
         reports_tasks
             .then(|| if member_epoch == 0 { task_lists[0] } else { input.choose(&task_lists) })
     };
     let (active_tasks, standby_tasks, warmup_tasks) =
-        (list(), list(), reports_tasks.then_some(task_lists[0]));
+        (choose_tasks(), choose_tasks(), reports_tasks.then_some(task_lists[0]));
     let offsets = [TaskOffset {
         subtopology: "0",
         partition: input.choose(&[0, arbitrary]),

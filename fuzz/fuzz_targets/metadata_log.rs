@@ -15,7 +15,7 @@ const MAX_ALLOCATED_PER_BYTE: u64 = 64;
 const FIXED_ALLOWANCE: u64 = 16_384;
 
 fuzz_target!(|input: &[u8]| {
-    record(input);
+    round_trip_record(input);
     load(input, MetadataLoader::load_batches);
     load(input, |loader, bytes| loader.load_snapshot(1, 1, bytes));
     // Split the input into length-prefixed values and wrap them in valid batches, so that decoding
@@ -32,7 +32,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-fn record(value: &[u8]) {
+fn round_trip_record(value: &[u8]) {
     if let Ok((record, version)) = MetadataRecord::decode(value)
         && let Ok(encoded) = record.to_bytes(version)
     {

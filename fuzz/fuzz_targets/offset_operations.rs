@@ -135,9 +135,8 @@ fn run(mut input: Input<'_>) {
             }
             6 => {
                 pending_requests.insert(last_request_id);
-                let partition_offsets =
-                    [("x", input.integer() as i32), ("y", input.integer() as i32)];
-                offsets.delete(request, group, &partition_offsets, view, now, time);
+                let partitions = [("x", input.integer() as i32), ("y", input.integer() as i32)];
+                offsets.delete(request, group, &partitions, view, now, time);
             }
             7 => {
                 let due_groups: Vec<String> =

@@ -23,7 +23,7 @@ impl Input<'_> {
 fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
     let kind = input.byte();
     let base_offset = if kind & 8 == 0 { end } else { input.integer() };
-    let length = input.integer();
+    let last_offset_delta = input.integer();
     let timestamp = Timestamp::from_millis(input.integer());
     let content = match kind & 7 {
         0 => Content::EmptiedMarker { max_timestamp: timestamp },
@@ -42,7 +42,7 @@ fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
         producer_id: input.integer() % 8,
         producer_epoch: input.integer() as i16,
         base_offset,
-        last_offset: base_offset.wrapping_add(length),
+        last_offset: base_offset.wrapping_add(last_offset_delta),
         content,
         position: None,
     }

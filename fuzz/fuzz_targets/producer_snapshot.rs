@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     check(input);
-    // Prepend a valid header, so that parsing reaches the entries.
+    // Prepend a valid header, so that parsing reaches the entries, of 46 bytes each.
     let entries = input.len() / 46;
     let mut bytes = vec![0, 1, 0, 0, 0, 0];
     bytes.extend_from_slice(&u32::try_from(entries).unwrap().to_be_bytes());
@@ -20,8 +20,8 @@ fuzz_target!(|input: &[u8]| {
 
 fn check(bytes: &[u8]) {
     let mut parsed = None;
-    let memory = allocation_counter::measure(|| parsed = Snapshot::parse(bytes).ok());
-    assert_eq!(memory.count_total, 0);
+    let allocations = allocation_counter::measure(|| parsed = Snapshot::parse(bytes).ok());
+    assert_eq!(allocations.count_total, 0);
     let Some(snapshot) = parsed else {
         return;
     };

@@ -39,12 +39,12 @@ fn run(mut input: Input<'_>) {
         let version = TransactionVersion::new(input.byte() % 3);
         now = now.saturating_add(input.integer());
         let time = if operation & 64 == 0 { now } else { input.integer() };
-        let mut slot = (operation & 32 == 0).then_some(Ok(i64::from(input.byte())));
+        let mut new_producer_id = (operation & 32 == 0).then_some(Ok(i64::from(input.byte())));
         let env = &mut TransactionEnv {
             now: Monotonic::from_millis(now),
             time: Timestamp::from_millis(time),
             transaction_version: version,
-            producer_id: &mut slot,
+            producer_id: &mut new_producer_id,
         };
         last_request_id += 1;
         let request = RequestId(last_request_id);

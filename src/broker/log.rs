@@ -321,11 +321,11 @@ impl PartitionLog {
         if !(self.start_offset..=self.end_offset).contains(&offset) {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        let (records, until) = read(offset..self.latest_offset(isolation).max(offset));
+        let (records, end) = read(offset..self.latest_offset(isolation).max(offset));
         let is_read_committed = isolation == IsolationLevel::ReadCommitted;
         Ok(Fetched {
             records,
-            aborted_transactions: is_read_committed.then(|| self.aborted_between(offset, until)),
+            aborted_transactions: is_read_committed.then(|| self.aborted_between(offset, end)),
             high_watermark: self.high_watermark,
             last_stable_offset: self.latest_offset(IsolationLevel::ReadCommitted),
             log_start_offset: self.start_offset,

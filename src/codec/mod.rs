@@ -34,6 +34,6 @@ pub(crate) use record_batch::split_first_batch;
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 pub(crate) use writer::{
     FixedWriter, MAX_STRING_LEN, check_string_len, put_bytes, put_compact_bytes, put_compact_count,
-    put_compact_string, put_count, put_short_string, put_string, put_tagged_field,
-    put_tagged_field_with, put_uvarint, put_varlong,
+    put_compact_string, put_count, put_string, put_tagged_field, put_tagged_field_with,
+    put_uvarint, put_varlong, try_put_string,
 };

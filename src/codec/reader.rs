@@ -41,6 +41,7 @@ impl<'a> Reader<'a> {
         Malformed::Truncated { field, needed, remaining: self.0.len() }
     }
 
+    /// The next `N` bytes, as a Rust array (not a Kafka `ARRAY`).
     #[inline]
     pub(crate) fn array<const N: usize>(
         &mut self,

@@ -77,7 +77,7 @@ pub struct TextTooLong {
 
 /// Writes a `NULLABLE_STRING`. Fails, instead of truncating, if the string is too long.
 #[inline]
-pub(crate) fn put_short_string(
+pub(crate) fn try_put_string(
     string: Option<&[u8]>,
     field: &'static str,
     out: &mut Vec<u8>,
@@ -158,9 +158,9 @@ pub(crate) fn put_tagged_field_with(tag: u32, out: &mut Vec<u8>, field: impl FnO
     field(out);
     let end = out.len();
     put_uvarint(saturated_length(end - start), out);
-    let size = out.len() - end;
+    let varint_len = out.len() - end;
     if let Some(field) = out.get_mut(start..) {
-        field.rotate_right(size);
+        field.rotate_right(varint_len);
     }
 }
 

@@ -44,7 +44,7 @@ pub struct FetchCache {
     /// The number of calls to [`mark_all`](Self::mark_all), which marks all partitions as dirty.
     pub(super) mark_all_count: u64,
     /// The session count of each principal. Empty unless there is a limit per principal.
-    pub(super) principals: HashMap<u64, u32, FixedState>,
+    pub(super) principal_session_counts: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
     pub(super) stats: CacheStats,
     /// The changes that the current request makes to its session. Reused to avoid allocations.
@@ -66,7 +66,7 @@ impl FetchCache {
             sessions: Sessions::default(),
             watch_index: WatchIndex::new(seed),
             mark_all_count: 0,
-            principals: HashMap::with_hasher(FixedState::with_seed(seed)),
+            principal_session_counts: HashMap::with_hasher(FixedState::with_seed(seed)),
             shards: Shards::new(&config),
             stats: CacheStats::default(),
             delta: TableDelta::default(),
@@ -214,7 +214,7 @@ impl FetchCache {
     #[doc(alias = "foreachPartition")]
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.get_mut_if_pending(pending) {
+            FetchState::Cached(pending, _) => match self.sessions.get_mut_if_pending(pending) {
                 Some(session) => session.visit(self.mark_all_count),
                 None => self.shards.detached_table(pending).map_or_else(Visit::empty, Visit::all),
             },
@@ -234,7 +234,7 @@ impl FetchCache {
     #[inline]
     fn table<'a>(&'a self, context: &'a FetchContext) -> Option<&'a PartitionTable> {
         match &context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.get_if_pending(pending) {
+            FetchState::Cached(pending, _) => match self.sessions.get_if_pending(pending) {
                 Some(session) => Some(&session.table),
                 None => self.shards.detached_table(pending),
             },
@@ -289,10 +289,10 @@ impl FetchCache {
         now: Monotonic,
     ) -> FetchAnswer {
         match context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
+            FetchState::Cached(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
                 Some(session) => {
-                    let repeated_count = session.apply_reads(reads, self.mark_all_count);
-                    if repeated_count > self.config.limits.repeated_partitions as usize {
+                    let unchanged_count = session.apply_reads(reads, self.mark_all_count);
+                    if unchanged_count > self.config.limits.repeated_partitions as usize {
                         self.take_session(pending.key, RemovalReason::OverLimit);
                     }
                     FetchAnswer::new(ErrorCode::None, pending.session_id)
@@ -362,7 +362,7 @@ impl FetchCache {
     #[allow(clippy::needless_pass_by_value, reason = "a context is finished once")]
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
         let mut error = ErrorCode::None;
-        if let FetchState::OfSession(pending, _) = &context.fetch {
+        if let FetchState::Cached(pending, _) = &context.fetch {
             if let Some(session) = self.sessions.get_mut_if_pending(pending) {
                 session.throttle();
             } else if self.shards.take_detached(pending).is_none() {

@@ -101,7 +101,7 @@ impl Default for CacheConfig {
 
 impl CacheConfig {
     /// The maximum number of sessions per shard.
-    pub(super) const fn shard_slots(&self) -> usize {
+    pub(super) const fn shard_capacity(&self) -> usize {
         (self.slots / self.shards) as usize
     }
 
@@ -146,8 +146,8 @@ impl CacheConfig {
 
     /// Sets the shard of the first session, modulo the number of shards: by default 0.
     #[must_use]
-    pub const fn with_first_shard(mut self, counter: i32) -> Self {
-        self.first_shard = counter;
+    pub const fn with_first_shard(mut self, shard: i32) -> Self {
+        self.first_shard = shard;
         self
     }
 

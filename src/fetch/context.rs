@@ -30,7 +30,7 @@ pub struct FetchContext {
 #[derive(Debug)]
 pub(super) enum FetchState {
     /// A request of a cached session, with the session's partition count.
-    OfSession(PendingFetch, u32),
+    Cached(PendingFetch, u32),
     /// Any other request.
     Uncached(Uncached),
 }
@@ -128,7 +128,7 @@ impl FetchContext {
     }
 
     pub(super) const fn of_session(version: i16, pending: PendingFetch, partitions: u32) -> Self {
-        Self { version, fetch: FetchState::OfSession(pending, partitions) }
+        Self { version, fetch: FetchState::Cached(pending, partitions) }
     }
 
     pub(super) const fn over_limit(
@@ -145,7 +145,7 @@ impl FetchContext {
             FetchState::Uncached(Uncached::Error(_)) => ContextKind::Error,
             FetchState::Uncached(Uncached::Sessionless(_)) => ContextKind::Sessionless,
             FetchState::Uncached(Uncached::Full(_)) => ContextKind::Full,
-            FetchState::OfSession(..) | FetchState::Uncached(Uncached::OverLimit(_)) => {
+            FetchState::Cached(..) | FetchState::Uncached(Uncached::OverLimit(_)) => {
                 ContextKind::Incremental
             }
         }
@@ -162,7 +162,7 @@ impl FetchContext {
     /// The id of the request's session, or 0.
     pub const fn session_id(&self) -> i32 {
         match &self.fetch {
-            FetchState::OfSession(pending, _) => pending.session_id,
+            FetchState::Cached(pending, _) => pending.session_id,
             FetchState::Uncached(Uncached::OverLimit(session)) => session.session_id,
             FetchState::Uncached(_) => FetchMetadata::INVALID_SESSION_ID,
         }
@@ -180,7 +180,7 @@ impl FetchContext {
     /// check, not the number of partitions that `visit` returns.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
-            &FetchState::OfSession(_, partitions) => partitions as usize,
+            &FetchState::Cached(_, partitions) => partitions as usize,
             FetchState::Uncached(uncached) => uncached.table().map_or(0, PartitionTable::len),
         }
     }
@@ -297,7 +297,7 @@ impl<'a> SlotFinder<'a> {
             None => *self.topic.insert(table.find_topic(key)?),
         };
         // Partitions are read in the session's order, which is often slot order.
-        let slot = if table.is_at(self.next, index, partition) {
+        let slot = if table.slot_holds(self.next, index, partition) {
             self.next
         } else {
             table.find_in_topic(index, partition)?

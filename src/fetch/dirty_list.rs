@@ -207,9 +207,9 @@ impl DirtyList {
                 for entry in live_entries.filter(|entry| !entry.state().is_dirty()) {
                     entry.set_state(TrackingState::Dirty);
                 }
-                let repeated_count = self.apply_reads_tracked(table, reads);
+                let unchanged_count = self.apply_reads_tracked(table, reads);
                 self.rebuild_after_full_visit(table);
-                repeated_count
+                unchanged_count
             }
             TrackingState::Clean | TrackingState::CleanInList => {
                 self.apply_reads_tracked(table, reads)

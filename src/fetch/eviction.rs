@@ -34,7 +34,7 @@ impl FetchCache {
         let index = self.shards.router.next_shard() % self.shards.by_index.len();
         let shard = self.shards.by_index.get(index)?;
         let ids = shard.ids.clone();
-        if shard.session_count >= self.config.shard_slots() {
+        if shard.session_count >= self.config.shard_capacity() {
             let is_privileged = new_session.fetcher == FetcherKind::Follower;
             let size = as_u32(new_session.table.len());
             let (key, reason) = self.select_victim(index, is_privileged, size, now)?;
@@ -47,7 +47,7 @@ impl FetchCache {
 
     /// The session count of a principal. Always 0 unless there is a limit per principal.
     pub(super) fn session_count_of(&self, principal: u64) -> u32 {
-        self.principals.get(&principal).copied().unwrap_or(0)
+        self.principal_session_counts.get(&principal).copied().unwrap_or(0)
     }
 
     /// Selects the session to evict from a full shard for a new session with this privilege

@@ -71,7 +71,7 @@ impl FetchMetadata {
     }
 }
 
-/// Consumer or follower.
+/// Whether a fetch request comes from a consumer or from a follower replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "a fetcher is a consumer or a follower")]

@@ -121,7 +121,7 @@ impl PartitionTable {
         // Partitions that return records in every fetch are already contiguous at the end of the
         // order, in the order of the reads, and need not move.
         let order_end = self.order.next_position();
-        let (mut contiguous_runs, mut run_end, mut repeated_count) = (0_usize, order_end, 0);
+        let (mut contiguous_runs, mut run_end, mut unchanged_count) = (0_usize, order_end, 0);
         for read in &mut *reads {
             read.set_included(false);
             let Some(entry) = self.entries.get_mut(read.slot().as_usize()) else { continue };
@@ -132,7 +132,7 @@ impl PartitionTable {
                     contiguous_runs += usize::from(entry.position != run_end);
                     run_end = entry.position.wrapping_add(1);
                 } else {
-                    repeated_count += usize::from(entry.reported == reported);
+                    unchanged_count += usize::from(entry.reported == reported);
                 }
                 entry.reported = reported;
             }
@@ -141,7 +141,7 @@ impl PartitionTable {
         if contiguous_runs > 1 || run_end != order_end {
             self.move_to_end(reads);
         }
-        repeated_count
+        unchanged_count
     }
 
     /// [`apply_reads`](Self::apply_reads) without change tracking.
@@ -197,7 +197,7 @@ impl PartitionTable {
                 entry.position = self.order.push(read.slot());
             }
         }
-        self.remove_unordered();
+        self.remove_unpositioned();
     }
 }
 
@@ -367,10 +367,10 @@ impl PartitionTable {
                 current_topic = topic;
             }
             partitions += 1;
-            let records = u64::from(read.records_size());
-            bytes += records;
-            if records > 126 {
-                bytes += sizes.extra_length_bytes(records);
+            let record_bytes = u64::from(read.records_size());
+            bytes += record_bytes;
+            if record_bytes > 126 {
+                bytes += sizes.extra_length_bytes(record_bytes);
             }
             if read.has_rare_fields() {
                 bytes += sizes.rare_fields_size(read);
@@ -388,7 +388,7 @@ impl PartitionTable {
             return sizes.topic.into();
         }
         let name = self.topics.get(topic).and_then(|topic| topic.name.as_ref());
-        let name = name.map_or(0, |name| name.len() as u64);
-        u64::from(sizes.topic) + name + sizes.extra_length_bytes(name)
+        let name_len = name.map_or(0, |name| name.len() as u64);
+        u64::from(sizes.topic) + name_len + sizes.extra_length_bytes(name_len)
     }
 }

@@ -314,8 +314,8 @@ impl SessionIds {
 
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {
-        let (_, (found, key)) = self.find_bucket(id)?;
-        (found == id && id != 0).then_some(key)
+        let (_, (found_id, key)) = self.find_bucket(id)?;
+        (found_id == id && id != 0).then_some(key)
     }
 
     /// Inserts an id, which must be absent.
@@ -380,19 +380,19 @@ mod tests {
         #[test]
         fn ids_match_a_map_through_inserts_and_removals(
             operations in proptest::collection::vec((1_i32..60, any::<bool>()), 1..300),
-            factor in prop_oneof![Just(1), Just(1 << 25)],
+            id_stride in prop_oneof![Just(1), Just(1 << 25)],
         ) {
             let mut ids = SessionIds::default();
             let mut model = BTreeMap::new();
-            for (key, (id, is_new)) in (0_u32..).zip(operations) {
-                let id = id * factor;
-                if is_new && !model.contains_key(&id) {
+            for (key, (id, is_insert)) in (0_u32..).zip(operations) {
+                let id = id * id_stride;
+                if is_insert && !model.contains_key(&id) {
                     ids.insert(id, key);
                     model.insert(id, key);
                 } else if model.remove(&id).is_some() {
                     ids.remove(id);
                 }
-                for id in (0..60).chain([-1, i32::MIN]).map(|id: i32| id.wrapping_mul(factor)) {
+                for id in (0..60).chain([-1, i32::MIN]).map(|id: i32| id.wrapping_mul(id_stride)) {
                     prop_assert_eq!(ids.find(id), model.get(&id).copied());
                 }
                 prop_assert_eq!(ids.len, model.len());

@@ -80,6 +80,7 @@ pub(super) struct Shard {
     /// The number of sessions.
     pub(super) session_count: usize,
     pub(super) eviction_order: EvictionOrder,
+    /// The removed sessions whose pending fetch has not finished.
     detached: DetachedSessions,
 }
 
@@ -237,7 +238,7 @@ impl FetchCache {
         self.stats.partitions += u64::from(session.cached_size);
         self.stats.bytes += session.bytes;
         if self.config.limits.principal_sessions != u32::MAX {
-            *self.principals.entry(session.principal).or_insert(0) += 1;
+            *self.principal_session_counts.entry(session.principal).or_insert(0) += 1;
         }
         if let Some(shard) = self.shards.get_mut(session.id) {
             shard.session_count += 1;
@@ -287,7 +288,7 @@ impl FetchCache {
             }
             RemovalReason::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
         }
-        let half_capacity = self.config.shard_slots() / 2;
+        let half_capacity = self.config.shard_capacity() / 2;
         if let Some(shard) = self.shards.get_mut(session.id) {
             shard.session_count -= 1;
             shard.eviction_order.remove(session.id, session.eviction_key);
@@ -295,10 +296,10 @@ impl FetchCache {
                 shard.eviction_order.disable();
             }
         }
-        if let Some(count) = self.principals.get_mut(&session.principal) {
+        if let Some(count) = self.principal_session_counts.get_mut(&session.principal) {
             *count -= 1;
             if *count == 0 {
-                self.principals.remove(&session.principal);
+                self.principal_session_counts.remove(&session.principal);
             }
         }
         Some(session)

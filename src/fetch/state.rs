@@ -225,7 +225,7 @@ impl FetchCache {
                 return Err(StateError::DuplicateSession { session_id });
             }
             self.restore(session);
-            let capacity = self.config.shard_slots();
+            let capacity = self.config.shard_capacity();
             if let Some((shard, sessions)) = self.shards.index_and_session_count(session_id)
                 && sessions > capacity
             {

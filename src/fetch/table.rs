@@ -178,8 +178,8 @@ impl PartitionTable {
     ) -> Box<Self> {
         let partitions = request.topics.iter().map(|topic| topic.partitions.len()).sum();
         let mut table = closed_table.unwrap_or_else(|| {
-            let (by_id, topics) = (request.uses_topic_ids(), request.topics.len());
-            Box::new(Self::new(by_id, partitions, topics, seed))
+            let (uses_ids, topics) = (request.uses_topic_ids(), request.topics.len());
+            Box::new(Self::new(uses_ids, partitions, topics, seed))
         });
         table.clear(request.uses_topic_ids());
         table.entries.reserve_exact(partitions);
@@ -334,7 +334,7 @@ impl PartitionTable {
     }
 
     /// Removes the partitions that have no position in the order.
-    pub(super) fn remove_unordered(&mut self) {
+    pub(super) fn remove_unpositioned(&mut self) {
         let mut delta = TableDelta::default();
         for slot in (0..as_u32(self.entries.len())).map(Slot) {
             if self.entry(slot).is_some_and(|entry| entry.position == NIL) {
@@ -432,18 +432,18 @@ impl PartitionTable {
     /// The slot of a partition of this topic, whatever name the partition's topic was resolved to.
     pub(super) fn find_in_topic(&self, topic: u32, partition: i32) -> Option<Slot> {
         let Topic { run, hash, .. } = self.topics.get(topic)?;
-        let in_run = run.slot_of(partition).filter(|&slot| self.is_at(slot, topic, partition));
+        let in_run = run.slot_of(partition).filter(|&slot| self.slot_holds(slot, topic, partition));
         if in_run.is_some() || self.index.is_empty() {
             return in_run;
         }
         let hash = slot_hash(&self.hasher, *hash, partition);
-        let is_match = |&slot: &u32| self.is_at(Slot(slot), topic, partition);
+        let is_match = |&slot: &u32| self.slot_holds(Slot(slot), topic, partition);
         self.index.find(hash, is_match).map(|&slot| Slot(slot))
     }
 
     /// Whether a slot holds this partition of this topic, whatever name the topic was resolved to.
     #[inline]
-    pub(super) fn is_at(&self, slot: Slot, topic: u32, partition: i32) -> bool {
+    pub(super) fn slot_holds(&self, slot: Slot, topic: u32, partition: i32) -> bool {
         self.entry(slot).is_some_and(|entry| {
             entry.partition == partition && self.topics.is_same(entry.topic(), topic)
         })

@@ -136,10 +136,10 @@ pub(super) struct TopicTable {
 
 impl TopicTable {
     pub(super) fn new(uses_ids: bool, topics: usize) -> Self {
-        let indexed = if topics > LINEAR_SEARCH_MAX { topics } else { 0 };
+        let index_capacity = if topics > LINEAR_SEARCH_MAX { topics } else { 0 };
         Self {
             topics: Vec::with_capacity(topics),
-            index: HashTable::with_capacity(indexed),
+            index: HashTable::with_capacity(index_capacity),
             free_indexes: Vec::new(),
             unresolved: Vec::new(),
             uses_ids,
@@ -355,9 +355,9 @@ mod tests {
                 requested.push(PartitionRequest { partition, params });
             }
             let (run, rest) = requested.split_at(StridedRun::length(&requested));
-            let found = StridedRun::new(7, run);
+            let strided_run = StridedRun::new(7, run);
             for (slot, requested) in (7..).zip(run) {
-                prop_assert_eq!(found.slot_of(requested.partition), Some(Slot(slot)));
+                prop_assert_eq!(strided_run.slot_of(requested.partition), Some(Slot(slot)));
             }
             // Two non-negative partitions always form a run, unless they are equal.
             let is_single_partition = rest.first().is_none_or(|next| next.partition < 0 || next.partition == first);

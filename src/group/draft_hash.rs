@@ -62,7 +62,7 @@ impl fmt::Debug for DraftTopicHash {
 fn java_hash_code(bits: u128) -> i32 {
     let bytes = bits.to_be_bytes();
     let words = bytes.as_chunks().0.iter().map(|word| i32::from_be_bytes(*word));
-    words.fold(0, |sum, word| sum ^ word)
+    words.fold(0, |hash, word| hash ^ word)
 }
 
 fn hash_i32(value: i32) -> i64 {

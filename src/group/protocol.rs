@@ -30,7 +30,7 @@ use thiserror::Error;
 
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_bytes, put_count,
-    put_short_string,
+    try_put_string,
 };
 
 /// The highest version of subscriptions and assignments.
@@ -148,7 +148,7 @@ impl<'a> Subscription<'a> {
         out.extend_from_slice(&self.version.to_be_bytes());
         put_count(self.topics.len(), out);
         for topic in &self.topics {
-            put_short_string(Some(topic.as_bytes()), "a topic", out)?;
+            try_put_string(Some(topic.as_bytes()), "a topic", out)?;
         }
         put_bytes(self.user_data, out);
         if self.version >= 1 {
@@ -158,7 +158,7 @@ impl<'a> Subscription<'a> {
             out.extend_from_slice(&self.generation.to_be_bytes());
         }
         if self.version >= 3 {
-            put_short_string(self.rack_id.map(Text::as_bytes), "a rack id", out)?;
+            try_put_string(self.rack_id.map(Text::as_bytes), "a rack id", out)?;
         }
         Ok(())
     }
@@ -225,7 +225,7 @@ fn put_partitions(
 ) -> Result<(), TextTooLong> {
     put_count(topics.len(), out);
     for topic in topics {
-        put_short_string(Some(topic.topic.as_bytes()), "a topic", out)?;
+        try_put_string(Some(topic.topic.as_bytes()), "a topic", out)?;
         put_count(topic.partitions.len(), out);
         for partition in topic.partitions {
             out.extend_from_slice(&partition.to_be_bytes());

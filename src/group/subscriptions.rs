@@ -13,7 +13,7 @@ use tracing::debug;
 use super::name_order::compare_names;
 use super::topic_hash::{BrokerFilter, MetadataHash, TopicHash, TopicHasher};
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::sort::sort;
 use crate::topic::TopicName;
 
@@ -31,8 +31,8 @@ use crate::topic::TopicName;
 /// racks of its brokers change, or when its last group leaves.
 #[derive(Clone, Debug)]
 pub struct Subscriptions {
-    topics: Registry<Topic>,
-    groups: Registry<Group>,
+    topics: NamedSlab<Topic>,
+    groups: NamedSlab<Group>,
     hasher: TopicHasher,
     /// The metadata image's offset at the last update.
     offset: i64,
@@ -132,7 +132,7 @@ impl Named for Topic {
 
 /// Whether a topic's cached hash is dropped or kept when its last group unsubscribes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum UnusedHash {
+pub(super) enum HashRetention {
     Dropped,
     Kept,
 }
@@ -142,8 +142,8 @@ impl Subscriptions {
     /// tables.
     pub fn new(hash_seed: u64) -> Self {
         Self {
-            topics: Registry::new(hash_seed),
-            groups: Registry::new(hash_seed),
+            topics: NamedSlab::new(hash_seed),
+            groups: NamedSlab::new(hash_seed),
             hasher: TopicHasher::new(),
             offset: i64::MIN,
             hash_count: 0,
@@ -160,14 +160,14 @@ impl Subscriptions {
     /// not in the order of their UTF-16 code units, which for legal names is the order of their
     /// bytes, also O(n log n) comparisons. A change costs O(log groups) for each topic.
     pub fn subscribe<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
-        self.replace(group, topics, UnusedHash::Dropped);
+        self.replace(group, topics, HashRetention::Dropped);
     }
 
     /// Like [`subscribe`](Self::subscribe), but restores an earlier subscription after a failed
     /// write. As in Kafka, the hashes of topics that only the rolled-back subscription had are kept
     /// until those topics change, because the member will retry.
     pub fn roll_back<T: AsRef<str>>(&mut self, group: &str, topics: impl IntoIterator<Item = T>) {
-        self.replace(group, topics, UnusedHash::Kept);
+        self.replace(group, topics, HashRetention::Kept);
     }
 
     /// Removes a group that is empty or deleted, or whose shard moved to another coordinator. O(its
@@ -200,7 +200,7 @@ impl Subscriptions {
         hash_input.clear();
         let mut is_cacheable = true;
         for &topic in &group.topics {
-            let Some(topic) = topics.occupied_mut(topic) else { continue };
+            let Some(topic) = topics.existing_mut(topic) else { continue };
             let lookup = match topic.lookup {
                 TopicLookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
                 lookup => lookup,
@@ -289,7 +289,7 @@ impl Subscriptions {
     /// Invalidates a topic's cached hash, and adds its groups to `affected`.
     fn invalidate(&mut self, key: u32) {
         let Self { topics, groups, affected, update_id, .. } = self;
-        let Some(topic) = topics.occupied_mut(key) else { return };
+        let Some(topic) = topics.existing_mut(key) else { return };
         topic.lookup = TopicLookup::NotCached;
         for &group in &topic.groups {
             if let Some(entry) = groups.get_mut(group).filter(|it| it.update_id != *update_id) {
@@ -371,11 +371,11 @@ impl Subscriptions {
         group: &str,
         name: &str,
         is_subscribed: bool,
-        unused_hash: UnusedHash,
+        retention: HashRetention,
     ) {
         let key = self.groups.find_or_insert(group, || Group::new(group));
         let Self { groups, topics, .. } = self;
-        let Some(entry) = groups.occupied_mut(key) else { return };
+        let Some(entry) = groups.existing_mut(key) else { return };
         let name_of = |topic| topics.get(topic).map_or("", Named::name);
         let mut removed = None;
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
@@ -400,7 +400,7 @@ impl Subscriptions {
             groups.remove(key);
         }
         if let Some(topic) = removed {
-            self.unsubscribe(key, topic, unused_hash);
+            self.unsubscribe(key, topic, retention);
         }
     }
 
@@ -420,7 +420,7 @@ impl Subscriptions {
         &mut self,
         group: &str,
         topics: impl IntoIterator<Item = T>,
-        unused_hash: UnusedHash,
+        retention: HashRetention,
     ) {
         let mut new_topics = mem::take(&mut self.new_topics);
         new_topics.clear();
@@ -430,17 +430,17 @@ impl Subscriptions {
         }
         new_topics.sort_unstable_by(|&a, &b| compare_by_name(&self.topics, a, b));
         new_topics.dedup();
-        self.set_topics(group, &new_topics, unused_hash);
+        self.set_topics(group, &new_topics, retention);
         self.new_topics = new_topics;
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn set_topics(&mut self, group: &str, new_topics: &[u32], unused_hash: UnusedHash) {
+    fn set_topics(&mut self, group: &str, new_topics: &[u32], retention: HashRetention) {
         if new_topics.is_empty() && self.groups.find(group).is_none() {
             return;
         }
         let key = self.groups.find_or_insert(group, || Group::new(group));
-        let Some(entry) = self.groups.occupied_mut(key) else { return };
+        let Some(entry) = self.groups.existing_mut(key) else { return };
         if entry.topics == new_topics {
             return;
         }
@@ -450,7 +450,7 @@ impl Subscriptions {
         for old in old_topics {
             while rest.next_if(|&new| compare_by_name(&self.topics, new, old).is_lt()).is_some() {}
             if rest.next_if_eq(&old).is_none() {
-                self.unsubscribe(key, old, unused_hash);
+                self.unsubscribe(key, old, retention);
             }
         }
         for &topic in new_topics {
@@ -463,10 +463,10 @@ impl Subscriptions {
         }
     }
 
-    fn unsubscribe(&mut self, group: u32, topic: u32, unused_hash: UnusedHash) {
-        let Some(entry) = self.topics.occupied_mut(topic) else { return };
+    fn unsubscribe(&mut self, group: u32, topic: u32, retention: HashRetention) {
+        let Some(entry) = self.topics.existing_mut(topic) else { return };
         entry.groups.remove(&group);
-        let is_kept = unused_hash == UnusedHash::Kept && entry.hash().is_some();
+        let is_kept = retention == HashRetention::Kept && entry.hash().is_some();
         if entry.groups.is_empty() && !is_kept {
             self.topics.remove(topic);
         }
@@ -516,7 +516,7 @@ impl Subscriptions {
 }
 
 /// Compares two topics by name.
-fn compare_by_name(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
+fn compare_by_name(topics: &NamedSlab<Topic>, a: u32, b: u32) -> Ordering {
     let name = |key| topics.get(key).map_or("", Named::name);
     compare_names(name(a), name(b))
 }

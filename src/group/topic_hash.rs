@@ -281,7 +281,7 @@ struct Rack {
 /// Caches the racks of brokers while they do not change. A rack's key is its index in `racks`.
 #[derive(Clone, Debug, Default)]
 struct RackCache {
-    of_broker: HashMap<i32, Option<usize>, FixedState>,
+    by_broker: HashMap<i32, Option<usize>, FixedState>,
     racks: Vec<Rack>,
     /// Keys of `racks` in the order of their names.
     by_name: Vec<usize>,
@@ -297,7 +297,7 @@ struct RackCache {
 impl RackCache {
     const fn new() -> Self {
         Self {
-            of_broker: HashMap::with_hasher(FixedState::with_seed(0)),
+            by_broker: HashMap::with_hasher(FixedState::with_seed(0)),
             racks: Vec::new(),
             by_name: Vec::new(),
             names: String::new(),
@@ -309,7 +309,7 @@ impl RackCache {
 
     /// Removes every rack, and keeps the memory.
     fn clear(&mut self) {
-        self.of_broker.clear();
+        self.by_broker.clear();
         self.racks.clear();
         self.by_name.clear();
         self.names.clear();
@@ -321,11 +321,11 @@ impl RackCache {
     /// The key of a broker's rack. The image is read once for each broker.
     #[inline]
     fn rack_key(&mut self, broker: i32, image: &(impl MetadataImage + ?Sized)) -> Option<usize> {
-        if let Some(&rack) = self.of_broker.get(&broker) {
+        if let Some(&rack) = self.by_broker.get(&broker) {
             return rack;
         }
         let rack = image.rack(broker).map(|name| self.intern(name));
-        self.of_broker.insert(broker, rack);
+        self.by_broker.insert(broker, rack);
         rack
     }
 

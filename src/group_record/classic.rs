@@ -6,7 +6,7 @@ use super::error::GroupRecordError;
 use super::read_version;
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_bytes, put_compact_bytes,
-    put_compact_count, put_count, put_short_string, put_uvarint,
+    put_compact_count, put_count, put_uvarint, try_put_string,
 };
 use crate::time::Timestamp;
 
@@ -199,5 +199,5 @@ fn put_string(
         put_compact_bytes(string, out);
         return Ok(());
     }
-    put_short_string(string, field, out)
+    try_put_string(string, field, out)
 }

@@ -79,9 +79,9 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         out.extend_from_slice(&self.rebalance_timeout_ms.to_be_bytes());
         put_nullable_string(self.assignor, out);
         // As in Kafka, null is written, and the default (empty) struct is omitted.
-        let is_written = self.classic != Some(ClassicMemberMetadata::default());
-        put_uvarint(u32::from(is_written), out);
-        if is_written {
+        let has_tagged_field = self.classic != Some(ClassicMemberMetadata::default());
+        put_uvarint(u32::from(has_tagged_field), out);
+        if has_tagged_field {
             put_tagged_field_with(0, out, |out| match &self.classic {
                 None => put_uvarint(NULL_MARKER, out),
                 Some(classic) => classic.put(out),
@@ -163,9 +163,9 @@ impl ConsumerGroupTargetAssignmentMetadataValue {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
         out.extend_from_slice(&self.epoch.to_be_bytes());
-        let is_written = self.time != Timestamp::default();
-        put_uvarint(u32::from(is_written), out);
-        if is_written {
+        let has_tagged_field = self.time != Timestamp::default();
+        put_uvarint(u32::from(has_tagged_field), out);
+        if has_tagged_field {
             put_tagged_field(0, &self.time.as_millis().to_be_bytes(), out);
         }
     }
@@ -201,9 +201,9 @@ impl AssignedPartitions<'_> {
     fn put(&self, has_epochs: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(self.topic_id.as_bytes());
         put_int32_array(&self.partitions, out);
-        let is_written = has_epochs && !self.epochs.is_empty();
-        put_uvarint(u32::from(is_written), out);
-        if is_written {
+        let has_tagged_field = has_epochs && !self.epochs.is_empty();
+        put_uvarint(u32::from(has_tagged_field), out);
+        if has_tagged_field {
             put_tagged_field_with(0, out, |out| put_int32_array(&self.epochs, out));
         }
     }

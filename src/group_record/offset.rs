@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::error::GroupRecordError;
 use crate::codec::{
-    Reader, Text, TextTooLong, put_compact_bytes, put_compact_count, put_short_string,
+    Reader, Text, TextTooLong, put_compact_bytes, put_compact_count, try_put_string,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicId;
@@ -51,10 +51,10 @@ impl<'a> OffsetCommitKey<'a> {
         self.put(out)
     }
 
-    /// Appends the key to `out`, without the type.
+    /// Appends the key to `out`, without the record type.
     pub(super) fn put(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
-        put_short_string(Some(self.group_id.as_bytes()), "a group id", out)?;
-        put_short_string(Some(self.topic.as_bytes()), "a topic", out)?;
+        try_put_string(Some(self.group_id.as_bytes()), "a group id", out)?;
+        try_put_string(Some(self.topic.as_bytes()), "a topic", out)?;
         out.extend_from_slice(&self.partition.to_be_bytes());
         Ok(())
     }
@@ -122,7 +122,7 @@ impl<'a> OffsetCommitValue<'a> {
         if version >= LEADER_EPOCH_VERSION {
             out.extend_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
         }
-        put_short_string(Some(self.metadata.as_bytes()), "metadata", out)
+        try_put_string(Some(self.metadata.as_bytes()), "metadata", out)
             .inspect_err(|_| out.truncate(start))?;
         out.extend_from_slice(&self.commit_time.as_millis().to_be_bytes());
         if version == EXPIRE_TIME_VERSION {
@@ -208,7 +208,7 @@ impl PartitionFields {
     /// Overwrites these fields in an encoded record. `bytes` spans the last 4 bytes of the key and
     /// the first 14 bytes of the value. `version` is the version of the value.
     #[inline]
-    pub(crate) fn replace(&self, version: i16, bytes: &mut [u8; 18]) {
+    pub(crate) fn overwrite(&self, version: i16, bytes: &mut [u8; 18]) {
         bytes[..4].copy_from_slice(&self.partition.to_be_bytes());
         bytes[6..14].copy_from_slice(&self.offset.to_be_bytes());
         if version >= LEADER_EPOCH_VERSION {

@@ -11,7 +11,7 @@ use super::consumer::{
 use super::error::GroupRecordError;
 use super::offset::{self, OffsetCommitKey, OffsetCommitValue};
 use super::value::ConsumerGroupMetadataValue;
-use crate::codec::{Reader, Text, TextTooLong, put_short_string};
+use crate::codec::{Reader, Text, TextTooLong, try_put_string};
 
 /// The record types, which are the first field of a key.
 const LEGACY_OFFSET_COMMIT: i16 = 0;
@@ -289,9 +289,8 @@ impl<'a> GroupRecord<'a> {
             Self::StreamsGroupMetadata { .. } => (STREAMS_GROUP_METADATA, None),
         };
         out.extend_from_slice(&key_type.to_be_bytes());
-        put_short_string(Some(self.group_id().as_bytes()), "a group id", out)?;
-        key_suffix
-            .map_or(Ok(()), |(text, field)| put_short_string(Some(text.as_bytes()), field, out))
+        try_put_string(Some(self.group_id().as_bytes()), "a group id", out)?;
+        key_suffix.map_or(Ok(()), |(text, field)| try_put_string(Some(text.as_bytes()), field, out))
     }
 
     /// Appends the value to `out`, in the version that Kafka writes. Returns whether a value was

@@ -40,8 +40,8 @@
 //! use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, VoterSet};
 //!
 //! // The operator formats the nodes of a new quorum with the initial voters.
-//! let option = "1@a:9093:AAAAAAAAAAcAAAAAAAAAZQ,2@b:9093:AAAAAAAAAAcAAAAAAAAAyQ";
-//! let initial_voters: DynamicVoters = option.parse()?;
+//! let cli_argument = "1@a:9093:AAAAAAAAAAcAAAAAAAAAZQ,2@b:9093:AAAAAAAAAAcAAAAAAAAAyQ";
+//! let initial_voters: DynamicVoters = cli_argument.parse()?;
 //! let voters = initial_voters.to_voter_set(&ListenerName::new("CONTROLLER"));
 //! let now = Timestamp::from_millis(1_000);
 //! let header = SnapshotHeader {
@@ -50,8 +50,8 @@
 //!     voters: Some(voters.clone()),
 //! };
 //! let mut checkpoint = Vec::new();
-//! let next = encode_snapshot_header(&header, 0, now, &mut checkpoint)?;
-//! encode_snapshot_footer(next, 0, now, &mut checkpoint)?;
+//! let next_offset = encode_snapshot_header(&header, 0, now, &mut checkpoint)?;
+//! encode_snapshot_footer(next_offset, 0, now, &mut checkpoint)?;
 //!
 //! // A node starts: it reads the control records of its latest snapshot and of its log.
 //! let mut log = ControlLog::new(VoterSet::empty());

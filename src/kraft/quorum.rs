@@ -29,7 +29,7 @@ pub struct QuorumState {
     pub(super) generation: u64,
 }
 
-/// The result of a state transition.
+/// The result of a state transition of the quorum state, such as to `Follower`.
 #[derive(Debug)]
 #[must_use]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
@@ -231,6 +231,7 @@ impl QuorumState {
     /// # Errors
     ///
     /// The epoch is too low.
+    #[doc(alias = "transitionToUnattached")]
     pub fn become_unattached(
         &mut self,
         epoch: i32,
@@ -381,6 +382,7 @@ impl QuorumState {
     /// # Errors
     ///
     /// The replica is not a voter, is the leader, or is already prospective.
+    #[doc(alias = "transitionToProspective")]
     pub fn become_prospective(
         &mut self,
         log: LogVoters<'_>,
@@ -409,6 +411,7 @@ impl QuorumState {
     /// # Errors
     ///
     /// The replica is not a voter or not prospective, or there is no next epoch.
+    #[doc(alias = "transitionToCandidate")]
     pub fn become_candidate(
         &mut self,
         log: LogVoters<'_>,
@@ -435,6 +438,7 @@ impl QuorumState {
     /// # Errors
     ///
     /// The replica is not a voter, not a candidate, or not elected.
+    #[doc(alias = "transitionToLeader")]
     pub fn become_leader(
         &mut self,
         epoch_start_offset: i64,
@@ -472,6 +476,7 @@ impl QuorumState {
     ///
     /// The epoch is too low, `leader_endpoints` is empty or has no more entries than the follower
     /// already knows, or the leader is the replica itself.
+    #[doc(alias = "transitionToFollower")]
     pub fn become_follower(
         &mut self,
         epoch: i32,
@@ -518,6 +523,7 @@ impl QuorumState {
     /// # Errors
     ///
     /// The replica is not the leader.
+    #[doc(alias = "transitionToResigned")]
     pub fn become_resigned(
         &mut self,
         preferred_successors: Vec<ReplicaKey>,
@@ -629,7 +635,7 @@ fn new_follower(
     now: Monotonic,
 ) -> Follower {
     let fetch_timeout_ms = i64::from(config.fetch_timeout_ms);
-    let update_period = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_PERIOD_MULTIPLIER);
+    let period_ms = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_PERIOD_MULTIPLIER);
     Follower {
         epoch,
         leader_id,
@@ -642,7 +648,7 @@ fn new_follower(
         has_updated_leader: false,
         fetch_timeout_ms,
         fetch_timer: Timer::new(fetch_timeout_ms, now),
-        update_voter_timer: Timer::new(update_period, now),
+        update_voter_timer: Timer::new(period_ms, now),
     }
 }
 

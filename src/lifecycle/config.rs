@@ -99,8 +99,9 @@ impl Registration {
         let is_listed = |name: &str| self.features.iter().any(|feature| &*feature.name == name);
         let unsupported_listed = self.features.iter().filter_map(|feature| {
             let level = image.feature(&feature.name);
-            let is_in_image = &*feature.name != KRAFT_VERSION && image.metadata_version().is_some();
-            (is_in_image && !feature.levels.contains(&level)).then_some((&*feature.name, level))
+            // The image has no level of `kraft.version`, and no levels before `metadata.version`.
+            let is_checked = &*feature.name != KRAFT_VERSION && image.metadata_version().is_some();
+            (is_checked && !feature.levels.contains(&level)).then_some((&*feature.name, level))
         });
         unsupported_listed.chain(image.features().filter(|(name, _)| !is_listed(name))).collect()
     }

@@ -99,10 +99,10 @@ impl CleanShutdown {
 
     /// Parses the file. Returns `None` for a corrupt file, which counts as an unclean shutdown.
     pub fn parse(content: &str) -> Option<Self> {
-        let members = content.trim().strip_prefix('{')?.strip_suffix('}')?;
+        let fields = content.trim().strip_prefix('{')?.strip_suffix('}')?;
         let get = |key: &str| {
-            let mut members = members.split(',').filter_map(|member| member.split_once(':'));
-            members.rfind(|(name, _)| name.trim() == key)?.1.trim().parse::<i64>().ok()
+            let mut fields = fields.split(',').filter_map(|field| field.split_once(':'));
+            fields.rfind(|(name, _)| name.trim() == key)?.1.trim().parse::<i64>().ok()
         };
         get("\"version\"").filter(|&version| version == 0)?;
         Some(Self { broker_epoch: get("\"brokerEpoch\"").filter(|&epoch| epoch >= 0)? })

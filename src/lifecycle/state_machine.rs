@@ -32,6 +32,7 @@ pub struct BrokerLifecycle {
     epoch: Option<i64>,
     is_registered: bool,
     is_ready: bool,
+    /// Whether a heartbeat response has arrived since the controlled shutdown began.
     has_shutdown_response: bool,
     /// Whether a request became due while another was in flight. The next request is then sent
     /// without a delay.
@@ -228,6 +229,7 @@ impl BrokerLifecycle {
     }
 
     /// Reports that the broker is ready to be unfenced.
+    #[doc(alias = "setReadyToUnfence")]
     pub fn ready(&mut self, now: Monotonic) {
         self.is_ready = true;
         self.schedule_request(0, now);
@@ -270,6 +272,7 @@ impl BrokerLifecycle {
     /// Begins a controlled shutdown. A broker that is not running yet shuts down at once.
     ///
     /// There is no timeout: Kafka calls [`close`](Self::close) after five minutes.
+    #[doc(alias = "beginControlledShutdown")]
     pub fn shut_down(&mut self, now: Monotonic) {
         match self.state {
             BrokerState::Running => {
@@ -357,7 +360,7 @@ impl BrokerLifecycle {
         let mut offline_directories: Vec<_> =
             self.offline_directories.iter().map(|it| it.id).collect();
         sort(&mut offline_directories);
-        let has_cordoning =
+        let reports_cordoned =
             self.state > BrokerState::Starting && self.metadata_version >= MV_CORDONING;
         let heartbeat = Heartbeat {
             broker_id: self.config.registration.broker_id,
@@ -366,7 +369,7 @@ impl BrokerLifecycle {
             want_fence: !self.is_ready,
             want_shut_down: self.state == BrokerState::PendingControlledShutdown,
             offline_directories,
-            cordoned_directories: has_cordoning.then(|| self.cordoned_directories.clone()),
+            cordoned_directories: reports_cordoned.then(|| self.cordoned_directories.clone()),
         };
         self.stats.heartbeats += 1;
         self.in_flight =

@@ -142,6 +142,7 @@ impl BrokerRegistration {
     }
 
     /// Whether a replica in this directory is online. Kafka: `hasOnlineDir`.
+    #[doc(alias = "hasOnlineDir")]
     pub fn is_online(&self, directory: LogDirectoryId) -> bool {
         match directory {
             LogDirectoryId::MIGRATING | LogDirectoryId::UNASSIGNED => true,

@@ -193,6 +193,7 @@ impl Topic {
     }
 }
 
+/// A change of only the broker's fencing state: `fenced` is 1 to fence it, and -1 to unfence it.
 fn fencing_change(
     broker_id: i32,
     broker_epoch: i64,

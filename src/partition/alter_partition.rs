@@ -57,7 +57,7 @@ pub struct IsrMember {
     pub broker_epoch: i64,
 }
 
-/// The state of a partition after the controller has accepted a proposal.
+/// The ISR and epochs of a partition after the controller has accepted its `AlterPartition`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct AcceptedIsr {
@@ -160,8 +160,8 @@ impl Partition {
     /// Applies the controller's result for the pending ISR change. Returns whether to retry it.
     ///
     /// If the result does not show whether the controller applied the change, the change stays
-    /// pending until a newer registration arrives. Meanwhile the high watermark keeps waiting for
-    /// the maximal ISR.
+    /// pending until a newer `PartitionRegistration` arrives. Meanwhile the high watermark keeps
+    /// waiting for the maximal ISR.
     fn resolve_isr_change(
         &mut self,
         result: Result<AcceptedIsr, ErrorCode>,

@@ -60,8 +60,8 @@ impl LeaderState {
     /// Whether the ISR is smaller than `min.insync.replicas`, capped at the number of replicas.
     #[inline]
     pub(super) fn is_under_min_isr(&self, min_insync_replicas: u32) -> bool {
-        let isr = 1 + self.followers.iter().filter(|follower| follower.is_in_isr).count();
-        isr < (min_insync_replicas as usize).min(1 + self.followers.len())
+        let isr_size = 1 + self.followers.iter().filter(|follower| follower.is_in_isr).count();
+        isr_size < (min_insync_replicas as usize).min(1 + self.followers.len())
     }
 
     /// The smallest log start offset of the live replicas, in the ISR or not.

@@ -178,14 +178,14 @@ impl LogState {
     pub(super) fn truncate(&mut self, offset: i64, changes: &mut Changes) {
         debug_assert!((0..=self.end_offset).contains(&offset));
         changes.leader_epochs |= self.epochs.truncate_from_end(offset);
-        self.set_bounds(self.start_offset.min(offset), offset, changes);
+        self.truncate_to_range(self.start_offset.min(offset), offset, changes);
     }
 
     /// Removes all records. The empty log starts at `offset`.
     pub(super) fn truncate_fully(&mut self, offset: i64, changes: &mut Changes) {
         changes.leader_epochs |= self.epochs.latest().is_some();
         self.epochs.clear();
-        self.set_bounds(offset, offset, changes);
+        self.truncate_to_range(offset, offset, changes);
     }
 
     /// Empties a log that was truncated to the leader's log start offset or below: the log start
@@ -200,7 +200,7 @@ impl LogState {
         self.truncate(offset, changes);
     }
 
-    fn set_bounds(&mut self, start_offset: i64, end_offset: i64, changes: &mut Changes) {
+    fn truncate_to_range(&mut self, start_offset: i64, end_offset: i64, changes: &mut Changes) {
         changes.truncated = true;
         changes.log_start_offset |= start_offset != self.start_offset;
         (self.start_offset, self.end_offset) = (start_offset, end_offset);

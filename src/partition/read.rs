@@ -48,6 +48,7 @@ pub struct ConsumerFetch<'a> {
 /// The response for one partition of a `Fetch` request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "LogReadResult")]
 pub struct FetchRead {
     /// The high watermark before this fetch.
     pub high_watermark: i64,

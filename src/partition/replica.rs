@@ -158,9 +158,9 @@ impl RemoteReplica {
     /// Whether the controller would accept the follower into the ISR (KIP-841, KIP-903).
     #[inline]
     pub(super) fn is_isr_eligible(&self, broker: &Broker) -> bool {
-        let is_registered = |epoch| [NO_BROKER_EPOCH, epoch].contains(&self.broker_epoch);
+        let matches_epoch = |epoch| [NO_BROKER_EPOCH, epoch].contains(&self.broker_epoch);
         self.log_end_offset != UNKNOWN_OFFSET
             && !broker.is_shutting_down
-            && broker.alive_epoch.is_some_and(is_registered)
+            && broker.alive_epoch.is_some_and(matches_epoch)
     }
 }

@@ -47,7 +47,7 @@ impl Acks {
 /// nothing.
 ///
 /// Until it is passed to [`ReplicaManager::appended`] or [`ReplicaManager::duplicate`], do not
-/// begin another append to the partition or apply a registration to the partition. Holding the
+/// begin another append to the partition or apply a partition registration to it. Holding the
 /// log's lock ensures this.
 #[derive(Debug)]
 #[must_use = "pass it to `appended` once the records are in the log"]

@@ -23,6 +23,7 @@ use crate::transaction_version::TransactionVersion;
 /// unchanged.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
+#[doc(alias = "ProducerAppendInfo")]
 pub struct Append {
     pub(super) origin: Origin,
     pub(super) guard: Option<Guard>,
@@ -155,7 +156,7 @@ pub(super) struct PackedBatch {
     timestamp: i64,
     /// Data: the base sequence. Marker: the coordinator epoch.
     sequence_or_epoch: i32,
-    /// The slot of the producer, or [`NO_SLOT`].
+    /// The producer's index in the producer table, or [`NO_SLOT`].
     slot: u32,
     epoch: i16,
     kind: BatchKind,
@@ -169,6 +170,7 @@ enum BatchKind {
     NonTransactional,
     Transactional,
     Marker(MarkerKind),
+    /// A control batch whose marker record the log cleaner has removed.
     EmptiedMarker,
 }
 
@@ -282,7 +284,7 @@ impl MultiBatchBuffer {
     pub(super) fn push(&mut self, packed: &PackedBatch, committed: &ProducerEntry) {
         let (id, batch, slot, verification_guard) =
             (packed.producer_id, packed.batch(), packed.slot(), packed.verification_guard);
-        let at = *self.by_id.entry(id).or_insert_with(|| {
+        let index = *self.by_id.entry(id).or_insert_with(|| {
             self.producers.push(UpdatedProducer {
                 id,
                 slot,
@@ -292,7 +294,7 @@ impl MultiBatchBuffer {
             self.new_producers += usize::from(slot.is_none());
             self.producers.len() - 1
         });
-        let Some(producer) = self.producers.get_mut(at) else {
+        let Some(producer) = self.producers.get_mut(index) else {
             return;
         };
         producer.verification_guard = verification_guard.or(producer.verification_guard);

@@ -79,6 +79,7 @@ pub enum Content {
     clippy::exhaustive_structs,
     reason = "the fields of Kafka's LogOffsetMetadata, without the offset"
 )]
+#[doc(alias = "LogOffsetMetadata")]
 pub struct Position {
     /// The base offset of the segment.
     pub segment_base_offset: i64,
@@ -146,7 +147,8 @@ pub const MAX_SEQUENCE: i32 = i32::MAX;
 /// offset commit.
 pub const NO_SEQUENCE: i32 = -1;
 
-/// The sequence `delta` records after `sequence`, for a `delta` of 0 and above. Never panics.
+/// The sequence number `delta` records after `sequence`, for a `delta` of 0 and above. Never
+/// panics.
 ///
 /// ```
 /// use kafka_coordination::producer::{MAX_SEQUENCE, increment};
@@ -154,13 +156,16 @@ pub const NO_SEQUENCE: i32 = -1;
 /// assert_eq!(increment(5, 5), 10);
 /// assert_eq!(increment(MAX_SEQUENCE - 10, 20), 9);
 /// ```
+#[doc(alias = "incrementSequence")]
 pub const fn increment(sequence: i32, delta: i32) -> i32 {
     sequence.wrapping_add(delta) & MAX_SEQUENCE
 }
 
-/// The sequence `delta` records before `sequence`, for a `delta` of 0 and above. Never panics.
+/// The sequence number `delta` records before `sequence`, for a `delta` of 0 and above. Never
+/// panics.
 ///
 /// `decrement(-1, 0)` is 2147483647, as in Kafka. No validation depends on it.
+#[doc(alias = "decrementSequence")]
 pub const fn decrement(sequence: i32, delta: i32) -> i32 {
     sequence.wrapping_sub(delta) & MAX_SEQUENCE
 }
@@ -180,7 +185,7 @@ pub const fn follows(last: i32, next: i32) -> bool {
     next == last + 1
 }
 
-/// Compares two sequences with wrap-around: `one` is less if it is 1 to 2^30 records before
+/// Compares two sequence numbers with wrap-around: `one` is less if it is 1 to 2^30 records before
 /// `other`. -1 is less than every sequence.
 ///
 /// Deviation: Kafka compares plain integers. If a producer has a pending batch on each side of the

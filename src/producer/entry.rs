@@ -91,6 +91,7 @@ impl ProducerEntry {
     }
 
     /// The last five batches of this epoch.
+    #[doc(alias = "batchMetadata")]
     pub const fn window(&self) -> &BatchWindow {
         &self.window
     }

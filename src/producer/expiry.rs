@@ -103,7 +103,7 @@ impl ProducerStates {
     /// Records a change of a producer's timestamp in the eviction heap. `previous` is
     /// [`NEVER_EXPIRES`] for a new producer.
     #[inline]
-    pub(super) fn track_timestamp(&mut self, producer_id: i64, previous: i64, timestamp: i64) {
+    pub(super) fn update_eviction_heap(&mut self, producer_id: i64, previous: i64, timestamp: i64) {
         if let Some(eviction_heap) = &mut self.eviction_heap
             && timestamp < previous
         {

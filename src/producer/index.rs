@@ -173,8 +173,8 @@ pub(super) struct PagedVec<T> {
 
 impl<T: Copy> PagedVec<T> {
     pub(super) fn with_capacity(elements: usize) -> Self {
-        let full = elements / PAGE_LEN;
-        let mut pages: Vec<_> = (0..full).map(|_| Vec::with_capacity(PAGE_LEN)).collect();
+        let full_pages = elements / PAGE_LEN;
+        let mut pages: Vec<_> = (0..full_pages).map(|_| Vec::with_capacity(PAGE_LEN)).collect();
         if !elements.is_multiple_of(PAGE_LEN) {
             pages.push(Vec::with_capacity(elements % PAGE_LEN));
         }
@@ -226,7 +226,7 @@ mod tests {
         /// range, so that probing wraps around.
         #[test]
         fn index_matches_a_btree_map(
-            steps in prop::collection::vec((0_u32..3, any::<bool>(), 0_u32..40), 0..300),
+            operations in prop::collection::vec((0_u32..3, any::<bool>(), 0_u32..40), 0..300),
         ) {
             let hash_of = |slot: u32| match slot % 5 {
                 0 => u32::MAX - slot / 10,
@@ -234,10 +234,10 @@ mod tests {
                 _ => slot.wrapping_mul(0x9e37_79b9),
             };
             let (mut index, mut map) = (SlotIndex::default(), BTreeMap::new());
-            for (step, is_high, slot) in steps {
-                let slot = if is_high { slot + 1000 } else { slot };
+            for (operation, is_high_slot, slot) in operations {
+                let slot = if is_high_slot { slot + 1000 } else { slot };
                 let hash = hash_of(slot % 1000);
-                match step {
+                match operation {
                     0 => {
                         index.remove(hash, slot);
                         map.remove(&slot);

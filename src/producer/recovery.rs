@@ -108,6 +108,7 @@ impl ProducerStates {
     /// renames the snapshot file to
     /// [`deleted_snapshot_file_name`](super::deleted_snapshot_file_name) at once and deletes it
     /// later (KAFKA-12964).
+    #[doc(alias = "removeAndMarkSnapshotForDeletion")]
     pub fn forget_snapshot(&mut self, offset: i64) -> bool {
         self.snapshots.remove(offset)
     }
@@ -244,7 +245,7 @@ impl ProducerStates {
             });
         }
         let expiry_cutoff = self.expiry_cutoff(now);
-        let is_expired = |timestamp| expiry_cutoff.is_some_and(|last| timestamp <= last);
+        let is_expired = |timestamp| expiry_cutoff.is_some_and(|cutoff| timestamp <= cutoff);
         let expired = table.count_where(is_expired);
 
         self.clear(offset);
@@ -513,6 +514,7 @@ impl Snapshots {
     }
 
     /// The offset of the snapshot that was written or loaded last.
+    #[doc(alias = "lastSnapOffset")]
     pub const fn last_taken(&self) -> i64 {
         self.last_taken
     }
@@ -553,8 +555,9 @@ impl Snapshots {
         let mut base_offsets: Vec<_> = segments.into_iter().collect();
         sort(&mut base_offsets);
         let is_stray = |offset: &i64| base_offsets.binary_search(offset).is_err();
-        let stray = self.iter().rev().find(is_stray);
-        let kept = stray.filter(|offset| base_offsets.last().is_none_or(|last| offset > last));
+        let highest_stray = self.iter().rev().find(is_stray);
+        let kept =
+            highest_stray.filter(|offset| base_offsets.last().is_none_or(|last| offset > last));
         self.remove_all(|offset| is_stray(&offset) && Some(offset) != kept)
     }
 }

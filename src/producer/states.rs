@@ -366,7 +366,7 @@ impl ProducerStates {
             let change = entry.apply(batch);
             let last_seen = expiry_timestamp(&self.config, entry, now);
             let previous = mem::replace(timestamp, last_seen);
-            self.track_timestamp(batch.producer_id, previous, last_seen);
+            self.update_eviction_heap(batch.producer_id, previous, last_seen);
             change
         } else {
             if self.excess_producers(1) > 0 {
@@ -381,7 +381,7 @@ impl ProducerStates {
             if !self.table.insert(batch.producer_id, &entry, timestamp) {
                 return Err(CommitError);
             }
-            self.track_timestamp(batch.producer_id, NEVER_EXPIRES, timestamp);
+            self.update_eviction_heap(batch.producer_id, NEVER_EXPIRES, timestamp);
             change
         };
         match change {
@@ -416,7 +416,7 @@ impl ProducerStates {
                 *entry = updated.entry;
                 let last_seen = expiry_timestamp(&self.config, entry, now);
                 let previous = mem::replace(timestamp, last_seen);
-                self.track_timestamp(updated.id, previous, last_seen);
+                self.update_eviction_heap(updated.id, previous, last_seen);
             }
         }
         // Evict only now: eviction moves producers to other slots, which invalidates the buffered
@@ -426,7 +426,7 @@ impl ProducerStates {
             if updated.slot.is_none() {
                 let timestamp = expiry_timestamp(&self.config, &updated.entry, now);
                 self.table.insert(updated.id, &updated.entry, timestamp);
-                self.track_timestamp(updated.id, NEVER_EXPIRES, timestamp);
+                self.update_eviction_heap(updated.id, NEVER_EXPIRES, timestamp);
             }
             if let Some(guard) = updated.verification_guard {
                 self.verifications.remove_if_guard(updated.id, guard);

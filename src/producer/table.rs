@@ -261,7 +261,7 @@ mod tests {
             steps in prop::collection::vec((prop::collection::vec((0..2000_i64, 0..100_i64), 0..700), 0..110_i64), 0..8),
         ) {
             let (mut table, mut map) = (ProducerTable::new(7), BTreeMap::new());
-            for (producers, last) in steps {
+            for (producers, cutoff) in steps {
                 for (id, timestamp) in producers {
                     let epoch = i16::try_from(id % 100).unwrap();
                     match table.find(id) {
@@ -275,11 +275,11 @@ mod tests {
                     map.insert(id, timestamp);
                 }
                 table.check();
-                let expired = table.count_where(|timestamp| timestamp <= last);
-                table.remove_where(|timestamp| timestamp <= last, expired);
+                let expired = table.count_where(|timestamp| timestamp <= cutoff);
+                table.remove_where(|timestamp| timestamp <= cutoff, expired);
                 table.check();
                 let before = map.len();
-                map.retain(|_, timestamp| *timestamp > last);
+                map.retain(|_, timestamp| *timestamp > cutoff);
                 prop_assert_eq!(before - map.len(), expired);
                 let found: Vec<_> = { table.sorted_slots() }
                     .into_iter()

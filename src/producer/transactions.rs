@@ -310,29 +310,29 @@ impl<T> OffsetMap<T> {
     }
 
     fn contains(&self, key: i64) -> bool {
-        let slot = self.find(key).ok().and_then(|at| self.slots.get(at));
+        let slot = self.find(key).ok().and_then(|index| self.slots.get(index));
         slot.is_some_and(|(_, value)| value.is_some())
     }
 
     /// Inserts a value if the key is absent; an existing key keeps its value.
     fn insert(&mut self, key: i64, value: T) {
         match self.find(key) {
-            Ok(at) => {
-                if let Some((_, slot @ None)) = self.slots.get_mut(at) {
+            Ok(index) => {
+                if let Some((_, slot @ None)) = self.slots.get_mut(index) {
                     *slot = Some(value);
                     self.len += 1;
                 }
             }
-            Err(at) => {
-                self.slots.insert(at, (key, Some(value)));
+            Err(index) => {
+                self.slots.insert(index, (key, Some(value)));
                 self.len += 1;
             }
         }
     }
 
     fn remove(&mut self, key: i64) -> Option<T> {
-        let at = self.find(key).ok()?;
-        let value = self.slots.get_mut(at)?.1.take()?;
+        let index = self.find(key).ok()?;
+        let value = self.slots.get_mut(index)?.1.take()?;
         self.len -= 1;
         while self.slots.front().is_some_and(|(_, value)| value.is_none()) {
             self.slots.pop_front();
@@ -398,17 +398,17 @@ impl UnreplicatedQueue {
         if !self.first_offsets.insert(transaction.first_offset) {
             return;
         }
-        let marker = transaction.last_offset;
-        if self.by_marker_offset.back().is_none_or(|last| last.last_offset <= marker) {
+        let marker_offset = transaction.last_offset;
+        if self.by_marker_offset.back().is_none_or(|last| last.last_offset <= marker_offset) {
             self.by_marker_offset.push_back(transaction);
             self.push_min_queue(transaction);
             return;
         }
-        let at = self.by_marker_offset.partition_point(|it| it.last_offset <= marker);
-        self.by_marker_offset.insert(at, transaction);
+        let index = self.by_marker_offset.partition_point(|it| it.last_offset <= marker_offset);
+        self.by_marker_offset.insert(index, transaction);
         self.min_queue.clear();
-        for at in 0..self.by_marker_offset.len() {
-            if let Some(&transaction) = self.by_marker_offset.get(at) {
+        for index in 0..self.by_marker_offset.len() {
+            if let Some(&transaction) = self.by_marker_offset.get(index) {
                 self.push_min_queue(transaction);
             }
         }

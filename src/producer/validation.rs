@@ -30,7 +30,7 @@ pub enum ProducerVerdict {
     Duplicate(CachedBatch),
 }
 
-/// At which sequence an unknown producer may start.
+/// The sequence number at which an unknown producer may start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the rules for a producer's first sequence")]
 pub enum FirstSequence {

@@ -51,6 +51,7 @@ impl Default for Guard {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "a client supports epoch bumps or not")]
+#[doc(alias = "supportsEpochBump")]
 pub enum EpochBump {
     /// The client supports transaction version 2.
     Supported,

@@ -268,9 +268,9 @@ impl BackoffConfig {
         let percent_of_delay = |percent: u32| u64::from(delay) * u64::from(percent) / 100;
         let sample = u128::from(random.below(NonZeroU32::MAX));
         // Twice the maximum backoff, times the largest random value, needs 65 bits.
-        let extra =
+        let random_part =
             u128::from(percent_of_delay(2 * self.jitter_percent)) * sample / u128::from(u32::MAX);
-        let jittered = u128::from(percent_of_delay(100 - self.jitter_percent)) + extra;
+        let jittered = u128::from(percent_of_delay(100 - self.jitter_percent)) + random_part;
         u32::try_from(jittered).unwrap_or(u32::MAX).min(self.max_ms)
     }
 }

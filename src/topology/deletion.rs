@@ -24,7 +24,7 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// The result of starting a cleanup.
+/// The result of starting the periodic cleanup of empty groups' topology descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a cleanup starts, is not needed, or is skipped")]
 pub enum Cleanup {
@@ -88,8 +88,8 @@ impl TopologyManager {
     }
 
     /// Handles a `JoinGroup` request of a classic member. An empty streams group is converted only
-    /// after the plugin has deleted its description. Call this only if the join would otherwise
-    /// succeed. O(1). Emits no effect for other groups.
+    /// after the plugin has deleted its topology description. Call this only if the join would
+    /// otherwise succeed. O(1). Emits no effect for other groups.
     ///
     /// Deviation: Kafka deletes the description even for joins that it rejects afterwards.
     pub fn classic_join(
@@ -303,7 +303,7 @@ impl TopologyManager {
                 if progress == DeleteProgress::Deleted {
                     self.push_backoff.clear_group(&group_id);
                     self.conversion_backoff.clear_group(&group_id);
-                    self.unlocked_early.insert(group_id, (id, index));
+                    self.deleted_unlocked.insert(group_id, (id, index));
                 }
             }
         }
@@ -323,7 +323,7 @@ impl TopologyManager {
         let mut records = Vec::new();
         for DeletionEntry { group_id, progress } in &called_groups {
             if *progress == DeleteProgress::Deleted {
-                self.unlocked_early.remove(group_id);
+                self.deleted_unlocked.remove(group_id);
                 self.locks.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
                 if let Some(belief) = latest.and_then(|group| after_delete(group.belief)) {
@@ -347,8 +347,8 @@ impl TopologyManager {
         {
             // The group has a member again and is not converted, so the join need not wait for the
             // record.
-            let converted = mem::replace(&mut trigger, DeletionTrigger::CancelledConversion);
-            self.end_deletion(id, converted, &called_groups);
+            let conversion = mem::replace(&mut trigger, DeletionTrigger::CancelledConversion);
+            self.end_deletion(id, conversion, &called_groups);
         }
         self.emit_write(id, atomicity, records);
         Some(Deletion { trigger, step: DeletionStep::WritingResults(called_groups) })

@@ -156,7 +156,7 @@ impl OperationId {
     }
 }
 
-/// An operation in progress. It is opaque: an export contains it, and an import restores it.
+/// An operation in progress. It is opaque, and is saved and restored with the manager's state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Operation {
@@ -349,8 +349,9 @@ impl Operation {
             if groups.get(index).is_some_and(|it| it.group_id == *expected_group))
     }
 
-    /// The groups that the operation has unlocked early, each with its index.
-    pub(super) fn unlocked_early(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
+    /// The groups whose description is deleted, and that were unlocked while the operation waits
+    /// for its other plugin calls. Each comes with its index.
+    pub(super) fn deleted_unlocked(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             OperationKind::Deletion(Deletion {
                 step: DeletionStep::CallingPlugin { groups, .. },
@@ -358,9 +359,9 @@ impl Operation {
             }) => &**groups,
             _ => &[],
         };
-        let unlocked_early =
+        let deleted_unlocked =
             groups.iter().enumerate().filter(|(_, it)| it.progress == DeleteProgress::Deleted);
-        unlocked_early.map(|(index, it)| (index, &it.group_id))
+        deleted_unlocked.map(|(index, it)| (index, &it.group_id))
     }
 
     /// Whether the operation's fields are consistent. A deserialized operation may not be.

@@ -1,5 +1,5 @@
-//! Plugin calls, their results, and an in-memory plugin. A call requires a committed barrier: the
-//! record that sets the group's stored epoch to uncertain.
+//! Calls of the topology description plugin, their results, and an in-memory plugin. A call
+//! requires a committed barrier: the record that sets the group's stored epoch to uncertain.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -78,7 +78,8 @@ impl CommittedBarrier {
     }
 }
 
-/// A call that stores the description of an epoch. Only a committed barrier can create it:
+/// A call that stores the topology description of a topology epoch. Only a committed barrier can
+/// create it:
 ///
 /// ```compile_fail,E0451
 /// use kafka_coordination::topology::{SetCall, Token, TopologyEpoch};
@@ -100,7 +101,7 @@ impl SetCall {
         &self.group_id
     }
 
-    /// The epoch of the description.
+    /// The topology epoch of the description.
     pub const fn epoch(&self) -> TopologyEpoch {
         self.epoch
     }
@@ -111,7 +112,7 @@ impl SetCall {
     }
 }
 
-/// A call that deletes the description of a group. Only a committed barrier can create it.
+/// A call that deletes a group's topology description. Only a committed barrier can create it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DeleteCall {
     group_id: Arc<str>,
@@ -130,7 +131,7 @@ impl DeleteCall {
     }
 }
 
-/// The result of a plugin call that changes a description.
+/// The result of a plugin call that stores or deletes a topology description.
 ///
 /// Without fencing tokens, a call must not take effect after its result was reported. With tokens,
 /// a call that was reported as failed may still take effect, until the group's next call.

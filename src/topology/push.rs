@@ -22,7 +22,7 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// The result of checking the description in a push.
+/// The result of validating the topology description in a `StreamsGroupTopologyDescriptionUpdate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a description is missing, malformed or valid")]
 pub enum Description {
@@ -48,10 +48,10 @@ impl Description {
         global_stores: impl IntoIterator<Item = (i8, i8)>,
     ) -> Self {
         let is_unknown = |kind: &i8| !matches!(*kind, Self::SOURCE | Self::PROCESSOR | Self::SINK);
-        let is_store = |kinds: (i8, i8)| kinds == (Self::SOURCE, Self::PROCESSOR);
+        let is_valid_store = |kinds: (i8, i8)| kinds == (Self::SOURCE, Self::PROCESSOR);
         if let Some(kind) = nodes.into_iter().find(is_unknown) {
             Self::UnknownNodeType(kind)
-        } else if global_stores.into_iter().all(is_store) {
+        } else if global_stores.into_iter().all(is_valid_store) {
             Self::WellFormed
         } else {
             Self::MalformedGlobalStore

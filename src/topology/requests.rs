@@ -55,6 +55,7 @@ impl Heartbeat<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the codes of the protocol")]
 #[repr(i8)]
+#[doc(alias = "TopologyDescriptionStatus")]
 pub enum DescriptionStatus {
     /// The description was not requested, or the group has an error.
     NotRequested = 0,
@@ -98,7 +99,7 @@ pub struct Described {
     pub stored: Option<StoredEpoch>,
 }
 
-/// The next step for a described group.
+/// The next step for a group in a `StreamsGroupDescribe` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "the plugin is called or not")]
 pub enum Describe {
@@ -108,7 +109,7 @@ pub enum Describe {
     Ask(TopologyEpoch),
 }
 
-/// The result of a plugin's `get`.
+/// The result of a plugin's `get`, which reads a topology description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "each variant maps to a response status")]
 pub enum GetEnding {
@@ -184,7 +185,8 @@ impl TopologyManager {
         self.push_backoff.arm_if(is_allowed, group_id, epoch.get(), random, now)
     }
 
-    /// The next step for a described group. O(1).
+    /// The next step for a group in a `StreamsGroupDescribe` request that may need its topology
+    /// description. O(1).
     pub fn describe(&self, described: &Described) -> Describe {
         if self.config.has_plugin() {
             described.decide()

@@ -1,4 +1,4 @@
-//! Queries of a manager, its counters, and the export and import of its state.
+//! Queries of a [`TopologyManager`], its counters, and the export and import of its state.
 
 use crate::sort::sort;
 use alloc::boxed::Box;
@@ -55,7 +55,8 @@ pub struct TopologyState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopologyStats {
-    /// The description updates, deletions, conversions and cleanups in progress.
+    /// The operations in progress: topology description updates, group deletions, conversions to
+    /// a classic group, and cleanups.
     pub operations: u64,
     /// The plugin calls whose result is awaited.
     pub plugin_calls: u64,
@@ -106,8 +107,8 @@ impl TopologyCounters {
         });
     }
 
-    pub(super) const fn record_delete(&mut self, is_done: bool) {
-        increment(if is_done { &mut self.deletes } else { &mut self.failed_deletes });
+    pub(super) const fn record_delete(&mut self, succeeded: bool) {
+        increment(if succeeded { &mut self.deletes } else { &mut self.failed_deletes });
     }
 
     pub(super) const fn record_cleanup_cycle(&mut self) {
@@ -303,9 +304,9 @@ impl TopologyManager {
                 manager
                     .locks
                     .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
-                let unlocked_early = operation.unlocked_early();
-                manager.unlocked_early.extend(
-                    unlocked_early
+                let deleted_unlocked = operation.deleted_unlocked();
+                manager.deleted_unlocked.extend(
+                    deleted_unlocked
                         .map(|(group_index, group_id)| (group_id.clone(), (*id, group_index))),
                 );
             }
@@ -382,8 +383,8 @@ impl TopologyState {
             }
         }
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_shard_unloaded) {
-            for (_, group_id) in operation.unlocked_early() {
-                // `unlocked_early` omits superseded groups, since the operation no longer writes
+            for (_, group_id) in operation.deleted_unlocked() {
+                // `deleted_unlocked` omits superseded groups, since the operation no longer writes
                 // their records.
                 if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));

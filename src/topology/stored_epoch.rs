@@ -1,4 +1,5 @@
-//! The stored and failed topology epochs in a group's record, and their transitions.
+//! The stored and failed topology epochs in a group's record, and their transitions. They track
+//! what the topology description plugin (KIP-1331) holds.
 
 use thiserror::Error;
 
@@ -242,8 +243,8 @@ pub struct StreamsGroup {
 }
 
 impl StreamsGroup {
-    /// Whether the group has no members, and the plugin may hold its description. If the group has
-    /// no offsets either, the next cleanup deletes the description.
+    /// Whether the group has no members, and the plugin may hold its topology description. If the
+    /// group has no offsets either, the next cleanup deletes the description.
     pub const fn wants_cleanup(&self) -> bool {
         matches!(self.life, Life::Empty) && self.belief.stored.wants_delete()
     }
@@ -284,14 +285,14 @@ impl<G: Groups + ?Sized> Groups for &G {
     }
 }
 
-/// The kind of operation that is about to call the plugin.
+/// The kind of operation that is about to call the topology description plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "only two plugin calls change a description")]
 pub enum Caller {
     /// A push, which will set a description. Its group may have members.
     Push,
-    /// A cleanup, `DeleteGroups` or conversion, which will delete the description of an empty
-    /// group.
+    /// A cleanup, `DeleteGroups` or conversion to a classic group, which will delete the
+    /// description of an empty group.
     Delete,
 }
 
@@ -433,9 +434,9 @@ mod tests {
 
     #[test]
     fn stored_and_failed_epochs_never_decrease() {
-        for (known, pushed, expected) in [(5, 4, 5), (5, 5, 5), (5, 6, 6)] {
+        for (stored, pushed, expected) in [(5, 4, 5), (5, 5, 5), (5, 6, 6)] {
             let held = |number| belief(StoredEpoch::Held(epoch(number)));
-            assert_eq!(after_set(held(known), epoch(pushed)), held(expected));
+            assert_eq!(after_set(held(stored), epoch(pushed)), held(expected));
         }
         for (pushed, expected) in [(2, 3), (3, 3), (4, 4)] {
             let after = after_refusal(belief(UNCERTAIN), epoch(pushed));

@@ -53,7 +53,7 @@ enum CompletionStep {
     Fenced,
 }
 
-/// The indexes of partitions whose marker is written, but which are still in the entry's list.
+/// The indexes of partitions whose marker is written, but which are still in `entry.partitions`.
 ///
 /// Removing each partition from a long list immediately would be quadratic in the partition count.
 #[derive(Clone, Debug, Default)]

@@ -27,7 +27,7 @@ use super::time::{Deadlines, ExpirationOrder, NO_DEADLINE, Timer};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::time::Monotonic;
 use crate::topic::{TopicName, TopicPartition};
 
@@ -69,10 +69,11 @@ pub struct TransactionCoordinator {
     pub(super) high_watermark: i64,
     /// The metadata by transactional id, and by a dense index (`id_index`). Kafka:
     /// `transactionMetadataCache`.
-    pub(super) metadata_cache: Registry<TransactionMetadata>,
+    pub(super) metadata_cache: NamedSlab<TransactionMetadata>,
     pub(super) writes: GenerationalSlab<Write>,
     /// Appended writes by the offset of their last record.
     pub(super) uncommitted_writes: BinaryHeap<Reverse<(i64, Key)>>,
+    /// The prepared transactions whose markers or final record are still being written.
     pub(super) completions: GenerationalSlab<PendingCompletion>,
     pub(super) deadlines: Deadlines,
     pub(super) expiration_order: ExpirationOrder,
@@ -93,7 +94,7 @@ impl TransactionCoordinator {
     /// [loaded](Self::loaded_at).
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
-            metadata_cache: Registry::new(config.hash_seed),
+            metadata_cache: NamedSlab::new(config.hash_seed),
             expiration_order: ExpirationOrder::new(config.expiration_ms),
             topic_names: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
             config,
@@ -284,25 +285,25 @@ impl TransactionCoordinator {
         add: &AddPartitions<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let mut list = self.list_pool.take();
-        if let Err(error) = self.try_add_partitions(request, add, &mut list, env) {
+        let mut buffer = self.list_pool.take();
+        if let Err(error) = self.try_add_partitions(request, add, &mut buffer, env) {
             log_request_error(add.transactional_id, error);
             self.fail_request(DeferredEvent::AddPartitions, Some(request), error);
         }
-        self.list_pool.recycle(list);
+        self.list_pool.recycle(buffer);
     }
 
     fn try_add_partitions(
         &mut self,
         request: RequestId,
         add: &AddPartitions<'_>,
-        list: &mut Vec<TopicPartition>,
+        buffer: &mut Vec<TopicPartition>,
         env: &TransactionEnv<'_>,
     ) -> Result<(), TransactionError> {
         let (id_index, metadata) = self.find(add.transactional_id, add.producer)?;
         let (entry, is_pending) = (&metadata.entry, metadata.pending_state.is_some());
         let TransactionDecision::Write(change) =
-            decide_add_with(entry, is_pending, add, env.time, list)?
+            decide_add_with(entry, is_pending, add, env.time, buffer)?
         else {
             self.respond(request, TransactionAnswer::AddPartitions(Ok(())));
             return Ok(());

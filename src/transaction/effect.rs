@@ -148,6 +148,7 @@ pub enum TransactionAnswer {
 /// A commit or abort marker, which is written to the log of each partition of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "TxnMarkerEntry")]
 pub struct TransactionMarker {
     /// The producer whose transaction ends.
     pub producer: ProducerKey,

@@ -65,11 +65,13 @@ impl TransactionState {
     ];
 
     /// Returns the state with this state id, as encoded in the log.
+    #[doc(alias = "fromId")]
     pub fn from_number(number: i8) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number)).copied()
     }
 
     /// Returns the state's id in the log.
+    #[doc(alias = "id")]
     pub const fn number(self) -> i8 {
         (self as u8).cast_signed()
     }
@@ -99,6 +101,7 @@ impl TransactionState {
     }
 
     /// Whether a transactional id in this state can expire when it is unused.
+    #[doc(alias = "isExpirationAllowed")]
     pub const fn may_expire(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
@@ -300,8 +303,8 @@ pub(super) fn find_partition(
     partition: i32,
 ) -> Result<usize, usize> {
     partitions.binary_search_by(|it| {
-        let is_same_topic = ptr::eq(it.topic.as_str(), topic);
-        let order = if is_same_topic { Ordering::Equal } else { it.topic.as_str().cmp(topic) };
+        let is_same_pointer = ptr::eq(it.topic.as_str(), topic);
+        let order = if is_same_pointer { Ordering::Equal } else { it.topic.as_str().cmp(topic) };
         order.then(it.partition.cmp(&partition))
     })
 }

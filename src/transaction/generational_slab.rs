@@ -1,4 +1,4 @@
-//! A slab with generational keys, for the writes and completions that are in flight.
+//! A slab with generational keys, for the log writes and transaction completions in flight.
 
 use crate::slab::Slab;
 

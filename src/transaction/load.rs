@@ -40,9 +40,9 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionRecordError> {
         let transactional_id = decode_transaction_key(key)?;
         let topic_names = &mut self.topic_names;
-        let topic =
+        let intern =
             |name: &str| topic_names.get_or_insert_with(name, |it| TopicName::from(it)).clone();
-        let entry = value.map(|value| decode_value(value, topic)).transpose()?;
+        let entry = value.map(|value| decode_value(value, intern)).transpose()?;
         match (self.metadata_cache.find_mut(transactional_id), entry) {
             (Some((_, metadata)), Some(entry)) => {
                 self.usage.remove(transactional_id, &metadata.entry);

@@ -8,7 +8,7 @@ use crate::time::{Monotonic, Timestamp};
 use crate::topic::TopicName;
 use crate::transaction_version::TransactionVersion;
 
-/// The next producer id, or the reason why there is none.
+/// The next unassigned producer id, or the reason why there is none.
 ///
 /// Before each call, the host refills the slot if it is empty or holds an error. Use a source that
 /// never returns a producer id twice, such as [`ProducerIds`](crate::producer::ProducerIds). A call
@@ -43,6 +43,7 @@ impl TransactionEnv<'_> {
 /// 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of InitProducerIdRequest")]
+#[doc(alias = "InitProducerIdRequest")]
 pub struct InitProducerId<'a> {
     /// The transactional id.
     pub transactional_id: &'a str,
@@ -55,6 +56,7 @@ pub struct InitProducerId<'a> {
     /// in Kafka 4.4.
     pub keep_prepared: bool,
     /// The producer id and epoch in the request. `None` if both are -1.
+    #[doc(alias = "expectedProducerIdAndEpoch")]
     pub expected: Option<ProducerKey>,
 }
 

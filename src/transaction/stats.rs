@@ -10,7 +10,7 @@ use crate::topic::TopicPartition;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionCounters {
-    /// Records that were skipped while the partition was loaded.
+    /// Corrupt or unknown-version records that were skipped while the partition was loaded.
     pub unread_records: u64,
     /// Transactions that were aborted because they timed out.
     pub timed_out: u64,

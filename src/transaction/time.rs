@@ -140,7 +140,7 @@ pub(super) struct ExpirationOrder {
 }
 
 impl ExpirationOrder {
-    /// Chooses the bucket width so that the expiration time spans some 300 buckets.
+    /// Chooses the bucket width so that the expiration time spans at most 512 buckets.
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Four seconds is the shortest width at which bucket indexes fit into 32 bits.
         let width_log2 = (expiration_ms / 256).max(1).ilog2().max(12);
@@ -172,7 +172,7 @@ impl ExpirationOrder {
     }
 
     /// Starts a pass over all buckets up to the bucket of `time`, unless a pass is running.
-    fn start_expiration(&mut self, time: Timestamp) {
+    fn start_pass(&mut self, time: Timestamp) {
         let last = self.bucket(time);
         if self.unchecked_buckets.is_empty() {
             while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last)
@@ -220,7 +220,7 @@ impl TransactionCoordinator {
             values.producer_epoch = change.values.producer_epoch;
             values.last_producer_epoch = change.values.last_producer_epoch;
         }
-        self.write(id_index, change, DeferredEvent::Aborted, request, env);
+        self.write(id_index, change, DeferredEvent::CoordinatorAbort, request, env);
         Ok(())
     }
 
@@ -276,7 +276,7 @@ impl TransactionCoordinator {
     pub(super) fn expire_next_ids(&mut self, env: &TransactionEnv<'_>) -> bool {
         let cutoff = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
-        self.expiration_order.start_expiration(cutoff);
+        self.expiration_order.start_pass(cutoff);
         for _ in 0..MAX_EXPIRATION_CHECKS_PER_CALL {
             let Some((bucket, id_index)) = self.expiration_order.next_to_check() else { break };
             let Some(metadata) =

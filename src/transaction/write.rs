@@ -22,7 +22,7 @@ use crate::transaction_version::TransactionVersion;
 const ABORT_BACKOFF_MS: i64 = 10_000;
 
 /// What the coordinator does when a state transition is committed: which request it responds to, or
-/// which completion it finishes.
+/// which transaction it has finished completing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DeferredEvent {
     InitProducerId,
@@ -30,8 +30,8 @@ pub(super) enum DeferredEvent {
     EndTxn,
     /// The coordinator aborts the transaction. If an `InitProducerId` caused the abort, its client
     /// has to retry.
-    Aborted,
-    /// The completion record of a transaction.
+    CoordinatorAbort,
+    /// The `CompleteCommit` or `CompleteAbort` record of a transaction.
     Completed(Key),
 }
 
@@ -168,13 +168,14 @@ impl TransactionCoordinator {
             Err(code) => return self.appended(write, Err(code), env),
         };
         pending.is_appended = true;
-        let records = match &pending.content {
+        let record_count = match &pending.content {
             WriteContent::Change(_) => 1,
             WriteContent::Tombstones(id_indexes) => {
                 i64::try_from(id_indexes.len()).unwrap_or(i64::MAX)
             }
         };
-        self.uncommitted_writes.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
+        self.uncommitted_writes
+            .push(Reverse((base_offset.saturating_add(record_count - 1), write.0)));
         let deadline = env.now.saturating_add(self.config.write_timeout_ms);
         self.deadlines.writes.push_back((deadline, write.0));
         self.committed(self.high_watermark, env);
@@ -244,7 +245,7 @@ impl TransactionCoordinator {
         let Transition { id_index, change, event, request, .. } = transition;
         let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
         let (values, previous) = (change.values, metadata.entry.values);
-        let has_deadline =
+        let keeps_timeout_deadline =
             values.started == previous.started && metadata.timeout_deadline != NO_DEADLINE;
         self.usage.remove(&metadata.transactional_id, &metadata.entry);
         metadata.entry.apply_with(change, &mut self.list_pool);
@@ -267,11 +268,11 @@ impl TransactionCoordinator {
             }
             DeferredEvent::AddPartitions => TransactionAnswer::AddPartitions(Ok(())),
             DeferredEvent::EndTxn => {
-                let next = decide_completion(&metadata.entry, env.time).values.producer();
+                let next_producer = decide_completion(&metadata.entry, env.time).values.producer();
                 let has_new_epoch = values.client_version.raises_epoch();
-                TransactionAnswer::EndTransaction(Ok(has_new_epoch.then_some(next)))
+                TransactionAnswer::EndTransaction(Ok(has_new_epoch.then_some(next_producer)))
             }
-            DeferredEvent::Aborted => {
+            DeferredEvent::CoordinatorAbort => {
                 TransactionAnswer::InitProducerId(Err(TransactionError::Concurrent))
             }
             DeferredEvent::Completed(completion) => {
@@ -284,7 +285,7 @@ impl TransactionCoordinator {
         }
         if values.state.is_prepared() {
             self.start_completion(id_index, env);
-        } else if !has_deadline {
+        } else if !keeps_timeout_deadline {
             self.schedule_timeout(id_index, env.now, env);
         }
     }
@@ -301,7 +302,7 @@ impl TransactionCoordinator {
         }
         metadata.pending_state = None;
         let (is_abort, epoch) =
-            (event == DeferredEvent::Aborted, metadata.entry.values.producer_epoch);
+            (event == DeferredEvent::CoordinatorAbort, metadata.entry.values.producer_epoch);
         // The epoch was bumped before the write, and the next attempt must not bump it again.
         metadata.has_failed_epoch_fence |= is_abort && epoch == change.values.producer_epoch;
         self.fail_request(event, request, error);
@@ -344,7 +345,7 @@ impl TransactionCoordinator {
     ) {
         let Some(request) = request else { return };
         let response = match event {
-            DeferredEvent::InitProducerId | DeferredEvent::Aborted => {
+            DeferredEvent::InitProducerId | DeferredEvent::CoordinatorAbort => {
                 TransactionAnswer::InitProducerId(Err(error))
             }
             DeferredEvent::AddPartitions => TransactionAnswer::AddPartitions(Err(error)),

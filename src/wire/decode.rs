@@ -1,7 +1,7 @@
 //! Decoding of requests and responses from an untrusted peer.
 
 use super::encode::malformed;
-use super::fields::move_from_tags;
+use super::fields::move_topic_ids_from_tags;
 use super::streams::StreamsApi;
 use super::{WireError, validation};
 use bytes::Bytes;
@@ -114,7 +114,7 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), Wi
         |bytes, version| RequestHeader::decode(bytes, key.request_header_version(version)),
         |bytes, version| RequestKind::decode(key, bytes, version),
     )?;
-    move_from_tags(&mut body);
+    move_topic_ids_from_tags(&mut body);
     if let RequestKind::DescribeAcls(filter) = &body
         && has_unknown_element(filter)
     {

@@ -26,13 +26,14 @@ pub fn encode_request(
     let (api_key, version) = (header.request_api_key, header.request_api_version);
     let key = parse_api_key(api_key)?;
     header.encode(out, key.request_header_version(version)).map_err(malformed(api_key, version))?;
-    validation::encode_request(api_key, version, out, |out, codec_version| {
-        if version == codec_version {
+    // `library_version` is lower than `version` if `kafka-protocol` lacks that API version.
+    validation::encode_request(api_key, version, out, |out, library_version| {
+        if version == library_version {
             return body.encode(out, version);
         }
         let mut body = body.clone();
         move_to_tags(&mut body);
-        body.encode(out, codec_version)
+        body.encode(out, library_version)
     })
 }
 

@@ -252,7 +252,7 @@ impl IsCordonedField for DescribeLogDirsResult {
 
 /// Moves topic ids from their private tag into the `topic_id` fields of a decoded request, where
 /// its type has them.
-pub(super) fn move_from_tags(request: &mut RequestKind) {
+pub(super) fn move_topic_ids_from_tags(request: &mut RequestKind) {
     let take_id =
         |id: &mut Uuid, tagged: &mut TaggedFields| *id = Uuid::from_bytes(TOPIC_ID.take(tagged));
     match request {
@@ -270,7 +270,7 @@ pub(super) fn move_from_tags(request: &mut RequestKind) {
     }
 }
 
-/// The reverse of [`move_from_tags`], before a request is encoded.
+/// The reverse of [`move_topic_ids_from_tags`], before a request is encoded.
 pub(super) fn move_to_tags(request: &mut RequestKind) {
     let put_id = |id: Uuid, tagged: &mut TaggedFields| TOPIC_ID.set(tagged, id.as_bytes());
     match request {

@@ -40,7 +40,7 @@ fn a_metadata_refresh_allocates_nothing() {
     let names: Vec<String> = (0..TOPIC_COUNT).map(topic_name).collect();
     let mut subscriptions = Subscriptions::new(1);
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
-    let mut rounds = |rounds: core::ops::Range<i64>| {
+    let mut run_rounds = |rounds: core::ops::Range<i64>| {
         for round in rounds {
             let now = Monotonic::from_millis(round);
             // The same subscription, sorted and unsorted.
@@ -57,8 +57,8 @@ fn a_metadata_refresh_allocates_nothing() {
         }
     };
     // The first round sizes the buffers.
-    rounds(0..1);
-    assert_eq!(allocations(|| rounds(1..20)), 0);
+    run_rounds(0..1);
+    assert_eq!(allocations(|| run_rounds(1..20)), 0);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 const NOW: Monotonic = Monotonic::from_millis(0);
 const WALL_CLOCK_TIME: Timestamp = Timestamp::from_millis(1_000);
 
-/// Commits the offsets of 20 partitions. The append to the log ends with `result`.
+/// Commits the offsets of 20 partitions. The append to the log ends with `result`. A commit with
+/// `version` 8 is rejected.
 fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
     let offset_to_commit = |partition| OffsetToCommit {
         topic: "orders",

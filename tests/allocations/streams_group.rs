@@ -12,7 +12,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         let (mut host, threads) = Host::stable(members);
         for thread in &threads {
             assert_eq!((thread.tasks.active.len(), thread.tasks.standby.len()), (4, 4));
-            thread.report(|full_heartbeat| {
+            thread.with_heartbeat(|full_heartbeat| {
                 // The third request asks for the endpoints, which are built only once.
                 let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*full_heartbeat };
                 host.heartbeat(&without_endpoints).unwrap();
@@ -43,7 +43,7 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
         host.image = ClusterImage::new();
         let before = (host.groups.stats(), host.log.len());
         for thread in &threads {
-            thread.report(|full_heartbeat| {
+            thread.with_heartbeat(|full_heartbeat| {
                 for request in [minimal_heartbeat(&thread.id, thread.epoch), *full_heartbeat] {
                     let response = host.heartbeat(&request).unwrap();
                     assert_eq!((response.member_epoch, response.tasks), (thread.epoch, None));

@@ -1,7 +1,7 @@
 //! Mistakes of the host (the embedding broker) that would break exactly-once semantics or stall
 //! transactions. `Admission` is the crate's type for a transaction verification (KIP-890).
 //!
-//! | mistake | how the layer prevents it |
+//! | mistake | how the `broker` module prevents it |
 //! | --- | --- |
 //! | a duplicate is written | the log decides whether `store` is called: `log::a_retry_is_stored_once` |
 //! | a failed verification counts as a success | [`a_late_write_fails_verification`] |

@@ -70,7 +70,7 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
     let later = Timestamp::from_millis(NOW.as_millis() + 5);
     // The fake compression reverses the bytes. The batch header has the wrong timestamp type and
     // max timestamp.
-    let with_flag = |flag: u8| {
+    let with_timestamp_flag = |flag: u8| {
         altered_batch(|it| {
             (it[ATTRIBUTES_POSITION], it[42]) = (flag | 3, it[42] ^ 1);
             it[RECORDS_POSITION..].reverse();
@@ -82,7 +82,7 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
     for (timestamp_type, timestamp, flag) in
         [(TimestampType::CreateTime, NOW, 0x08), (TimestampType::LogAppendTime, later, 0)]
     {
-        let bytes = with_flag(flag);
+        let bytes = with_timestamp_flag(flag);
         let mut replica = Replica::new("orders");
         replica.log.advance_start_offset(40);
         replica.log.set_leader_epoch(Some(3));
@@ -98,7 +98,8 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         assert_eq!(stored.bytes()[RECORDS_POSITION..], bytes[RECORDS_POSITION..]);
         // As in Kafka, a batch with the `LogAppendTime` flag is rejected unless the broker clears
         // the flag.
-        let flagged = validator.validate(&with_flag(0x08), 12, later, &mut reverse).map(drop);
+        let flagged =
+            validator.validate(&with_timestamp_flag(0x08), 12, later, &mut reverse).map(drop);
         assert_eq!(flagged.is_ok(), timestamp_type == TimestampType::CreateTime);
     }
 }

@@ -70,6 +70,7 @@ impl Replica {
         self.log.append(batch, admitted, NOW, |batch| self.disk.store(batch))
     }
 
+    /// Advances the high watermark to the log end offset.
     pub(crate) fn replicate(&mut self) {
         self.log.advance_high_watermark(self.log.end_offset());
     }

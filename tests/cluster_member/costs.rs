@@ -4,7 +4,7 @@
 //! The invariant is CM-8: an update allocates only for what has changed, and a `NoOpRecord`
 //! allocates nothing.
 
-use crate::large_cluster::{election, records, value};
+use crate::large_cluster::{leader_change, records, value};
 use crate::metadata_log::{batch, snapshot};
 use allocation_counter::measure;
 use kafka_coordination::metadata::MetadataLoader;
@@ -21,7 +21,7 @@ fn load(loader: &mut MetadataLoader, topics: u32, partitions: i32) -> i64 {
 }
 
 fn assert_cheap_updates(loader: &mut MetadataLoader, topic: u32, partition: i32) {
-    let change = batch(1, 1, &[election(topic, partition)]);
+    let change = batch(1, 1, &[leader_change(topic, partition)]);
     let allocations = measure(|| {
         loader.load_batches(&change).unwrap();
         let update = loader.publish().unwrap();

@@ -118,9 +118,9 @@ fn committed_records(values: &[Vec<u8>]) -> (usize, Vec<Vec<u8>>) {
             _ => effective.push(value.clone()),
         }
     }
-    let (visible, length) = open_transaction.unwrap_or((values.len(), effective.len()));
+    let (stable_end, length) = open_transaction.unwrap_or((values.len(), effective.len()));
     effective.truncate(length);
-    (visible, effective)
+    (stable_end, effective)
 }
 
 /// The image of these records, loaded as one batch.
@@ -170,9 +170,10 @@ proptest! {
             if end == start {
                 break;
             }
-            let (visible, effective) = committed_records(&values[..end]);
+            let (stable_end, effective) = committed_records(&values[..end]);
             let expected = snapshot_records_of(&image_of(&effective));
-            if delivery == 0 && visible == end {
+            // `delivery` 0 loads a snapshot if possible, and values above 3 skip the publication.
+            if delivery == 0 && stable_end == end {
                 let faults = loader.load_snapshot(end as i64, 1, &snapshot(&expected));
                 prop_assert_eq!(faults, Ok(Vec::new()), "CM-4");
             } else {
@@ -196,7 +197,7 @@ proptest! {
                 let is_later = history.last().is_none_or(|(last, _)| last.offset() <= update.offset());
                 prop_assert!(is_later, "CM-3");
             }
-            prop_assert_eq!(loader.image().offset(), visible as i64 - 1, "CM-2");
+            prop_assert_eq!(loader.image().offset(), stable_end as i64 - 1, "CM-2");
             prop_assert_eq!(&snapshot_records_of(loader.image()), &expected, "CM-1, CM-2, CM-4");
             prop_assert_eq!(&local_replicas, &replicas(loader.image()), "CM-7");
             history.push((loader.image().clone(), expected));

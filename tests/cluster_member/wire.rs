@@ -54,11 +54,11 @@ fn decode_response<T, R: Encodable + HeaderVersion>(
     for at in 0..bytes.len() {
         for corruption in [&[0x7f, 0xff, 0xff, 0xff][..], &[0xff, 0xff, 0xff, 0xff, 0x07]] {
             let corrupted = Bytes::from([&bytes[..at], corruption, &bytes[at + 1..]].concat());
-            let cost =
+            let memory =
                 allocation_counter::measure(|| assert!(call.decode(&corrupted).is_err() || at > 3));
             assert!(
-                cost.bytes_max as usize <= MAX_AMPLIFICATION * corrupted.len() + 16_384,
-                "{cost:?}"
+                memory.bytes_max as usize <= MAX_AMPLIFICATION * corrupted.len() + 16_384,
+                "{memory:?}"
             );
         }
     }

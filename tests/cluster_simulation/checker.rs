@@ -151,11 +151,11 @@ impl Checker {
         {
             assert_eq!(batch.base_offset, log.records.len() as i64, "a log has no gaps");
             log.records.resize(batch.end_offset as usize, *batch);
-            let records = RecordBatch::read(bytes).unwrap();
-            if records.header().producer_id >= 0 && !records.header().is_transactional {
+            let decoded = RecordBatch::read(bytes).unwrap();
+            if decoded.header().producer_id >= 0 && !decoded.header().is_transactional {
                 let first = log
                     .idempotent_batches
-                    .insert(first_value(&records).to_vec(), batch.base_offset);
+                    .insert(first_value(&decoded).to_vec(), batch.base_offset);
                 // A replica that never had the deleted original cannot recognize its retry.
                 duplicate = duplicate.or_else(|| first.filter(|first| *first >= log.start_offset));
             }
@@ -173,14 +173,14 @@ impl Checker {
         }
         for (&id, partition) in &controller.partitions {
             let log = self.committed.entry(id).or_default();
-            let incomplete = partition.electable_replicas().find(|broker| {
+            let lacking_records = partition.electable_replicas().find(|broker| {
                 let host = &mut brokers[*broker as usize];
                 let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
                 let disk = host.disk.logs.get_mut(&id);
                 let offset = disk.map_or(0, |disk| matching_prefix_end(log, disk)).min(end_offset);
                 offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
             });
-            if let Some(broker) = incomplete {
+            if let Some(broker) = lacking_records {
                 self.fail(
                     Invariant::IsrAndElrHaveCommittedLog,
                     format!("broker {broker} lacks records of {id:?}"),

@@ -27,7 +27,7 @@ pub(crate) struct Partition {
     pub(crate) elr: Vec<i32>,
     pub(crate) leader: Option<i32>,
     pub(crate) leader_epoch: i32,
-    epoch: i32,
+    partition_epoch: i32,
     /// The replica that is being added, and the one that it replaces.
     pub(crate) reassignment: Option<(i32, i32)>,
 }
@@ -47,7 +47,7 @@ struct Broker {
     is_fenced: bool,
     is_shutting_down: bool,
     /// The id of the broker's last `AlterPartition` request.
-    last_alter_partition: u64,
+    last_alter_partition_id: u64,
 }
 
 #[derive(Default)]
@@ -116,7 +116,7 @@ impl Controller {
         self.next_offset += self.batch.drain(..).len() as i64;
         cx.metadata_log.push(bytes);
         for id in 0..cx.scenario.brokers {
-            let at = cx.random_time(1, 3 * cx.scenario.latency_ms);
+            let at = cx.random_time(1, 3 * cx.scenario.max_latency_ms);
             cx.schedule(at, Node::Broker(id), Event::Metadata);
         }
     }
@@ -203,8 +203,10 @@ impl Controller {
             }
             _ => {}
         }
-        let is_clean = previous.is_none_or(|it| Some(it.epoch) == registration.previous_epoch);
-        if cx.checker.broker_with_data_loss.take_if(|lost| *lost == id).is_some() && is_clean {
+        let clean_shutdown =
+            previous.is_none_or(|it| Some(it.epoch) == registration.previous_epoch);
+        if cx.checker.broker_with_data_loss.take_if(|lost| *lost == id).is_some() && clean_shutdown
+        {
             cx.checker.fail(
                 Invariant::CleanShutdownLosesNoRecord,
                 format!("broker {id} claims a clean shutdown"),
@@ -226,10 +228,10 @@ impl Controller {
             last_heartbeat: cx.now,
             is_fenced: true,
             is_shutting_down: false,
-            last_alter_partition: 0,
+            last_alter_partition_id: 0,
         };
         self.brokers.insert(id, broker);
-        self.update_all_partitions((!is_clean).then_some(id), cx);
+        self.update_all_partitions((!clean_shutdown).then_some(id), cx);
         Ok(Reply::BrokerEpoch(epoch))
     }
 
@@ -257,10 +259,10 @@ impl Controller {
         let broker = broker.filter(|it| it.epoch == request.broker_epoch);
         let broker = broker.ok_or(ErrorCode::StaleBrokerEpoch)?;
         // Kafka assumes that a request does not arrive after its retry.
-        if request.id.0 < broker.last_alter_partition {
+        if request.id.0 < broker.last_alter_partition_id {
             return Err(ErrorCode::NetworkException);
         }
-        broker.last_alter_partition = request.id.0;
+        broker.last_alter_partition_id = request.id.0;
         let results = request.partitions.iter().map(|proposal| {
             let result = self.apply_isr_proposal(request.broker_id, proposal, cx);
             match result {
@@ -299,10 +301,10 @@ impl Controller {
             (Some(sender), proposal.leader_epoch),
             (partition.leader, partition.leader_epoch)
         );
-        if proposal.partition_epoch < partition.epoch {
+        if proposal.partition_epoch < partition.partition_epoch {
             return Err(ErrorCode::InvalidUpdateVersion);
         }
-        assert_eq!(proposal.partition_epoch, partition.epoch);
+        assert_eq!(proposal.partition_epoch, partition.partition_epoch);
         assert!(isr.contains(&sender) && isr.iter().all(|id| partition.replicas.contains(id)));
         let is_eligible = proposal.isr.iter().all(|member| {
             self.is_active(member.broker_id)
@@ -314,8 +316,9 @@ impl Controller {
         let has_grown = isr.len() > partition.isr.len();
         cx.coverage.reach(if has_grown { RareState::IsrExpanded } else { RareState::IsrShrunk });
         self.change_partition(id, Partition { isr, ..partition }, None, cx);
-        let Partition { leader, leader_epoch, epoch, isr, .. } = self.partitions[&id].clone();
-        let accepted = AcceptedIsr { leader_epoch, partition_epoch: epoch, isr };
+        let Partition { leader, leader_epoch, partition_epoch, isr, .. } =
+            self.partitions[&id].clone();
+        let accepted = AcceptedIsr { leader_epoch, partition_epoch, isr };
         if leader == Some(sender) { Ok(accepted) } else { Err(ErrorCode::NewLeaderElected) }
     }
 
@@ -376,7 +379,7 @@ impl Controller {
         }
         let is_new_epoch = new.leader != old.leader || completed.is_some();
         new.leader_epoch += i32::from(is_new_epoch);
-        new.epoch += 1;
+        new.partition_epoch += 1;
         let (adding, removing) = new.reassignment.unzip();
         let record = PartitionChangeRecord {
             partition_id: id.partition,

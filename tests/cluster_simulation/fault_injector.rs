@@ -94,7 +94,7 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
                 (cx.rng.between(200, 400), cx.rng.between(50, 400));
             let other_follower =
                 followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
-            let lead_time_ms = cx.rng.between(0, 150);
+            let head_start_ms = cx.rng.between(0, 150);
             let (fault, broker) = cx.rng.pick(&[
                 (Fault::MetadataStall, leader),
                 (Fault::Pause, leader),
@@ -110,8 +110,8 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
                     ),
                 ),
                 (
-                    first_election_ms - lead_time_ms,
-                    step(fault, broker, lead_time_ms + interim_leadership_ms + 100),
+                    first_election_ms - head_start_ms,
+                    step(fault, broker, head_start_ms + interim_leadership_ms + 100),
                 ),
                 (first_election_ms, step(Fault::ElectLeader, follower, 0)),
                 (first_election_ms + interim_leadership_ms, step(Fault::ElectLeader, leader, 0)),
@@ -127,14 +127,14 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
             ]
         }
         Fault::IsolatedLeader => {
-            let (fence_ms, end) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
+            let (fence_ms, isolation_ms) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
             let disconnections =
-                followers.iter().map(|id| (0, step(Fault::NetworkPartition, *id, end)));
+                followers.iter().map(|id| (0, step(Fault::NetworkPartition, *id, isolation_ms)));
             let mut steps: Vec<_> = disconnections.collect();
             steps.extend([
-                (0, step(Fault::MetadataStall, leader, end)),
+                (0, step(Fault::MetadataStall, leader, isolation_ms)),
                 (fence_ms, step(Fault::FenceBroker, leader, 0)),
-                (end - 200, step(Fault::DeleteRecords, leader, 0)),
+                (isolation_ms - 200, step(Fault::DeleteRecords, leader, 0)),
             ]);
             steps
         }
@@ -186,8 +186,8 @@ fn inject(
             let id = TopicIdPartition::new(controller.events_topic, index);
             let leader = controller.partitions[&id].leader.unwrap_or(0);
             let replica = brokers[leader as usize].replica(id);
-            let committed = replica.map_or(0, |replica| replica.log().high_watermark());
-            let offset = committed - cx.rng.between(0, committed.min(3));
+            let high_watermark = replica.map_or(0, |replica| replica.log().high_watermark());
+            let offset = high_watermark - cx.rng.between(0, high_watermark.min(3));
             cx.send_request(
                 Node::FaultInjector,
                 Node::Broker(leader),
@@ -210,11 +210,11 @@ fn inject(
 /// Replication tolerates data loss on min ISR - 1 brokers at a time, unless one of them has the
 /// last complete replica of a partition. A replica that a reassignment removes does not count.
 fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
-    let has_other = |partition: &Partition| {
+    let has_other_electable = |partition: &Partition| {
         let removing = partition.reassignment.map(|(_, removing)| removing);
         partition.electable_replicas().any(|other| other != id && Some(other) != removing)
     };
     cx.scenario.workload == Workload::UncleanElections
         || cx.checker.broker_with_data_loss.is_none()
-            && controller.partitions.values().all(has_other)
+            && controller.partitions.values().all(has_other_electable)
 }

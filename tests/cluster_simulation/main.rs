@@ -1,4 +1,4 @@
-//! Simulates whole clusters on the `broker` layer, with a virtual clock, network and disks.
+//! Simulates whole clusters on the `broker` module, with a virtual clock, network and disks.
 //!
 //! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
 //! faults of a [`scenario`]. The [`checker`] has the invariants. A seed determines the whole run.

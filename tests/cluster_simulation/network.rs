@@ -81,6 +81,7 @@ pub(crate) struct Member {
 /// The body of a successful response.
 #[derive(Debug)]
 pub(crate) enum Reply {
+    /// A success without data.
     Done,
     BrokerEpoch(i64),
     Heartbeat(HeartbeatResponse),
@@ -88,8 +89,14 @@ pub(crate) enum Reply {
     Fetch(FetchResponse),
     ListOffsets(ListOffsetsResponse),
     Producer(ProducerKey),
-    Assignment { epoch: i32, partitions: Option<Vec<TopicIdPartition>> },
-    Offset { offset: i64, coordinator_epoch: i32 },
+    Assignment {
+        epoch: i32,
+        partitions: Option<Vec<TopicIdPartition>>,
+    },
+    Offset {
+        offset: i64,
+        coordinator_epoch: i32,
+    },
 }
 
 /// A request that has timed out gets `NETWORK_EXCEPTION`.
@@ -119,7 +126,7 @@ pub(crate) struct Context {
     /// For each sender and receiver, the time until which their messages are delayed.
     pub(crate) stalled_links: BTreeMap<(Node, Node), Monotonic>,
     events: BTreeMap<(Monotonic, u64), (Node, Box<Event>)>,
-    counter: u64,
+    last_unique_id: u64,
 }
 
 impl Context {
@@ -135,21 +142,21 @@ impl Context {
             network_partitions: BTreeMap::new(),
             stalled_links: BTreeMap::new(),
             events: BTreeMap::new(),
-            counter: 0,
+            last_unique_id: 0,
         }
     }
 
     /// Returns an id that is unique within the run.
     pub(crate) const fn unique_id(&mut self) -> u64 {
-        self.counter += 1;
-        self.counter
+        self.last_unique_id += 1;
+        self.last_unique_id
     }
 
     pub(crate) fn has_bug(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
-    pub(crate) const fn has_faults(&self) -> bool {
+    pub(crate) const fn injects_faults(&self) -> bool {
         self.now.as_millis() < self.scenario.faults_end_ms
     }
 
@@ -187,8 +194,8 @@ impl Context {
     }
 
     fn send(&mut self, from: Node, to: Node, event: Event) {
-        let mut at = self.random_time(1, self.scenario.latency_ms);
-        if self.has_faults() {
+        let mut at = self.random_time(1, self.scenario.max_latency_ms);
+        if self.injects_faults() {
             let partitioned_until = self.network_partitions.get(&(from.min(to), from.max(to)));
             if partitioned_until.is_some_and(|end| self.now < *end)
                 || self.rng.percent(self.scenario.message_loss_percent)

@@ -128,7 +128,7 @@ pub(crate) struct ScenarioConfig {
     /// The longest time between two faults.
     pub(crate) fault_interval_ms: i64,
     pub(crate) faults_end_ms: i64,
-    pub(crate) latency_ms: i64,
+    pub(crate) max_latency_ms: i64,
     pub(crate) message_loss_percent: usize,
     pub(crate) message_delay_percent: usize,
     /// The longest time between two writes of a producer.
@@ -153,7 +153,7 @@ impl ScenarioConfig {
             faults,
             fault_interval_ms: rng.pick(&[200, 600, 1_500]),
             faults_end_ms: 8_000,
-            latency_ms: rng.pick(&[5, 20, 50]),
+            max_latency_ms: rng.pick(&[5, 20, 50]),
             message_loss_percent: rng.pick(&[0, 0, 1, 4]),
             message_delay_percent: rng.pick(&[0, 1, 5]),
             write_interval_ms: rng.pick(&[60, 200, 1_500]),

@@ -120,7 +120,7 @@ impl Simulation {
                     self.clients.handle(index, event, &self.controller, cx);
                     continue;
                 }
-                (Node::FaultInjector, Event::Timer) if cx.has_faults() => {
+                (Node::FaultInjector, Event::Timer) if cx.injects_faults() => {
                     let Self { controller, brokers, clients, .. } = self;
                     self.fault_injector.handle_timeout(controller, brokers, clients, cx);
                 }

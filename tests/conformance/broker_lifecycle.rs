@@ -3,7 +3,7 @@
 use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
 use crate::metadata_image::{directory_ids, without_defaults};
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use crate::value::{error_code, optional_string};
 use bytes::Bytes;
 use kafka_coordination::lifecycle::{
@@ -24,8 +24,8 @@ pub(crate) const SUITE: VectorSuite =
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
     match vector.string("kind")? {
-        "scenario" => scenario(vector)?,
-        "message" => message(vector)?,
+        "scenario" => replay_scenario(vector)?,
+        "message" => replay_message(vector)?,
         _ => {
             let principal = Principal {
                 principal_type: vector.string("type")?,
@@ -57,7 +57,7 @@ fn registration() -> Registration {
     registration
 }
 
-fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
+fn replay_scenario(scenario: &Fields<'_>) -> Result<(), String> {
     let (config_fields, steps) = (scenario.object("config")?, scenario.list("steps")?);
     let mut config = LifecycleConfig::new(registration());
     config.heartbeat_interval_ms = config_fields.integer("heartbeat_interval_ms")?;
@@ -197,16 +197,16 @@ fn decode_response<T>(call: Result<Call<T>, WireError>, body: &[u8]) -> Result<T
     call.and_then(|call| call.decode(&response)).map_err(|error| error.to_string())
 }
 
-fn message(vector: &Fields<'_>) -> Result<(), String> {
+fn replay_message(vector: &Fields<'_>) -> Result<(), String> {
     let (version, fields) = (vector.integer("version")?, vector.object("fields")?);
-    let bytes = bytes_of(vector.string("bytes")?)?;
+    let bytes = from_hex(vector.string("bytes")?)?;
     let mut connection = ControllerConnection::new("");
     let apis =
         [58, 62, 63].map(|key| ApiVersion::default().with_api_key(key).with_max_version(version));
     connection.set_versions(ApiVersionsResponse::default().with_api_keys(apis.into()));
     let error =
         fields.integer("error_code").ok().and_then(ErrorCode::from_code).filter(|it| !it.is_none());
-    let data = |key| bytes_of(fields.string(key)?).map(Bytes::from);
+    let hex_field = |key| from_hex(fields.string(key)?).map(Bytes::from);
     match vector.string("message")? {
         "BrokerRegistrationRequest" => {
             check_eq("bytes", &bytes, &body(connection.register(&registration_of(&fields)?))?)
@@ -223,12 +223,15 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
             check_eq("bytes", &bytes, &body(connection.heartbeat(&heartbeat))?)
         }
         "EnvelopeRequest" => {
-            let address = data("client_host_address")?;
+            let address = hex_field("client_host_address")?;
             let client = <[u8; 4]>::try_from(&*address).map(IpAddr::from);
             let client = client.or_else(|_| <[u8; 16]>::try_from(&*address).map(IpAddr::from));
             let client = client.map_err(|error| error.to_string())?;
-            let call =
-                connection.forward(data("request_data")?, data("request_principal")?, client);
+            let call = connection.forward(
+                hex_field("request_data")?,
+                hex_field("request_principal")?,
+                client,
+            );
             check_eq("bytes", &bytes, &body(call)?)
         }
         "BrokerRegistrationResponse" => {
@@ -240,9 +243,10 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
             )
         }
         "BrokerHeartbeatResponse" => {
-            let [a, b, c] =
+            let [caught_up, fenced, shut_down] =
                 ["is_caught_up", "is_fenced", "should_shut_down"].map(|key| fields.boolean(key));
-            let expected = error.map_or(Ok(HeartbeatResponse::new(a?, b?, c?)), Err);
+            let expected =
+                error.map_or(Ok(HeartbeatResponse::new(caught_up?, fenced?, shut_down?)), Err);
             check_eq(
                 "result",
                 &expected,
@@ -251,7 +255,7 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
         }
         "EnvelopeResponse" => {
             let expected = match error {
-                None => Forwarded::Response(data("response_data")?),
+                None => Forwarded::Response(hex_field("response_data")?),
                 Some(ErrorCode::NotController) => Forwarded::NotController,
                 Some(ErrorCode::UnsupportedVersion) => Forwarded::Close,
                 Some(error) => Forwarded::Failed(error),

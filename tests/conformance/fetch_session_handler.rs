@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, check_eq, each_step, integer};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::{TopicIds, columns, error_code, optional_string, params};
+use crate::value::{TopicIds, columns, error_code, fetch_params, optional_string};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetcherSession, ForgottenPartition,
@@ -17,7 +17,7 @@ pub(crate) const SUITE: VectorSuite =
 
 const HASH_SEED: u64 = 1;
 
-/// A topic id, a topic's name and a partition.
+/// A topic id, a topic name and a partition index.
 type PartitionId = (TopicId, String, i32);
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -146,7 +146,7 @@ fn partition_with_params(
 ) -> Result<(PartitionId, FetchParams), String> {
     let columns = columns::<8>(tuple)?;
     let [id, topic, partition, ..] = columns;
-    Ok((partition_id_from(ids, id, topic, partition)?, params(columns)?))
+    Ok((partition_id_from(ids, id, topic, partition)?, fetch_params(columns)?))
 }
 
 fn partition_id(ids: &TopicIds<'_>, tuple: &Value) -> Result<PartitionId, String> {

@@ -3,7 +3,7 @@
 
 use crate::fields::{Fields, check_eq, each_step, integer};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::{TopicIds, columns, optional_string, params};
+use crate::value::{TopicIds, columns, fetch_params, optional_string};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, ChangeTracking, ContextKind, FetchCache, FetchContext, FetchMetadata,
     FetchParams, FetchRequest, FetcherKind, ForgottenTopic, PartitionRead, PartitionRequest,
@@ -73,7 +73,7 @@ impl<'a> Replay<'a> {
         let shards: u32 = config.integer("shards")?;
         let slots = config.integer::<u32>("max_entries")? * shards;
         let session_id_range = config.integer("session_id_range")?;
-        let cache = CacheConfig::default()
+        let cache_config = CacheConfig::default()
             .with_shards(shards)
             .and_then(|it| it.with_slots(slots))
             .and_then(|it| it.with_eviction_ms(config.integer("eviction_ms").unwrap_or(-1)))
@@ -84,7 +84,7 @@ impl<'a> Replay<'a> {
         config.integer::<i64>("eviction_ms")?;
         config.check_all_read()?;
         Ok(Self {
-            cache: FetchCache::new(cache),
+            cache: FetchCache::new(cache_config),
             random: Pcg64Mcg::new(u128::from(seed) << 64 | 0xda3e_39cb_94b9_5bdb),
             topic_ids: TopicIds::of(scenario)?,
             session_id_range,
@@ -153,7 +153,7 @@ impl<'a> Replay<'a> {
         let requested = step.list("partitions")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
             let (id, name, partition) = self.partition_id(&tuple[..3])?;
-            Ok((id, name, PartitionRequest { partition, params: params(tuple)? }))
+            Ok((id, name, PartitionRequest { partition, params: fetch_params(tuple)? }))
         });
         let requested = requested.collect::<Result<Vec<_>, String>>()?;
         let forgotten =
@@ -211,7 +211,7 @@ impl<'a> Replay<'a> {
         check_eq("error", &expect.string("error")?, &context.error().name())?;
         let expected = expect.list("enumerated")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
-            Ok((self.partition_id(&tuple[..3])?, params(tuple)?))
+            Ok((self.partition_id(&tuple[..3])?, fetch_params(tuple)?))
         });
         let expected: Vec<(PartitionId, FetchParams)> = expected.collect::<Result<_, String>>()?;
         // The vectors do not mark changed partitions, so mark all of them for every request.
@@ -287,8 +287,8 @@ impl<'a> Replay<'a> {
 
     fn compare_state(&mut self, state: &Value) -> Result<(), String> {
         let actual = self.cache.export();
-        let rebuilt = self.reimport(&actual)?;
-        check_eq("state after import and export", &actual, &rebuilt)?;
+        let reimported = self.reimport(&actual)?;
+        check_eq("state after import and export", &actual, &reimported)?;
         if !state.is_null() {
             let state = Fields::of(state)?;
             self.update_expected_state(&state, &actual)?;
@@ -301,15 +301,15 @@ impl<'a> Replay<'a> {
         let label_of = |id| {
             self.session_ids_by_label.iter().find(|&(_, it)| *it == id).map(|(label, _)| label)
         };
-        let details: BTreeMap<String, ExpectedSession> = actual
+        let sessions: BTreeMap<String, ExpectedSession> = actual
             .sessions
             .iter()
             .map(|session| {
                 let label = label_of(session.id).cloned().unwrap_or_default();
-                (label, session_details(session))
+                (label, to_expected_session(session))
             })
             .collect();
-        check_eq("sessions", &self.live_sessions, &details)
+        check_eq("sessions", &self.live_sessions, &sessions)
     }
 
     /// Imports `state` into a new cache and exports it again.
@@ -375,7 +375,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn session_details(session: &SessionState) -> ExpectedSession {
+fn to_expected_session(session: &SessionState) -> ExpectedSession {
     let partitions = session.partitions.iter().map(|it| {
         let topic = it.topic.as_ref().map(|name| name.as_str().to_owned());
         let partition_id = (it.topic_id, topic, it.partition);

@@ -9,26 +9,26 @@ use std::sync::LazyLock;
 /// A JSON object that tracks which of its fields were read.
 pub(crate) struct Fields<'a> {
     object: &'a Map<String, Value>,
-    read: RefCell<BTreeSet<&'a str>>,
+    read_keys: RefCell<BTreeSet<&'a str>>,
 }
 
 impl<'a> Fields<'a> {
     /// The fields of `value`, which must be an object.
     pub(crate) fn of(value: &'a Value) -> Result<Self, String> {
         let object = value.as_object().ok_or_else(|| format!("not an object: {value}"))?;
-        Ok(Self { object, read: RefCell::default() })
+        Ok(Self { object, read_keys: RefCell::default() })
     }
 
     /// An object without fields.
     pub(crate) fn empty() -> Self {
         static EMPTY: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
-        Self { object: &EMPTY, read: RefCell::default() }
+        Self { object: &EMPTY, read_keys: RefCell::default() }
     }
 
     /// The field `key`, if the object has it.
     pub(crate) fn find(&self, key: &str) -> Option<&'a Value> {
         let (key, value) = self.object.get_key_value(key)?;
-        self.read.borrow_mut().insert(key);
+        self.read_keys.borrow_mut().insert(key);
         Some(value)
     }
 
@@ -69,14 +69,14 @@ impl<'a> Fields<'a> {
     /// The names and values of all fields, for an object that is a map.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&'a str, &'a Value)> {
         let object = self.object;
-        self.read.borrow_mut().extend(object.keys().map(String::as_str));
+        self.read_keys.borrow_mut().extend(object.keys().map(String::as_str));
         object.iter().map(|(key, value)| (key.as_str(), value))
     }
 
     /// Fails if a field was never read, since the replay would then ignore it.
     pub(crate) fn check_all_read(&self) -> Result<(), String> {
-        let read = self.read.borrow();
-        let mut unread = self.object.keys().filter(|key| !read.contains(key.as_str()));
+        let read_keys = self.read_keys.borrow();
+        let mut unread = self.object.keys().filter(|key| !read_keys.contains(key.as_str()));
         unread.next().map_or(Ok(()), |key| Err(format!("unknown field {key}")))
     }
 }
@@ -122,11 +122,11 @@ pub(crate) fn each_step_with_optional_expect(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
-    let nothing = Value::Object(Map::new());
+    let empty = Value::Object(Map::new());
     for (number, step) in scenario.list("steps")?.iter().enumerate() {
         let mut run = || {
             let step = Fields::of(step)?;
-            let expect = Fields::of(step.find("expect").unwrap_or(&nothing))?;
+            let expect = Fields::of(step.find("expect").unwrap_or(&empty))?;
             replay(step.string("op")?, &step, &expect)?;
             step.check_all_read()?;
             expect.check_all_read()

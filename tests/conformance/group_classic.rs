@@ -116,10 +116,11 @@ impl Replay {
             group.extend(new.as_object().cloned().unwrap_or_default());
             Value::Object(group)
         });
-        let (timers, groups, ids) = self.state();
+        let (timers, groups, sessions) = self.state();
         outputs.push(("groups", self.groups.clone().into(), groups.into()));
         // The heartbeat timers of removed members have no effect, so they are not compared.
-        let is_compared = |name: &String| !name.starts_with("heartbeat-") || ids.contains(name);
+        let is_compared =
+            |name: &String| !name.starts_with("heartbeat-") || sessions.contains(name);
         let expected = self.timers.iter().filter(|(name, _)| is_compared(name));
         let expected = expected.map(|(name, at)| (name.clone(), at.clone())).collect();
         outputs.push(("timers", expected, timers.into()));
@@ -135,7 +136,7 @@ impl Replay {
         }
         for group in self.driver.coordinator.inspect().classic() {
             let id = group.group_id;
-            let mut session = |member: &str, at: Option<Monotonic>| {
+            let mut add_session = |member: &str, at: Option<Monotonic>| {
                 let name = format!("heartbeat-{id}-{member}");
                 if let Some(at) = at {
                     timers.insert(name.clone(), at.as_millis().into());
@@ -143,10 +144,10 @@ impl Replay {
                 names.insert(name);
             };
             for member in &group.members {
-                session(member.member_id, member.session);
+                add_session(member.member_id, member.session);
             }
             for &(pending, at) in &group.pending {
-                session(pending, at);
+                add_session(pending, at);
             }
             if let Some(at) = group.phase {
                 let is_joining = group.state.name() == "PreparingRebalance";

@@ -13,7 +13,7 @@ use crate::group_records;
 use crate::image::topic_id;
 use crate::pins::{self, check_eq};
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupAnswer, GroupConfig,
     GroupCoordinator, GroupEffect, GroupEnv, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,
@@ -107,12 +107,12 @@ impl Replay {
             let is_wrongly_rejected = replay.is_own_instance_id_unreleased(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
-            let kafka_value = step.find("expect");
+            let expect_kafka = step.find("expect");
             let expect_fixed = step.find("expect_fixed");
             if expect_fixed.is_some() {
                 outcome = Outcome::Deviated;
             }
-            let expect = Fields::of(expect_fixed.or(kafka_value).unwrap_or(&nothing))?;
+            let expect = Fields::of(expect_fixed.or(expect_kafka).unwrap_or(&nothing))?;
             let op = step.string("op")?;
             let result = if is_wrongly_rejected {
                 replay.step_on_copy(op, &step, &expect)
@@ -156,7 +156,7 @@ impl Replay {
         let mut outputs = Vec::new();
         let response = step_outputs.responses.get(&self.request_count);
         if let Some(expected) = self.expected_codes.take() {
-            check_eq("errors", &expected, &codes_of(response.ok_or("no response")?))?;
+            check_eq("errors", &expected, &error_codes_of(response.ok_or("no response")?))?;
         }
         if let Some(GroupAnswer::ConsumerHeartbeat(response)) = response {
             let mut expected = expect.value("response")?.clone();
@@ -308,8 +308,8 @@ impl Replay {
             "may_commit" => self.may_commit(step, expect),
             "replay" => {
                 for record in step.list("records")? {
-                    let key = bytes_of(record["key"].as_str().ok_or("no key")?)?;
-                    let value = record["value"].as_str().map(bytes_of).transpose()?;
+                    let key = from_hex(record["key"].as_str().ok_or("no key")?)?;
+                    let value = record["value"].as_str().map(from_hex).transpose()?;
                     let result = self.coordinator.inspect().replay(&key, value.as_deref());
                     result.map_err(|error| error.to_string())?;
                     self.log.push((key, value));
@@ -417,7 +417,7 @@ impl Replay {
             let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
             topics.push((regex, names));
         }
-        let topics: Vec<_> = topics.iter().map(|(string, names)| (*string, &**names)).collect();
+        let topics: Vec<_> = topics.iter().map(|(regex, names)| (*regex, &**names)).collect();
         let resolved = ResolvedExpressions {
             image_offset: step.integer("version")?,
             started: Timestamp::from_millis(step.integer("timestamp_ms")?),
@@ -486,7 +486,7 @@ fn response_value(
     }))
 }
 
-fn codes_of(response: &GroupAnswer) -> Vec<i16> {
+fn error_codes_of(response: &GroupAnswer) -> Vec<i16> {
     let code = |error: ErrorCode| error.code();
     match response {
         GroupAnswer::Delete(groups) => {

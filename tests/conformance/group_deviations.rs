@@ -4,7 +4,7 @@
 
 use crate::group_driver::Driver;
 use crate::pins;
-use crate::transaction_records::bytes_of;
+use crate::transaction_records::from_hex;
 use kafka_coordination::group::protocol::{
     Assignment, Subscription, TopicPartitions, subscribed_topics,
 };
@@ -22,7 +22,7 @@ impl Driver {
         timeout_ms: i64,
     ) -> Option<&'static str> {
         let step = steps.last()?;
-        if rolls_back_received_id(steps, self.now, timeout_ms) {
+        if rolls_back_received_member_id(steps, self.now, timeout_ms) {
             return Some("received_member_id_rolled_back");
         }
         let inspect = self.coordinator.inspect();
@@ -49,7 +49,7 @@ impl Driver {
         let member = group.members.iter().find(|member| member.instance_id == instance_id)?;
         let protocol =
             array_items(&step["protocols"]).find(|it| it["name"].as_str() == group.protocol)?;
-        let subscription = bytes_of(protocol["metadata"].as_str()?).ok()?;
+        let subscription = from_hex(protocol["metadata"].as_str()?).ok()?;
         let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect::<BTreeSet<_>>());
         if topics(member.subscription)? != topics(&subscription)? {
             return Some("static_member_changes_topics");
@@ -93,7 +93,7 @@ pub(crate) fn uncommitted(steps: &[Value]) -> &[Value] {
 
 /// Whether the write of a static member's rejoin times out in the last step, which begins at
 /// `start_ms`, although the member has already received a different response to that request.
-fn rolls_back_received_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bool {
+fn rolls_back_received_member_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bool {
     let end_ms = steps.last().and_then(|step| step["now_ms"].as_i64()).unwrap_or(start_ms);
     let uncommitted_steps = uncommitted(steps);
     let responses =

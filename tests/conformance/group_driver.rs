@@ -2,7 +2,7 @@
 //! `group_classic` and `group_moves` share.
 
 use crate::fields::Fields;
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use crate::value::{error_code, optional_string};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
@@ -185,9 +185,9 @@ impl Driver {
                 continue;
             }
             self.records.extend(values);
-            let first = self.log.len() as i64;
+            let base_offset = self.log.len() as i64;
             self.log.extend(records.into_iter().map(Some));
-            self.coordinator.appended(write.id(), Ok(first), env);
+            self.coordinator.appended(write.id(), Ok(base_offset), env);
             if self.append_mode == AppendMode::Commit {
                 self.coordinator.committed(self.log.len() as i64, env);
             }
@@ -195,7 +195,7 @@ impl Driver {
     }
 
     /// Reads a nullable string.
-    fn string<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
+    fn nullable<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
         match self.nulls {
             NullFields::Included => optional_string(fields.value(key)?),
             NullFields::Omitted => Ok(fields.find(key).and_then(Value::as_str)),
@@ -220,7 +220,7 @@ impl Driver {
                 let heartbeat = Heartbeat {
                     group_id: step.string("group_id")?,
                     member_id: step.string("member_id")?,
-                    instance_id: self.string(step, "group_instance_id")?,
+                    instance_id: self.nullable(step, "group_instance_id")?,
                     generation: step.integer("generation_id")?,
                 };
                 self.with_coordinator(|it, env| it.heartbeat(request, &heartbeat, env));
@@ -245,8 +245,8 @@ impl Driver {
             }
             "begin_load" => self.begin_load(),
             "append_record" => {
-                let value = self.string(step, "value")?.map(bytes_of).transpose()?;
-                self.log.push(Some((bytes_of(step.string("key")?)?, value)));
+                let value = self.nullable(step, "value")?.map(from_hex).transpose()?;
+                self.log.push(Some((from_hex(step.string("key")?)?, value)));
             }
             _ => return Ok(Some(request)),
         }
@@ -261,7 +261,7 @@ impl Driver {
             version: step.integer("version")?,
             group_id: step.string("group_id")?,
             member_id: step.string("member_id")?,
-            instance_id: self.string(step, "group_instance_id")?,
+            instance_id: self.nullable(step, "group_instance_id")?,
             client_id: step.string("client_id")?,
             client_host: "/10.0.0.1",
             session_timeout_ms: step.integer("session_timeout_ms")?,
@@ -286,10 +286,10 @@ impl Driver {
         let sync = SyncGroup {
             group_id: step.string("group_id")?,
             member_id: step.string("member_id")?,
-            instance_id: self.string(step, "group_instance_id")?,
+            instance_id: self.nullable(step, "group_instance_id")?,
             generation: step.integer("generation_id")?,
-            protocol_type: self.string(step, "protocol_type")?,
-            protocol: self.string(step, "protocol_name")?,
+            protocol_type: self.nullable(step, "protocol_type")?,
+            protocol: self.nullable(step, "protocol_name")?,
             assignments: &assignments,
         };
         self.with_coordinator(|it, env| it.sync(request, &sync, env));
@@ -301,9 +301,9 @@ impl Driver {
             let member = Fields::of(member)?;
             let member_id = match self.nulls {
                 NullFields::Included => member.string("member_id")?,
-                NullFields::Omitted => self.string(&member, "member_id")?.unwrap_or_default(),
+                NullFields::Omitted => self.nullable(&member, "member_id")?.unwrap_or_default(),
             };
-            let instance_id = self.string(&member, "group_instance_id")?;
+            let instance_id = self.nullable(&member, "group_instance_id")?;
             Ok(LeavingMember { member_id, instance_id })
         });
         let members: Vec<_> = members.collect::<Result<_, String>>()?;
@@ -391,12 +391,12 @@ fn named_bytes<'a>(
 ) -> Result<Vec<(&'a str, Bytes)>, String> {
     let pairs = step.list(key)?.iter().map(|pair| {
         let pair = Fields::of(pair)?;
-        Ok((pair.string(name)?, bytes_of(pair.string(bytes)?)?.into()))
+        Ok((pair.string(name)?, from_hex(pair.string(bytes)?)?.into()))
     });
     pairs.collect()
 }
 
-fn code_of<T>(result: &Result<T, ClassicGroupError>) -> &'static str {
+fn error_name<T>(result: &Result<T, ClassicGroupError>) -> &'static str {
     result.as_ref().err().map_or(ErrorCode::None, ClassicGroupError::code).name()
 }
 
@@ -433,7 +433,7 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
                 })
             });
             json!({
-                "request": request, "error": code_of(&response.result),
+                "request": request, "error": error_name(&response.result),
                 "generation_id": response.generation,
                 "protocol_type": response.protocol_type.as_deref(),
                 "protocol_name": response.protocol.as_deref(),
@@ -444,7 +444,7 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
             })
         }
         GroupAnswer::Sync(result) => {
-            let error = code_of(&result);
+            let error = error_name(&result);
             let response = result.ok();
             let response = response.as_ref();
             json!({
@@ -454,14 +454,14 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
                 "assignment": response.map_or_else(String::new, |it| hex(&it.assignment)),
             })
         }
-        GroupAnswer::Heartbeat(result) => json!({"request": request, "error": code_of(&result)}),
+        GroupAnswer::Heartbeat(result) => json!({"request": request, "error": error_name(&result)}),
         GroupAnswer::Offsets(response) => offsets_value(&request, &response),
         GroupAnswer::Leave(result) => {
-            let error = code_of(&result);
+            let error = error_name(&result);
             let members = result.into_iter().flatten().map(|member| {
                 json!({
                     "member_id": member.member_id, "group_instance_id": member.instance_id,
-                    "error": code_of(&member.result),
+                    "error": error_name(&member.result),
                 })
             });
             let members: Vec<_> = members.collect();

@@ -201,12 +201,12 @@ impl Replay {
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
         step.find("load_failed");
-        let mode = step.string("log")?;
-        if mode != "full" {
+        let log_mode = step.string("log")?;
+        if log_mode != "full" {
             let mut later_keys = BTreeSet::new();
             for record in self.driver.log.iter_mut().rev() {
                 record.take_if(|(key, value)| {
-                    !later_keys.insert(key.clone()) || value.is_none() && mode != "compacted"
+                    !later_keys.insert(key.clone()) || value.is_none() && log_mode != "compacted"
                 });
             }
         }
@@ -224,7 +224,7 @@ impl Replay {
             .image
             .topic_by_name(name)
             .map(|topic| (topic.id(), topic.partition_count()));
-        let (id, first) = match op {
+        let (id, first_new) = match op {
             "create_topic" => (topic_id(step.string("id")?)?, 0),
             _ => existing.ok_or("no such topic")?,
         };
@@ -235,7 +235,7 @@ impl Replay {
             step.string("id")?;
             delta.delete_topic(id);
         } else {
-            for partition in first..first + step.integer::<i32>("partitions")? {
+            for partition in first_new..first_new + step.integer::<i32>("partitions")? {
                 delta.add_partition(id, partition, &[1]);
             }
         }
@@ -293,7 +293,7 @@ impl Replay {
                 matched_topics.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
             let names: Vec<Vec<&str>> = names.collect();
             let topics =
-                matched_topics.iter().zip(&names).map(|((string, _), names)| (*string, &**names));
+                matched_topics.iter().zip(&names).map(|((regex, _), names)| (*regex, &**names));
             let topics: Vec<_> = topics.collect();
             let (image_offset, started) =
                 (self.driver.image.offset(), Timestamp::from_millis(self.driver.now));
@@ -350,7 +350,7 @@ impl Replay {
                 pins::report_deviation("twice_after_failed_write");
             }
         }
-        // `KafkaState::after` has already applied these two patches to `kafka`.
+        // `KafkaState::after` has already applied the changes in these two fields to `kafka`.
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();

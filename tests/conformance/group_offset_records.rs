@@ -3,7 +3,7 @@
 use crate::fields::{Fields, check_eq};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group_record::{
     GroupRecord, GroupRecordError, OffsetCommitKey, OffsetCommitValue, Text,
 };
@@ -28,8 +28,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             return Ok(Outcome::MatchesKafka);
         }
     }
-    let key = bytes_of(scenario.string("key_bytes")?)?;
-    let value = scenario.value("value_bytes")?.as_str().map(bytes_of).transpose()?;
+    let key = from_hex(scenario.string("key_bytes")?)?;
+    let value = scenario.value("value_bytes")?.as_str().map(from_hex).transpose()?;
     let record = GroupRecord::decode(&key, value.as_deref());
     let expected = scenario.value("decode")?;
     if has_short_topic_id(scenario.value("value_bytes")?, expected) {
@@ -59,13 +59,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 }
 
 /// Whether Kafka has read the topic id beyond the size of its tagged field.
-fn has_short_topic_id(value_bytes: &Value, read: &Value) -> bool {
-    let strings = value_bytes.as_str().zip(read["value"]["topic_id"].as_str());
-    let before = strings.and_then(|(bytes, id)| bytes_of(bytes.strip_suffix(id)?).ok());
+fn has_short_topic_id(value_bytes: &Value, expected: &Value) -> bool {
+    let strings = value_bytes.as_str().zip(expected["value"]["topic_id"].as_str());
+    let before = strings.and_then(|(bytes, id)| from_hex(bytes.strip_suffix(id)?).ok());
     // The bytes before the id: the tagged field count, the tag and the size.
-    read["value"]["version"] == 4
+    expected["value"]["version"] == 4
         && matches!(before.as_deref(), Some([.., 1, 0, 0..16]))
-        && read["value"]["topic_id"] != "0".repeat(32)
+        && expected["value"]["topic_id"] != "0".repeat(32)
 }
 
 /// A key and a value.

@@ -8,7 +8,7 @@ use crate::fields::{Fields, check_eq};
 use crate::group_views::with_view;
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch, Offsets, OffsetsConfig,
     OffsetsEffect, Producer, TransactionEnd,
@@ -424,8 +424,8 @@ impl<'a> Replay<'a> {
                     self.state_machine.replay_end(*producer_id, *commit);
                 }
                 LogEntry::Record { producer_id, key, value } => {
-                    let key = bytes_of(key)?;
-                    let value = value.as_deref().map(bytes_of).transpose()?;
+                    let key = from_hex(key)?;
+                    let value = value.as_deref().map(from_hex).transpose()?;
                     let record = GroupRecord::decode(&key, value.as_deref());
                     let record = record.map_err(|error| error.to_string())?;
                     self.state_machine.replay(&record, *producer_id);
@@ -526,10 +526,10 @@ impl<'a> Replay<'a> {
         }
         let expected =
             self.expected_writes.front_mut().ok_or_else(|| format!("unexpected {entry:?}"))?;
-        let string = format!("{entry:?}");
-        let found = expected.iter().find(|(_, other)| format!("{other:?}") == string);
+        let actual = format!("{entry:?}");
+        let found = expected.iter().find(|(_, other)| format!("{other:?}") == actual);
         let Some((&offset, _)) = found else {
-            return Err(format!("record\n  expected {expected:?}\n  actual   {string}"));
+            return Err(format!("record\n  expected {expected:?}\n  actual   {actual}"));
         };
         expected.remove(&offset).map(|entry| (offset, entry)).ok_or_else(String::new)
     }

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::runner::Outcome;
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::protocol::{
     Assignment, HIGHEST_VERSION, Subscription, TopicPartitions, subscribed_topics,
 };
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 /// Replays a vector of bytes and their decoded value, which is null if they are malformed.
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(scenario.string("bytes")?)?;
+    let bytes = from_hex(scenario.string("bytes")?)?;
     let mut written = Vec::new();
-    let (actual, encoded, version) = match scenario.string("kind")? {
+    let (actual, encode_result, version) = match scenario.string("kind")? {
         "subscription" => match Subscription::decode(&bytes) {
             Err(_) => (Value::Null, Ok(()), 0),
             Ok(subscription) => {
@@ -42,7 +42,7 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         kind => return Err(format!("unknown kind {kind}")),
     };
     check_eq("read", scenario.value("expect")?, &actual)?;
-    encoded.map_err(|error| error.to_string())?;
+    encode_result.map_err(|error| error.to_string())?;
     // Compare decoded values, not bytes: more than one length encodes null, and the input may have
     // trailing bytes.
     if !written.is_empty() && version <= HIGHEST_VERSION {

@@ -2,7 +2,7 @@
 //! same bytes.
 
 use crate::fields::check_eq;
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group_record::{GroupRecord, GroupRecordError};
 use serde_json::Value;
 
@@ -34,8 +34,8 @@ pub(crate) fn check(part: &Value, is_expected: bool) -> Result<(), String> {
 }
 
 fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), String> {
-    let key_bytes = bytes_of(key)?;
-    let value_bytes = value.as_str().map(bytes_of).transpose()?;
+    let key_bytes = from_hex(key)?;
+    let value_bytes = value.as_str().map(from_hex).transpose()?;
     let record = match GroupRecord::decode(&key_bytes, value_bytes.as_deref()) {
         Ok(record) => record,
         // Skip records of unsupported group types, and inputs that are malformed on purpose.
@@ -49,7 +49,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
     record.encode_key(&mut written).map_err(|error| error.to_string())?;
     check_eq("key", &key, &hex(&written).as_str())?;
     written.clear();
-    let is_written = match record {
+    let has_value = match record {
         GroupRecord::OffsetCommit { value: Some(value), .. } => {
             value.encode(version, &mut written).map(|()| true)
         }
@@ -59,7 +59,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
         _ => record.encode_value(&mut written),
     };
     // Records from other writers may have trailing bytes that Kafka ignores.
-    if is_written.map_err(|error| error.to_string())? && is_expected {
+    if has_value.map_err(|error| error.to_string())? && is_expected {
         check_eq("value", &value.as_str(), &Some(hex(&written).as_str()))?;
     }
     Ok(())

@@ -80,7 +80,7 @@ impl Group {
 
     /// For each topic, how many members subscribe by name and how many regular expressions match
     /// it.
-    fn counts(&self) -> BTreeMap<&str, (u32, u32)> {
+    fn subscription_counts(&self) -> BTreeMap<&str, (u32, u32)> {
         let mut counts: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
         for name in self.members.values().flat_map(|member| &member.names) {
             counts.entry(name).or_default().0 += 1;
@@ -94,7 +94,9 @@ impl Group {
     fn topics(&self) -> BTreeSet<&str> {
         match self.kind {
             GroupType::Streams => self.required_topics.iter().map(String::as_str).collect(),
-            GroupType::Consumer | GroupType::Share => self.counts().into_keys().collect(),
+            GroupType::Consumer | GroupType::Share => {
+                self.subscription_counts().into_keys().collect()
+            }
         }
     }
 
@@ -118,7 +120,7 @@ pub(crate) struct Shard {
     resolving: BTreeMap<String, BTreeSet<String>>,
     /// The session deadline of each member, with a sequence number that orders equal deadlines.
     sessions: BTreeMap<(String, String), (i64, u64)>,
-    heartbeats: u64,
+    session_sequence: u64,
     new_topics: NewTopics,
 }
 
@@ -133,7 +135,7 @@ impl Shard {
             committed: BTreeMap::new(),
             resolving: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            heartbeats: 0,
+            session_sequence: 0,
             new_topics: NewTopics::new(),
         };
         shard.load_image();
@@ -156,14 +158,15 @@ impl Shard {
     pub(crate) fn update(
         &mut self,
         image: Image,
-        created: usize,
+        created_topic_count: usize,
         topics: &BTreeSet<String>,
-        racks: &[i32],
+        rack_changed_brokers: &[i32],
     ) -> BTreeSet<String> {
         self.image = image;
-        self.new_topics.on_image(self.image.offset, created);
+        self.new_topics.on_image(self.image.offset, created_topic_count);
         let topics = topics.iter().map(String::as_str);
-        let groups = self.subscriptions.on_metadata_update(topics, racks, &self.image);
+        let groups =
+            self.subscriptions.on_metadata_update(topics, rack_changed_brokers, &self.image);
         let groups: BTreeSet<String> = groups.map(str::to_owned).collect();
         for group in &groups {
             if let Some(metadata) = self.metadata.get_mut(group) {
@@ -215,8 +218,8 @@ impl Shard {
     }
 
     fn start_session(&mut self, id: &str, member: &str) {
-        self.heartbeats += 1;
-        let deadline = (self.now + SESSION_TIMEOUT_MS, self.heartbeats);
+        self.session_sequence += 1;
+        let deadline = (self.now + SESSION_TIMEOUT_MS, self.session_sequence);
         self.sessions.insert((id.to_owned(), member.to_owned()), deadline);
     }
 
@@ -256,7 +259,7 @@ impl Shard {
         let group = self.groups.entry(id.to_owned()).or_insert_with(|| Group::new(kind));
         let before = group.members.get(member_id).cloned().unwrap_or_default();
         let resolved = group.resolved.len();
-        let last = group
+        let last_resolution = group
             .resolved
             .values()
             .next()
@@ -271,7 +274,7 @@ impl Shard {
         let regexes = GroupRegexes {
             subscribed: group.regexes().len(),
             resolved,
-            last_resolution: last,
+            last_resolution,
             has_new,
             is_running: self.resolving.contains_key(id),
         };
@@ -331,7 +334,7 @@ impl Shard {
         };
         if let Some(update) = update {
             metadata.commit(update).map_err(|error| error.to_string())?;
-            self.write(id, update);
+            self.apply_update(id, update);
         }
         if is_new {
             // Kafka sets the refresh deadline of a new group on an object that it then discards.
@@ -341,7 +344,7 @@ impl Shard {
         Ok(update)
     }
 
-    fn write(&mut self, id: &str, update: GroupUpdate) {
+    fn apply_update(&mut self, id: &str, update: GroupUpdate) {
         if let Some(group) = self.groups.get_mut(id) {
             group.epoch = update.epoch();
             group.hash = update.metadata_hash();
@@ -374,7 +377,7 @@ impl Shard {
         let metadata = self.metadata.get_mut(id).ok_or("no metadata")?;
         let update = metadata.decide_leave(hash).map_err(|error| error.to_string())?;
         metadata.commit(update).map_err(|error| error.to_string())?;
-        self.write(id, update);
+        self.apply_update(id, update);
         Ok(Some(update))
     }
 
@@ -402,7 +405,7 @@ impl Shard {
                 metadata.decide_refresh(hash, change, now).map_err(|error| error.to_string())?;
             if update.is_bump() {
                 metadata.commit(update).map_err(|error| error.to_string())?;
-                self.write(&id, update);
+                self.apply_update(&id, update);
                 updates.push((id, update));
             }
         }
@@ -432,7 +435,7 @@ impl Shard {
                 value["validated_topology_epoch"] = json!(group.validated_topology_epoch);
             }
             GroupType::Consumer | GroupType::Share => {
-                let counts = group.counts().into_iter();
+                let counts = group.subscription_counts().into_iter();
                 let counts = counts.map(|(topic, (by_name, by_regex))| {
                     let counts = json!({"by_name_count": by_name, "by_regex_count": by_regex});
                     (topic.to_owned(), counts)

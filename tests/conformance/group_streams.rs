@@ -11,7 +11,7 @@ use crate::group_consumer::{Record, compact_log, image_delta};
 use crate::group_deviations::{OutputPair, array_items, compare_or_pin};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use config::{AssignorCalls, config_of, overrides_of};
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
 use kafka_coordination::group::{
@@ -82,9 +82,11 @@ impl Replay {
     }
 
     fn run(mut self, scenario: &Fields<'_>) -> Result<Outcome, String> {
+        // `find` marks a field as read: an unread field fails the scenario.
         scenario.find("note");
         scenario.find("deviation_from_step");
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
+            // `expect_fixed` is the result that Kafka would give without its defects.
             if step.get("expect_fixed").is_some() {
                 // `known_windows` names the Kafka defects that the scenario triggers.
                 array_items(scenario.value("known_windows")?)
@@ -143,8 +145,8 @@ impl Replay {
     /// Runs a step. Returns its expected and actual outputs.
     fn step(&mut self, step: &Value) -> Result<Vec<OutputPair>, String> {
         let step = Fields::of(step)?;
-        let kafka_value = step.find("expect");
-        let expect = step.find("expect_fixed").or(kafka_value);
+        let kafka_expect = step.find("expect");
+        let expect = step.find("expect_fixed").or(kafka_expect);
         let expect = expect.map_or_else(|| Ok(Fields::empty()), Fields::of)?;
         (self.now, self.request.0) = (step.integer("now_ms")?, self.request.0 + 1);
         expect.find("internal_error");
@@ -258,8 +260,8 @@ impl Replay {
                 let inspect = self.coordinator.inspect();
                 let ids: Vec<_> = inspect.streams_groups().map(|(id, _)| id.to_owned()).collect();
                 for id in &ids {
-                    if self.with_coordinator(|groups, env| {
-                        groups.inspect().end_rebalance_backoff(id, env)
+                    if self.with_coordinator(|coordinator, env| {
+                        coordinator.inspect().end_rebalance_backoff(id, env)
                     }) {
                         pins::report_deviation("rebalance_backoff");
                     }
@@ -268,8 +270,8 @@ impl Replay {
             "replay" => {
                 for record in step.list("records")? {
                     let (key, value) = record_of(record)?;
-                    let read = self.coordinator.inspect().replay(&key, value.as_deref());
-                    read.map_err(|error| error.to_string())?;
+                    let replayed = self.coordinator.inspect().replay(&key, value.as_deref());
+                    replayed.map_err(|error| error.to_string())?;
                     self.log.push((key, value));
                 }
             }
@@ -304,13 +306,13 @@ impl Replay {
 
     fn commit(&mut self) {
         while let Some(write) = self.write_in_flight.take() {
-            let first = self.log.len() as i64;
+            let base_offset = self.log.len() as i64;
             self.log
                 .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));
-            let end = self.log.len() as i64;
+            let end_offset = self.log.len() as i64;
             self.with_coordinator(|coordinator, env| {
-                coordinator.appended(write.id(), Ok(first), env);
-                coordinator.committed(end, env);
+                coordinator.appended(write.id(), Ok(base_offset), env);
+                coordinator.committed(end_offset, env);
             });
             self.take_outputs();
         }
@@ -333,16 +335,16 @@ impl Replay {
 }
 
 fn record_of(record: &Value) -> Result<Record, String> {
-    Ok((bytes_of(str_of(&record["key"])?)?, record["value"].as_str().map(bytes_of).transpose()?))
+    Ok((from_hex(str_of(&record["key"])?)?, record["value"].as_str().map(from_hex).transpose()?))
 }
 
 /// Checks that a record that Kafka wrote decodes and re-encodes to the same bytes.
 fn check_round_trip(record: &Record) -> Result<(), String> {
-    let read = match StreamsGroupRecord::decode(&record.0, record.1.as_deref()) {
+    let decoded = match StreamsGroupRecord::decode(&record.0, record.1.as_deref()) {
         Err(GroupRecordError::KeyType { .. }) => return Ok(()),
-        read => read.map_err(|error| error.to_string())?,
+        decoded => decoded.map_err(|error| error.to_string())?,
     };
     let (mut key, mut value) = (Vec::new(), Vec::new());
-    read.encode_key(&mut key).map_err(|error| error.to_string())?;
-    check_eq("record", record, &(key, read.encode_value(&mut value).then_some(value)))
+    decoded.encode_key(&mut key).map_err(|error| error.to_string())?;
+    check_eq("record", record, &(key, decoded.encode_value(&mut value).then_some(value)))
 }

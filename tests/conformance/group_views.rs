@@ -1,4 +1,4 @@
-//! Builds the `GroupView` of a group from its description in the `group_offsets` vectors.
+//! Builds the `GroupView` of a group from its JSON form in the `group_offsets` vectors.
 
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::offsets::{
@@ -72,5 +72,5 @@ pub(crate) fn with_view<R>(
 }
 
 fn as_i32(value: &Value) -> i32 {
-    value.as_i64().and_then(|as_i32| i32::try_from(as_i32).ok()).expect("a number of 32 bits")
+    value.as_i64().and_then(|number| i32::try_from(number).ok()).expect("a number of 32 bits")
 }

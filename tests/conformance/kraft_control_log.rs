@@ -17,8 +17,8 @@ pub(crate) const SUITE: VectorSuite =
     VectorSuite { folder: "kraft_control_log", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let list = |value: &Value| voters(value.as_array().ok_or("not a list")?);
-    let voter_sets = scenario.list("voter_sets")?.iter().map(list);
+    let parse_voters = |value: &Value| voters(value.as_array().ok_or("not a list")?);
+    let voter_sets = scenario.list("voter_sets")?.iter().map(parse_voters);
     let voter_sets: Vec<VoterSet> = voter_sets.collect::<Result<_, _>>()?;
     let static_voters = voter_sets[scenario.integer::<usize>("static_voter_set")?].clone();
     let has_deviation = scenario.boolean("rewound_differs")?;
@@ -198,7 +198,7 @@ impl Replay {
             }
             "create_snapshot" => {
                 let contents = self.contents(step.list("batches")?)?;
-                self.log.snapshots.insert(id(step)?, contents);
+                self.log.snapshots.insert(snapshot_id_of(step)?, contents);
             }
             "update_high_watermark" => {
                 step.integer::<i64>("offset")?;
@@ -213,7 +213,7 @@ impl Replay {
                 }
             }
             "log_delete_before_snapshot" => {
-                let id = id(step)?;
+                let id = snapshot_id_of(step)?;
                 self.log.batches.retain(|batch| batch.last_offset() >= id.offset);
             }
             _ => return Err(String::from("unknown operation")),
@@ -346,7 +346,7 @@ fn control_records(records: &[Record]) -> Result<Vec<ControlRecord>, String> {
     records.iter().map(record).collect()
 }
 
-fn id(step: &Fields<'_>) -> Result<OffsetAndEpoch, String> {
+fn snapshot_id_of(step: &Fields<'_>) -> Result<OffsetAndEpoch, String> {
     snapshot_id(&step.object("id")?)
 }
 

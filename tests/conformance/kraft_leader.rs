@@ -2,7 +2,9 @@
 
 use crate::fields::{Fields, check_eq, integer};
 use crate::pins;
-use crate::quorum::{StepResult, endpoints_value, key, key_value, node, voters, voters_value};
+use crate::quorum::{
+    StepResult, endpoints_value, key, key_value, voter_node, voters, voters_value,
+};
 use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
@@ -47,11 +49,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 fn create(init: &Fields<'_>) -> Result<Result<Leader, LeaderError>, String> {
     let granting = init.list("granting_voters")?.iter().map(integer);
     let election = Election {
-        local: node(init.value("local")?)?.ok_or("no range of versions")?,
+        local: voter_node(init.value("local")?)?.ok_or("no range of versions")?,
         epoch: init.integer("epoch")?,
         epoch_start_offset: init.integer("epoch_start_offset")?,
         voters: voters(init.list("voters")?)?,
-        kraft_version: level(init, "kraft_version")?,
+        kraft_version: kraft_version(init, "kraft_version")?,
         granting_voters: granting.collect::<Result<_, _>>()?,
         fetch_timeout_ms: init.integer("fetch_timeout_ms")?,
     };
@@ -61,7 +63,7 @@ fn create(init: &Fields<'_>) -> Result<Result<Leader, LeaderError>, String> {
 /// The voters and `kraft.version` in the log when the leader is elected.
 fn control_log(init: &Fields<'_>) -> Result<ControlLog, String> {
     let voters = voters(init.list("voters")?)?;
-    let level = ControlRecord::KRaftVersion(level(init, "kraft_version")?);
+    let level = ControlRecord::KRaftVersion(kraft_version(init, "kraft_version")?);
     let offset: Option<i64> = optional_integer(init.value("offset_of_voters")?)?;
     let debug_string = |error| format!("{error:?}");
     let Some(offset) = offset else {
@@ -81,7 +83,7 @@ fn now(fields: &Fields<'_>) -> Result<Monotonic, String> {
     Ok(Monotonic::from_millis(fields.integer("now")?))
 }
 
-fn level(fields: &Fields<'_>, name: &str) -> Result<KRaftVersion, String> {
+fn kraft_version(fields: &Fields<'_>, name: &str) -> Result<KRaftVersion, String> {
     KRaftVersion::from_level(fields.integer(name)?).map_err(|error| error.to_string())
 }
 
@@ -164,7 +166,7 @@ impl Replay {
                 let granting = leader.granting_voters().to_vec();
                 match self.log.epoch_start(leader.local(), granting) {
                     Ok(records) => {
-                        batches.push(self.batch(&records, now));
+                        batches.push(self.append_batch(&records, now));
                         Ok(Value::Null)
                     }
                     Err(_) => Err("ILLEGAL_STATE"),
@@ -232,7 +234,7 @@ impl Replay {
                 let now = now(step)?;
                 let timestamp = Timestamp::from_millis(now.as_millis());
                 leader.expire_observers(now);
-                Ok(description(leader, now, timestamp))
+                Ok(describe_quorum(leader, now, timestamp))
             }
             "request_resign" => {
                 leader.request_resignation();
@@ -248,7 +250,7 @@ impl Replay {
             }
             "append_voters_record" => {
                 let voters = voters(step.list("voters")?)?;
-                batches.push(self.batch(&[ControlRecord::Voters(voters)], now(step)?));
+                batches.push(self.append_batch(&[ControlRecord::Voters(voters)], now(step)?));
                 Ok(json!(self.next_offset - 1))
             }
             "compare_and_set_volatile_voters" => {
@@ -274,7 +276,7 @@ impl Replay {
         let log = LogVoters {
             voters: &voters,
             offset: None,
-            kraft_version: level(step, "persisted_version")?,
+            kraft_version: kraft_version(step, "persisted_version")?,
         };
         let mode = if step.boolean("validate_only")? {
             UpgradeMode::ValidateOnly
@@ -284,7 +286,7 @@ impl Replay {
         let now = now(step)?;
         let upgraded = changes.upgrade_version(
             step.integer("current_epoch")?,
-            level(step, "new_version")?,
+            kraft_version(step, "new_version")?,
             mode,
             &mut self.leader,
             log,
@@ -293,7 +295,7 @@ impl Replay {
             let ChangeEffect::Append { records, .. } = effect else {
                 return Err(format!("unexpected {effect:?}"));
             };
-            batches.push(self.batch(&records, now));
+            batches.push(self.append_batch(&records, now));
         }
         Ok(upgraded.map(Value::from).map_err(|error| match error {
             UpgradeError::StaleEpoch { .. } => "NOT_LEADER_OR_FOLLOWER",
@@ -303,7 +305,7 @@ impl Replay {
         }))
     }
 
-    fn batch(&mut self, records: &[ControlRecord], now: Monotonic) -> Value {
+    fn append_batch(&mut self, records: &[ControlRecord], now: Monotonic) -> Value {
         let base_offset = self.next_offset;
         self.next_offset += i64::try_from(records.len()).expect("few records");
         json!({
@@ -370,7 +372,7 @@ fn state_json(state: &ReplicaState) -> Value {
     })
 }
 
-fn description(leader: &mut Leader, now: Monotonic, timestamp: Timestamp) -> Value {
+fn describe_quorum(leader: &mut Leader, now: Monotonic, timestamp: Timestamp) -> Value {
     let description = leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     let replica = |replica: &ReplicaDescription| {
         json!({

@@ -275,9 +275,9 @@ impl Replica {
             }
             "unattached_add_voted_state" | "prospective_add_voted_state" => {
                 let (epoch, key) = (step.integer("epoch")?, key(step.value("key")?)?);
-                let (expected, _) = op.split_at(op.find('_').expect("an operation of a state"));
-                if expected == "unattached" && kind != ReplicaRole::Unattached
-                    || expected == "prospective" && kind != ReplicaRole::Prospective
+                let (from_state, _) = op.split_at(op.find('_').expect("an operation of a state"));
+                if from_state == "unattached" && kind != ReplicaRole::Unattached
+                    || from_state == "prospective" && kind != ReplicaRole::Prospective
                 {
                     return Ok(Some(Err(TransitionError::State(kind))));
                 }
@@ -319,10 +319,10 @@ impl Replica {
         }
         Ok(match (op, quorum.state_mut()) {
             ("record_granted_vote" | "record_rejected_vote", state) => {
-                let candidate_state =
+                let is_campaigning =
                     matches!(state, EpochState::Prospective(_) | EpochState::Candidate(_));
                 let recorded = state.record_vote(step.integer("id")?, op == "record_granted_vote");
-                let error = if candidate_state { "ILLEGAL_ARGUMENT" } else { "ILLEGAL_STATE" };
+                let error = if is_campaigning { "ILLEGAL_ARGUMENT" } else { "ILLEGAL_STATE" };
                 recorded.map(Value::from).map_err(|_| error)
             }
             ("follower_reset_fetch_timeout", EpochState::Follower(follower)) => {
@@ -421,21 +421,21 @@ pub(crate) fn state_value(
         "has_remote_leader": quorum.has_remote_leader(),
     });
     let fields = value.as_object_mut().expect("an object");
-    let mut election = |remaining: i64| {
+    let mut insert_election_timer = |remaining: i64| {
         fields.insert("remaining_election_time_ms".into(), json!(remaining));
         fields.insert("has_election_timeout_expired".into(), json!(remaining == 0));
     };
     match state {
         EpochState::Unattached(state) => {
-            election(state.remaining_election_ms(now));
+            insert_election_timer(state.remaining_election_ms(now));
             fields.insert("election_timeout_ms".into(), json!(state.election_timeout_ms()));
         }
         EpochState::Prospective(state) => {
-            election(state.remaining_election_ms(now));
+            insert_election_timer(state.remaining_election_ms(now));
             fields.insert("election".into(), tally_json(state.tally()));
         }
         EpochState::Candidate(state) => {
-            election(state.remaining_election_ms(now));
+            insert_election_timer(state.remaining_election_ms(now));
             fields.insert("election".into(), tally_json(state.tally()));
         }
         EpochState::Follower(state) => {
@@ -453,7 +453,7 @@ pub(crate) fn state_value(
             fields.insert("voter_ids".into(), json!(voter_ids));
         }
         EpochState::Resigned(state) => {
-            election(state.remaining_election_ms(now));
+            insert_election_timer(state.remaining_election_ms(now));
             fields.insert("unacked_voters".into(), json!(state.unacknowledged()));
             let successors =
                 state.preferred_successors().iter().copied().map(|key| key_value(&key));

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, check_eq, integer};
 use crate::pins;
-use crate::producer_state::bytes_of;
+use crate::producer_state::from_hex;
 use crate::quorum::{key, optional_key};
 use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
@@ -71,7 +71,7 @@ fn write(scenario: &Fields<'_>) -> Result<Outcome, String> {
 fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let file = match scenario.find("file") {
         Some(string) if !string.is_null() => string.as_str().ok_or("file is not a string")?.into(),
-        _ => bytes_of(scenario.string("file_bytes")?)?,
+        _ => from_hex(scenario.string("file_bytes")?)?,
     };
     scenario.find("file_bytes");
     let is_parser_quirk = scenario.boolean("quirk")?;
@@ -80,6 +80,7 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
         (Ok(state), None) => check_eq("result", &election_state(result)?, &state)?,
         (Err(error), Some(name)) => {
             let unsupported = matches!(error, QuorumStateError::UnsupportedVersion { .. });
+            // Kafka throws `IllegalStateException` for an unsupported version.
             let expected = name == "ILLEGAL_STATE";
             // Kafka's JSON reader truncates a number to 16 bits.
             check_eq("is an unsupported version", &expected, &(unsupported && !is_parser_quirk))?;

@@ -3,7 +3,7 @@
 use crate::fields::{Fields, check_eq};
 use crate::kraft_voter_set::{record_bytes, record_value};
 use crate::pins;
-use crate::producer_state::bytes_of;
+use crate::producer_state::from_hex;
 use crate::quorum::{uuid, uuid_string, voters};
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::Timestamp;
@@ -29,7 +29,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             check_eq("key", &expected_bytes(scenario)?, &actual)?;
         }
         "key_parse" => {
-            let bytes = bytes_of(scenario.string("bytes")?)?;
+            let bytes = from_hex(scenario.string("bytes")?)?;
             check_result(
                 scenario,
                 ControlRecordType::id_of_key(&bytes).map(|id| {
@@ -40,21 +40,21 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "control_record" => {
             let (key, value) =
-                (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
+                (from_hex(scenario.string("key")?)?, from_hex(scenario.string("value")?)?);
             check_result(
                 scenario,
-                ControlMessage::decode(&key, &value).map(|it| message_value(&it)),
+                ControlMessage::decode(&key, &value).map(|it| message_json(&it)),
             )?;
         }
         "typed_record" => {
             let (key, value) =
-                (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
+                (from_hex(scenario.string("key")?)?, from_hex(scenario.string("value")?)?);
             let expected = control_type(scenario.string("expected")?);
             let read = ControlMessage::decode(&key, &value);
             let read = read.map_err(|error| error.to_string()).and_then(|it| {
                 if Some(it.control_type()) == expected { Ok(it) } else { Err("type".into()) }
             });
-            check_result(scenario, read.map(|it| message_value(&it)["fields"].take()))?;
+            check_result(scenario, read.map(|it| message_json(&it)["fields"].take()))?;
         }
         "batch_encode" => {
             let mut bytes = Vec::new();
@@ -65,7 +65,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             for record in scenario.list("records")? {
                 let record = Fields::of(record)?;
                 let name = record.string("type")?;
-                let value = value_bytes(message_of(name)?, 0, &record.object("fields")?)?;
+                let value = encode_json(message_name(name)?, 0, &record.object("fields")?)?;
                 let value = value.ok_or("a value that cannot be written")?;
                 let control_type = control_type(name).ok_or("no type")?;
                 batch.push_value(control_type, &value).map_err(|error| error.to_string())?;
@@ -75,12 +75,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             check_eq("bytes", &expected_bytes(scenario)?, &Some(bytes))?;
         }
         "batch_decode" => {
-            let bytes = bytes_of(scenario.string("bytes")?)?;
-            batches(scenario, MetadataBatches::new(&bytes))?;
+            let bytes = from_hex(scenario.string("bytes")?)?;
+            check_batches(scenario, MetadataBatches::new(&bytes))?;
         }
         "snapshot_encode" => snapshot_encode(scenario)?,
         "snapshot_decode" => {
-            let bytes = bytes_of(scenario.string("bytes")?)?;
+            let bytes = from_hex(scenario.string("bytes")?)?;
             let id = scenario.object("snapshot_id")?;
             let (offset, epoch): (i64, i32) = (id.integer("offset")?, id.integer("epoch")?);
             match SnapshotReader::open(&bytes) {
@@ -95,7 +95,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                     if !expected.is_null() {
                         check_eq("result", expected, &result)?;
                     }
-                    batches(scenario, snapshot)?;
+                    check_batches(scenario, snapshot)?;
                 }
                 Err(error) => {
                     check_eq("result", &Value::Null, scenario.value("result")?)?;
@@ -114,7 +114,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 /// Returns the expected bytes, or `None` if an error is expected.
 fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
     if scenario.value("error")?.is_null() {
-        return bytes_of(scenario.string("bytes")?).map(Some);
+        return from_hex(scenario.string("bytes")?).map(Some);
     }
     scenario.find("bytes");
     Ok(None)
@@ -147,17 +147,17 @@ fn encode(scenario: &Fields<'_>) -> Result<(), String> {
         scenario.find("bytes");
         return Ok(());
     }
-    check_eq("bytes", &expected_bytes(scenario)?, &value_bytes(message, version, &fields)?)
+    check_eq("bytes", &expected_bytes(scenario)?, &encode_json(message, version, &fields)?)
 }
 
 fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (message, version): (_, i16) =
         (scenario.string("message")?, scenario.integer("api_version")?);
-    let bytes = bytes_of(scenario.string("bytes")?)?;
+    let bytes = from_hex(scenario.string("bytes")?)?;
     let rest = &mut bytes.as_slice();
     let (fields, unread) = (scenario.value("fields")?, scenario.value("unread_bytes")?);
     let (reencoded, error) = (scenario.value("reencoded")?, scenario.value("error")?);
-    let decoded = decode_value(message, version, rest);
+    let decoded = decode_to_json(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
         // The vectors allow rejecting a host name that is not UTF-8.
         pins::report_deviation("host is not UTF-8");
@@ -170,18 +170,18 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     check_eq("error", &Value::Null, error)?;
     check_eq("fields", fields, &value)?;
     check_eq("unread bytes", unread, &json!(rest.len()))?;
-    let read = bytes.len() - rest.len();
-    let actual = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
-    check_eq("re-encoding is longer than the input", &false, &(actual.len() > read))?;
+    let bytes_read = bytes.len() - rest.len();
+    let actual = encode_json(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
+    check_eq("re-encoding is longer than the input", &false, &(actual.len() > bytes_read))?;
     let remaining = &mut actual.as_slice();
-    check_eq("round trip", &Ok(value), &decode_value(message, version, remaining))?;
+    check_eq("round trip", &Ok(value), &decode_to_json(message, version, remaining))?;
     check_eq("unread bytes after the round trip", &0, &remaining.len())?;
     if let Some(reencoded) = reencoded.as_str() {
-        let reencoded = bytes_of(reencoded)?;
+        let reencoded = from_hex(reencoded)?;
         // Kafka's re-encoding is minimal, except that it keeps unknown tagged fields, which the
         // crate drops. So a shorter encoding of the same value means that the input has such
         // fields.
-        if actual.len() >= reencoded.len() || actual.len() == read {
+        if actual.len() >= reencoded.len() || actual.len() == bytes_read {
             check_eq("reencoded", &reencoded, &actual)?;
         }
     }
@@ -189,7 +189,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
 }
 
 /// Encodes a message. Returns `None` if it cannot be encoded.
-fn value_bytes(
+fn encode_json(
     message: &str,
     api_version: i16,
     fields: &Fields<'_>,
@@ -204,8 +204,8 @@ fn value_bytes(
             let keys = |field| {
                 let key = |value| {
                     let voter = Fields::of(value)?;
-                    let bits = uuid(voter.value("voter_directory_id")?)?;
-                    let key = ReplicaKey::from_wire(voter.integer("voter_id")?, bits);
+                    let directory_id = uuid(voter.value("voter_directory_id")?)?;
+                    let key = ReplicaKey::from_wire(voter.integer("voter_id")?, directory_id);
                     voter.check_all_read()?;
                     Ok::<_, String>(key)
                 };
@@ -235,7 +235,7 @@ fn value_bytes(
     Ok(Some(bytes))
 }
 
-fn decode_value(message: &str, version: i16, bytes: &mut &[u8]) -> Result<Value, RecordError> {
+fn decode_to_json(message: &str, version: i16, bytes: &mut &[u8]) -> Result<Value, RecordError> {
     Ok(match message {
         "VotersRecord" => record_value(&VotersRecord::decode(bytes)?),
         "LeaderChangeMessage" => leader_change(&LeaderChangeMessage::decode(version, bytes)?),
@@ -245,7 +245,7 @@ fn decode_value(message: &str, version: i16, bytes: &mut &[u8]) -> Result<Value,
     })
 }
 
-fn message_value(message: &ControlMessage<'_>) -> Value {
+fn message_json(message: &ControlMessage<'_>) -> Value {
     let fields = match message {
         ControlMessage::LeaderChange(message) => leader_change(message),
         ControlMessage::SnapshotHeader(record) => snapshot_header(*record),
@@ -275,16 +275,16 @@ fn kraft_version(record: KRaftVersionRecord) -> Value {
 }
 
 fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
-    let timestamp = integer_value(record.last_contained_log_timestamp.as_millis());
+    let timestamp = integer_json(record.last_contained_log_timestamp.as_millis());
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
 }
 
 /// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
-fn integer_value(number: i64) -> Value {
+fn integer_json(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
 
-fn batches<'a, E: ToString>(
+fn check_batches<'a, E: ToString>(
     scenario: &Fields<'_>,
     batches: impl Iterator<Item = Result<MetadataBatch<'a>, E>>,
 ) -> Result<(), String> {
@@ -293,7 +293,7 @@ fn batches<'a, E: ToString>(
     let mut failed = None;
     for batch in batches {
         match batch {
-            Ok(batch) => read.push(batch_value(&batch)),
+            Ok(batch) => read.push(batch_json(&batch)),
             Err(error) => failed = Some(error.to_string()),
         }
     }
@@ -302,13 +302,13 @@ fn batches<'a, E: ToString>(
         .map_err(|difference| format!("{difference}: {error} {failed:?}"))
 }
 
-fn batch_value(batch: &MetadataBatch<'_>) -> Value {
-    let records = batch.control_records.iter().flatten().map(message_value);
+fn batch_json(batch: &MetadataBatch<'_>) -> Value {
+    let records = batch.control_records.iter().flatten().map(message_json);
     json!({
-        "base_offset": integer_value(batch.base_offset),
-        "last_offset": integer_value(batch.last_offset),
+        "base_offset": integer_json(batch.base_offset),
+        "last_offset": integer_json(batch.last_offset),
         "epoch": batch.epoch,
-        "append_timestamp": integer_value(batch.append_timestamp.as_millis()),
+        "append_timestamp": integer_json(batch.append_timestamp.as_millis()),
         "size_in_bytes": batch.bytes.len(),
         "control_records": records.collect::<Value>(),
     })
@@ -390,7 +390,7 @@ fn control_type(name: &str) -> Option<ControlRecordType> {
     (0..7).filter_map(ControlRecordType::from_id).find(|&it| type_name(Some(it)) == name)
 }
 
-fn message_of(type_name: &str) -> Result<&'static str, String> {
+fn message_name(type_name: &str) -> Result<&'static str, String> {
     Ok(match type_name {
         "LEADER_CHANGE" => "LeaderChangeMessage",
         "SNAPSHOT_HEADER" => "SnapshotHeaderRecord",

@@ -54,9 +54,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, String> {
     let config = scenario.object("config")?;
-    let name = |field| -> Result<&str, String> { config.string(field) };
-    name("topic_name")?;
-    name("topic_id")?;
+    let string = |field| -> Result<&str, String> { config.string(field) };
+    string("topic_name")?;
+    string("topic_id")?;
     let directory = optional_directory(config.value("local_directory_id")?)?;
     let quorum = QuorumConfig {
         local_id: optional_integer(config.value("local_id")?)?,
@@ -66,8 +66,8 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
         election_timeout_ms: config.integer("election_timeout_ms")?,
         fetch_timeout_ms: config.integer("fetch_timeout_ms")?,
     };
-    let listener = ListenerName::new(name("default_listener")?);
-    let mut replica = ReplicaConfig::new(quorum, name("cluster_id")?, listener);
+    let listener = ListenerName::new(string("default_listener")?);
+    let mut replica = ReplicaConfig::new(quorum, string("cluster_id")?, listener);
     replica.request_timeout_ms = config.integer("request_timeout_ms")?;
     replica.retry_backoff_ms = config.integer("retry_backoff_ms")?;
     replica.election_backoff_max_ms = config.integer("election_backoff_max_ms")?;
@@ -134,7 +134,8 @@ fn recorded_random<'a>(
     Ok(RecordedRandom(values.collect::<Result<_, String>>()?))
 }
 
-/// Returns a field of the expected output, from `expect_fixed` if that has the field.
+/// Returns a field of the expected output, from `expect_fixed` (the output once Kafka's defects are
+/// fixed) if that has the field.
 fn expected<'a>(
     field: &str,
     step: &Fields<'a>,
@@ -211,11 +212,11 @@ fn check_deadline<'a>(
     deadline: Option<i64>,
 ) -> Result<(), String> {
     let latest = step.find("latest_wake_ms");
-    let poll = expected("poll_timeout_ms", step, expect_fixed);
+    let poll_timeout = expected("poll_timeout_ms", step, expect_fixed);
     let latest = match latest {
         Some(Value::Null) => i64::MAX,
         Some(latest) => integer(latest)?,
-        None => integer(poll.ok_or("no poll_timeout_ms")?)?,
+        None => integer(poll_timeout.ok_or("no poll_timeout_ms")?)?,
     };
     let actual = deadline.unwrap_or(i64::MAX);
     let is_in_time = if latest == 0 { actual == 0 } else { 0 < actual && actual <= latest };

@@ -13,18 +13,18 @@ pub(crate) const SUITE: VectorSuite =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
-        "voter_set_history" => voter_sets(scenario)?,
+        "voter_set_history" => voter_set_history(scenario)?,
         "log_history" => log_history(scenario)?,
         kind => return Err(format!("unknown kind {kind}")),
     }
     Ok(Outcome::MatchesKafka)
 }
 
-fn voter_sets(scenario: &Fields<'_>) -> Result<(), String> {
-    let list = |value: &Value| voters(value.as_array().ok_or("not a list")?);
-    let voter_sets = scenario.list("voter_sets")?.iter().map(list);
+fn voter_set_history(scenario: &Fields<'_>) -> Result<(), String> {
+    let parse_voters = |value: &Value| voters(value.as_array().ok_or("not a list")?);
+    let voter_sets = scenario.list("voter_sets")?.iter().map(parse_voters);
     let voter_sets: Vec<VoterSet> = voter_sets.collect::<Result<_, _>>()?;
-    let index = |voters: &VoterSet| json!(voter_sets.iter().position(|set| set == voters));
+    let set_index = |voters: &VoterSet| json!(voter_sets.iter().position(|set| set == voters));
     let static_voters = voter_sets[scenario.integer::<usize>("static_voter_set")?].clone();
     let mut history = VoterHistory::new(static_voters);
     each_operation(scenario, |op, step| {
@@ -35,13 +35,13 @@ fn voter_sets(scenario: &Fields<'_>) -> Result<(), String> {
             }
             "value_at_or_before" => {
                 let voters = history.value_at_or_before(step.integer("offset")?);
-                voters.map_or(Value::Null, index)
+                voters.map_or(Value::Null, set_index)
             }
             "last_entry" => history.last_entry().map_or(
                 Value::Null,
-                |(offset, voters)| json!({"offset": offset, "value": index(voters)}),
+                |(offset, voters)| json!({"offset": offset, "value": set_index(voters)}),
             ),
-            "last_value" => index(history.last_value()),
+            "last_value" => set_index(history.last_value()),
             "last_voter_set_offset" => json!(history.last_offset()),
             "truncate_new_entries" => {
                 history.truncate_new_entries(step.integer("end_offset")?);

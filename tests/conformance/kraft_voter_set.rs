@@ -2,8 +2,8 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::quorum::{
-    StepResult, each_operation, endpoint, endpoints, endpoints_value, key, key_value, node,
-    optional_voters, uuid, uuid_string, voters, voters_value,
+    StepResult, each_operation, endpoint, endpoints, endpoints_value, key, key_value,
+    optional_voters, uuid, uuid_string, voter_node, voters, voters_value,
 };
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::kraft::format::DynamicVoters;
@@ -46,7 +46,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 type ChangeResult = Option<Result<Option<VoterSet>, &'static str>>;
 
 fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<ChangeResult, String> {
-    let voter = || node(step.value("voter")?)?.ok_or_else(|| String::from("no range of versions"));
+    let voter =
+        || voter_node(step.value("voter")?)?.ok_or_else(|| String::from("no range of versions"));
     Ok(Some(match op {
         "construct" => optional_voters(step.list("voters")?)?.map(Some).ok_or(ILLEGAL_ARGUMENT),
         "add_voter" => Ok(current.add_voter(voter()?).ok()),
@@ -108,7 +109,7 @@ fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<StepR
             return Ok(Some(nodes.map(Value::Array).ok_or(ILLEGAL_ARGUMENT)));
         }
         "voter_node_needs_update" => {
-            let voter = node(step.value("voter")?)?.ok_or("no range of versions")?;
+            let voter = voter_node(step.value("voter")?)?.ok_or("no range of versions")?;
             json!(current.voter_needs_update(&voter))
         }
         "supports_version" => {

@@ -4,7 +4,7 @@ use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
 use crate::metadata_log::{batch, control_batch, snapshot};
 use crate::metadata_records::ToJson as _;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::kraft::log::ControlRecord;
 use kafka_coordination::metadata::record::MetadataRecord;
@@ -35,7 +35,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let faults = match op {
             "commit" => loader.load_batches(&batches(step)?),
             "snapshot" => {
-                let bytes = snapshot(&values(step)?);
+                let bytes = snapshot(&record_values(step)?);
                 loader.load_snapshot(step.integer("end_offset")?, step.integer("epoch")?, &bytes)
             }
             "write_snapshot" => return write_snapshot(loader.image(), step),
@@ -68,8 +68,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(if is_deviated { Outcome::Deviated } else { Outcome::MatchesKafka })
 }
 
-fn values(fields: &Fields<'_>) -> Result<Vec<Vec<u8>>, String> {
-    fields.list("records")?.iter().map(|value| bytes_of(value.as_str().ok_or("not hex")?)).collect()
+fn record_values(fields: &Fields<'_>) -> Result<Vec<Vec<u8>>, String> {
+    fields.list("records")?.iter().map(|value| from_hex(value.as_str().ok_or("not hex")?)).collect()
 }
 
 fn batches(step: &Fields<'_>) -> Result<Vec<u8>, String> {
@@ -81,7 +81,7 @@ fn batches(step: &Fields<'_>) -> Result<Vec<u8>, String> {
             let records = vec![ControlRecord::SnapshotFooter; fields.integer("control")?];
             control_batch(offset, epoch, &records)
         } else {
-            batch(offset, epoch, &values(&fields)?)
+            batch(offset, epoch, &record_values(&fields)?)
         });
     }
     Ok(bytes)
@@ -168,16 +168,16 @@ fn image_entries(image: &ClusterImage) -> Map<String, Value> {
 
 fn write_snapshot(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
     let actual = image.snapshot_records().collect::<Result<Vec<_>, _>>().map_err(error_string)?;
-    let expected = values(step)?;
+    let expected = record_values(step)?;
     // Records of one type are in the order of Kafka's hash tables, so compare only the first record
     // and the sequence of record types.
-    let sections = |values: &[Vec<u8>]| {
+    let record_order = |values: &[Vec<u8>]| {
         let types =
             values.iter().map(|value| MetadataRecord::decode(value).map(|it| it.0.record_type()));
         let names = types.map(|it| it.map(|it| it.name().replace("Partition", "Topic")));
         (values.first().cloned(), names.collect::<Vec<_>>())
     };
-    check_eq("order", &sections(&expected), &sections(&actual))?;
+    check_eq("order", &record_order(&expected), &record_order(&actual))?;
     let [expected, actual] = [expected, actual].map(|values| {
         let mut values: Vec<_> = values.iter().map(|value| hex(value)).collect();
         values.sort();
@@ -224,7 +224,7 @@ fn compare<Q: Decodable, R: Decodable + Encodable + PartialEq + Debug>(
     clear_messages: impl Fn(&mut R),
 ) -> Result<Vec<TopicName>, String> {
     let version = step.integer("version")?;
-    let bytes = |key| bytes_of(step.string(key)?).map(Bytes::from);
+    let bytes = |key| from_hex(step.string(key)?).map(Bytes::from);
     let (response, topics_to_create) =
         respond(&Q::decode(&mut bytes("request")?, version).map_err(error_string)?);
     let mut encoded = BytesMut::new();

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::metadata::record::{
     EndpointEntry, EntityEntry, FeatureEntry, List, MetadataRecord, MetadataRecordError, Secret,
     Text,
@@ -15,7 +15,7 @@ pub(crate) const SUITE: VectorSuite =
     VectorSuite { folder: "metadata_records", excluded_files: &[], replay };
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(vector.string("bytes")?)?;
+    let bytes = from_hex(vector.string("bytes")?)?;
     let decoded = MetadataRecord::decode(&bytes);
     if vector.string("kind")? == "refused" {
         check_eq("error", &Some(vector.string("error")?), &decoded.err().map(error_name))?;

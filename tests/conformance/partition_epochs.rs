@@ -12,8 +12,8 @@ pub(crate) const SUITE: VectorSuite =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
-        "cache" => cache(scenario)?,
-        kind if kind.ends_with("_file") => file(kind, scenario)?,
+        "cache" => replay_cache(scenario)?,
+        kind if kind.ends_with("_file") => replay_file(kind, scenario)?,
         #[cfg(feature = "wire")]
         kind => crate::partition_messages::replay(kind, scenario)?,
         #[cfg(not(feature = "wire"))]
@@ -22,7 +22,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::MatchesKafka)
 }
 
-fn cache(scenario: &Fields<'_>) -> Result<(), String> {
+fn replay_cache(scenario: &Fields<'_>) -> Result<(), String> {
     let mut epochs = LeaderEpochs::new();
     each_step_with_optional_expect(scenario, |op, step, _| {
         let before = epochs_value(&epochs);
@@ -57,7 +57,7 @@ fn cache(scenario: &Fields<'_>) -> Result<(), String> {
     scenario.find("file").map_or(Ok(()), |file| check_eq("file", file, &encoded))
 }
 
-fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
+fn replay_file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
     let content = scenario.string("text")?;
     let decoded = match kind {
         "epoch_file" => checkpoint::decode_leader_epochs(content)

@@ -39,14 +39,14 @@ impl Replay<'_> {
             self.manager.fail_fetch(fetch, self.now);
             return Ok(None);
         }
-        let mut requested = Vec::new();
+        let mut targets = Vec::new();
         for entry in optional_list(step, "partitions")? {
             let entry = Fields::of(entry)?;
-            requested.extend(self.fetched(&fetch, &entry)?);
+            targets.extend(self.handle_fetched_partition(&fetch, &entry)?);
             entry.check_all_read()?;
         }
         self.manager.finish_fetch(fetch, ErrorCode::None, self.now);
-        Ok((!requested.is_empty()).then(|| json!({"asked": requested})))
+        Ok((!targets.is_empty()).then(|| json!({"asked": targets})))
     }
 
     fn fetch_request(&mut self, leader: i32) -> Result<Value, String> {
@@ -65,7 +65,7 @@ impl Replay<'_> {
 
     /// Handles one partition of a fetch response. Returns the targets of the `ListOffsets` requests
     /// that the follower sent.
-    fn fetched(
+    fn handle_fetched_partition(
         &mut self,
         fetch: &PendingFetch,
         entry: &Fields<'_>,
@@ -89,8 +89,8 @@ impl Replay<'_> {
             });
         }
         let (latest, earliest) = (entry.find("latest"), entry.find("earliest"));
-        let mut requested = Vec::new();
-        let Ok(key) = self.key(entry) else { return Ok(requested) };
+        let mut targets = Vec::new();
+        let Ok(key) = self.key(entry) else { return Ok(targets) };
         let mut update =
             self.manager.handle_fetch_response(fetch, key, &response, batches, self.now);
         loop {
@@ -98,12 +98,12 @@ impl Replay<'_> {
                 self.manager.log_updated(update).map_err(error_string)?;
             }
             self.execute_effects(None)?;
-            let Some(request) = self.in_flight.list_offsets.take() else { return Ok(requested) };
+            let Some(request) = self.in_flight.list_offsets.take() else { return Ok(targets) };
             let (name, value) = match request.target() {
                 ListOffsetsTarget::Latest => ("latest", latest),
                 ListOffsetsTarget::Earliest => ("earliest", earliest),
             };
-            requested.push(name);
+            targets.push(name);
             let result = match value.ok_or("no response to ListOffsets")? {
                 Value::String(error) => Err(error_code(error)?),
                 offset => Ok(integer(offset)?),

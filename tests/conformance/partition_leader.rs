@@ -45,8 +45,8 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     fixed_defects.iter().filter_map(Value::as_str).for_each(pins::report_deviation);
     let mut outcome = Outcome::MatchesKafka;
     each_step_with_optional_expect(scenario, |op, step, expect| {
-        let kafka = expect.entries().map(|(key, value)| (key.to_owned(), value.clone()));
-        let mut expected = Value::Object(kafka.collect());
+        let kafka_outputs = expect.entries().map(|(key, value)| (key.to_owned(), value.clone()));
+        let mut expected = Value::Object(kafka_outputs.collect());
         if let Some(fixed) = step.find("expect_fixed") {
             (expected, outcome) = (fixed.clone(), Outcome::Deviated);
         }
@@ -91,14 +91,14 @@ impl<'a> Replay<'a> {
     /// Runs a step. Returns its outputs in the form of `expect`.
     fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<Value, String> {
         let result = match op {
-            "follower_fetch" | "consumer_fetch" | "list_offsets" | "epoch_end" => {
-                Some(self.read(op, step)?.unwrap_or_else(|it| json!({"error": it.code().name()})))
-            }
+            "follower_fetch" | "consumer_fetch" | "list_offsets" | "epoch_end" => Some(
+                self.run_read(op, step)?.unwrap_or_else(|it| json!({"error": it.code().name()})),
+            ),
             "fetch_request" | "fetch_response" | "fetch_failed" => {
                 self.run_follower_operation(op, step)?
             }
-            "append" | "duplicate" => self.write(op, step).map(|()| None)?,
-            _ => self.event(op, step).map(|()| None)?,
+            "append" | "duplicate" => self.run_produce(op, step).map(|()| None)?,
+            _ => self.run_event(op, step).map(|()| None)?,
         };
         self.execute_effects(None)?;
         self.responses.sort_by_key(|response| response["request"].as_u64());
@@ -113,7 +113,7 @@ impl<'a> Replay<'a> {
         Ok(outputs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
     }
 
-    fn event(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    fn run_event(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let now = self.now;
         let keys: Vec<_> = self.manager.partitions().map(Partition::key).collect();
         match op {
@@ -125,7 +125,7 @@ impl<'a> Replay<'a> {
                 }
                 self.now = until;
             }
-            "registration" => self.register(step)?,
+            "registration" => self.apply_registration(step)?,
             "delete_topic" => {
                 for key in keys {
                     self.manager.remove(key, RemovalReason::TopicDeleted);
@@ -176,7 +176,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn register(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    fn apply_registration(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let id = partition_id(step)?;
         if self.manager.find(id).is_none() {
             let stored = self.logs.find(&id.partition.to_string());
@@ -202,7 +202,7 @@ impl<'a> Replay<'a> {
             .map_err(error_string)
     }
 
-    fn write(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    fn run_produce(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let (request, key) = (RequestId(step.integer("request")?), self.key(step)?);
         let timeout_ms = optional(step, "timeout_ms")?.unwrap_or(0);
         let acks = Acks::of_request(request, step.integer("acks")?, timeout_ms);
@@ -235,14 +235,14 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn read(
+    fn run_read(
         &mut self,
         op: &str,
         step: &Fields<'_>,
     ) -> Result<Result<Value, PartitionError>, String> {
         let key = self.key(step)?;
         let current_leader_epoch = optional(step, "leader_epoch")?;
-        let found = |found: Option<OffsetAndEpoch>| {
+        let offset_json = |found: Option<OffsetAndEpoch>| {
             let OffsetAndEpoch { offset, epoch } = found.unwrap_or(OffsetAndEpoch::new(-1, -1));
             json!({"offset": offset, "epoch": epoch})
         };
@@ -258,9 +258,9 @@ impl<'a> Replay<'a> {
                 };
                 // `again` marks the retry of a delayed fetch.
                 if flag(step, "again") {
-                    self.manager.delayed_follower_fetch(key, &fetch).map(read_value)
+                    self.manager.delayed_follower_fetch(key, &fetch).map(fetch_read_json)
                 } else {
-                    self.manager.follower_fetch(key, &fetch, self.now).map(read_value)
+                    self.manager.follower_fetch(key, &fetch, self.now).map(fetch_read_json)
                 }
             }
             "consumer_fetch" => {
@@ -271,7 +271,7 @@ impl<'a> Replay<'a> {
                     rack: step.find("rack").and_then(Value::as_str),
                     last_stable_offset: None,
                 };
-                self.manager.consumer_fetch(key, &fetch).map(read_value)
+                self.manager.consumer_fetch(key, &fetch).map(fetch_read_json)
             }
             "list_offsets" => {
                 let record = step.find("found").filter(|it| !it.is_null()).map(pair).transpose()?;
@@ -289,11 +289,13 @@ impl<'a> Replay<'a> {
                         other => return Err(format!("unknown lookup {other}")),
                     },
                 };
-                self.manager.list_offsets(key, &request).map(found)
+                self.manager.list_offsets(key, &request).map(offset_json)
             }
             _ => {
                 let epoch = step.integer("epoch")?;
-                self.manager.offset_for_leader_epoch(key, current_leader_epoch, epoch).map(found)
+                self.manager
+                    .offset_for_leader_epoch(key, current_leader_epoch, epoch)
+                    .map(offset_json)
             }
         })
     }
@@ -445,7 +447,7 @@ pub(crate) fn epochs_value(epochs: &LeaderEpochs) -> Value {
     epochs.entries().iter().map(|entry| json!([entry.epoch, entry.start_offset])).collect()
 }
 
-fn read_value(read: FetchRead) -> Value {
+fn fetch_read_json(read: FetchRead) -> Value {
     let mut value =
         json!({"high_watermark": read.high_watermark, "log_start": read.log_start_offset});
     match read.data {

@@ -195,6 +195,7 @@ pub(crate) fn check(folder: &str, files: &[FilePin]) -> Result<(), String> {
 }
 
 /// The lines that only the pins have (`-`) and that only the recordings have (`+`).
+/// With `is_required`, a file without a pin and a pin without a file count too.
 fn differences(pins: &str, files: &[FilePin], is_required: bool) -> Vec<String> {
     let pins: Vec<String> = pins.lines().map(str::to_owned).collect();
     let sections = pins.chunk_by(|_, next| !next.starts_with("file "));

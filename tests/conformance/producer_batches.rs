@@ -38,8 +38,8 @@ impl Batches {
 fn batch(fields: &Fields<'_>, segment_base_offset: Option<i64>) -> Result<ProducerBatch, String> {
     let base_offset = fields.integer("base_offset")?;
     fields.find("records");
-    let byte = fields.find("position").map(integer).transpose()?;
-    let position = segment_base_offset.zip(byte);
+    let byte_position = fields.find("position").map(integer).transpose()?;
+    let position = segment_base_offset.zip(byte_position);
     let position =
         position.map(|(segment_base_offset, byte)| Position { segment_base_offset, byte });
     let content = match fields.find("control") {
@@ -111,8 +111,8 @@ pub(crate) fn check_completed_transactions(
         let kafka_value = expected.find("last_stable_offset");
         let corrected = expected.find("last_stable_offset_one_by_one");
         deviated |= corrected.is_some();
-        if let Some(corrected) = corrected.or(kafka_value).filter(|_| op != "replay") {
-            check_eq("last stable offset", &integer(corrected)?, &last_stable_offset)?;
+        if let Some(offset) = corrected.or(kafka_value).filter(|_| op != "replay") {
+            check_eq("last stable offset", &integer(offset)?, &last_stable_offset)?;
         }
         expected.check_all_read()?;
     }

@@ -2,7 +2,7 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::pins;
-use crate::producer_state::{bytes_of, parse_large_integers, producer};
+use crate::producer_state::{from_hex, parse_large_integers, producer_json};
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::producer::{
     ProducerConfig, ProducerEntry, ProducerStates, Snapshot, SnapshotEntry, encode_snapshot,
@@ -16,8 +16,8 @@ pub(crate) const SUITE: VectorSuite =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
-        "write" => write(scenario)?,
-        "read" => return read(scenario),
+        "write" => check_write(scenario)?,
+        "read" => return check_read(scenario),
         "large" => large_snapshot(scenario)?,
         "file_name" => {
             let offset = scenario.integer("offset")?;
@@ -31,16 +31,20 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::MatchesKafka)
 }
 
-fn write(scenario: &Fields<'_>) -> Result<(), String> {
-    let entries = scenario.list("entries")?.iter().map(entry);
+fn check_write(scenario: &Fields<'_>) -> Result<(), String> {
+    let entries = scenario.list("entries")?.iter().map(parse_entry);
     let entries: Vec<_> = entries.collect::<Result<_, String>>()?;
-    let bytes = bytes_of(scenario.string("hex")?)?;
+    let bytes = from_hex(scenario.string("hex")?)?;
     check_eq("bytes", &bytes, &encoded(&entries))?;
     let ascending = entries.is_sorted_by_key(|entry| entry.producer_id);
     check_eq("sorted", &scenario.boolean("sorted")?, &ascending)?;
     let decoded = decoded(&bytes)?;
     check_eq("entries", &entries, &decoded)?;
-    check_eq("producers", &sorted(scenario.list("producers")?), &sorted(&producers(&decoded)))?;
+    check_eq(
+        "producers",
+        &sorted(scenario.list("producers")?),
+        &sorted(&producers_json(&decoded)),
+    )?;
     check_load_and_encode(entries)
 }
 
@@ -59,8 +63,8 @@ fn check_load_and_encode(mut entries: Vec<SnapshotEntry>) -> Result<(), String> 
     check_eq("bytes after loading", &encoded, &bytes)
 }
 
-fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let bytes = bytes_of(scenario.string("hex")?)?;
+fn check_read(scenario: &Fields<'_>) -> Result<Outcome, String> {
+    let bytes = from_hex(scenario.string("hex")?)?;
     let may_reject = scenario.find("may_refuse").is_some_and(|it| it.as_bool() == Some(true));
     let expect = scenario.object("expect")?;
     expect.find("reason");
@@ -77,7 +81,7 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 Err(error) => return Err(error.to_string()),
                 Ok(snapshot) => {
                     let entries: Vec<_> = snapshot.iter().collect();
-                    check_eq("producers", &expected, &producers(&entries))?;
+                    check_eq("producers", &expected, &producers_json(&entries))?;
                 }
             }
         }
@@ -122,12 +126,12 @@ fn large_snapshot(scenario: &Fields<'_>) -> Result<(), String> {
     check_eq("crc", &scenario.integer("crc")?, &i64::from(checksum))?;
     check_eq(
         "first bytes",
-        &bytes_of(scenario.string("first_100_bytes")?)?,
+        &from_hex(scenario.string("first_100_bytes")?)?,
         &bytes[..100].to_vec(),
     )?;
     check_eq(
         "last bytes",
-        &bytes_of(scenario.string("last_46_bytes")?)?,
+        &from_hex(scenario.string("last_46_bytes")?)?,
         &bytes[bytes.len() - 46..].to_vec(),
     )?;
     // The CRC and the length are compared instead of the SHA-256.
@@ -165,7 +169,7 @@ fn decoded(bytes: &[u8]) -> Result<Vec<SnapshotEntry>, String> {
     Ok(snapshot.iter().collect())
 }
 
-fn entry(value: &Value) -> Result<SnapshotEntry, String> {
+fn parse_entry(value: &Value) -> Result<SnapshotEntry, String> {
     let fields = Fields::of(value)?;
     let entry = SnapshotEntry {
         producer_id: fields.integer("producer_id")?,
@@ -181,9 +185,9 @@ fn entry(value: &Value) -> Result<SnapshotEntry, String> {
     Ok(entry)
 }
 
-fn producers(entries: &[SnapshotEntry]) -> Vec<Value> {
+fn producers_json(entries: &[SnapshotEntry]) -> Vec<Value> {
     let with_id = |snapshot_entry: &SnapshotEntry| {
-        let mut value = producer(&ProducerEntry::from(snapshot_entry));
+        let mut value = producer_json(&ProducerEntry::from(snapshot_entry));
         value["producer_id"] = snapshot_entry.producer_id.into();
         value
     };

@@ -21,7 +21,7 @@ pub(crate) const SUITE: VectorSuite =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
-        "scenario" if !cfg!(feature = "std") && has_files(scenario)? => {
+        "scenario" if !cfg!(feature = "std") && uses_snapshot_files(scenario)? => {
             return Ok(Outcome::FeatureDisabled);
         }
         "scenario" => {
@@ -49,10 +49,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 }
 
 /// Whether the scenario writes or corrupts snapshot files.
-fn has_files(scenario: &Fields<'_>) -> Result<bool, String> {
-    let files = ["take_snapshot", "write_file"];
+fn uses_snapshot_files(scenario: &Fields<'_>) -> Result<bool, String> {
+    let file_ops = ["take_snapshot", "write_file"];
     let steps = scenario.list("steps")?;
-    Ok(steps.iter().filter_map(|step| step["op"].as_str()).any(|op| files.contains(&op)))
+    Ok(steps.iter().filter_map(|step| step["op"].as_str()).any(|op| file_ops.contains(&op)))
 }
 
 struct Replay {
@@ -147,17 +147,17 @@ impl Replay {
             "truncate_and_reload" => self.truncate_and_reload(step)?,
             "truncate_fully_and_start_at" => {
                 let deleted = self.states.truncate_fully(step.integer("offset")?);
-                self.delete(deleted);
+                self.delete_snapshot_files(deleted);
             }
             "truncate_fully_and_reload_snapshots" => {
                 let deleted = self.states.truncate_fully(0);
-                self.delete(deleted);
+                self.delete_snapshot_files(deleted);
                 self.list_snapshots();
             }
             "take_snapshot" => self.take_snapshot(expect)?,
             "delete_snapshots_before" => {
                 let deleted = self.states.forget_snapshots_before(step.integer("offset")?);
-                self.delete(deleted);
+                self.delete_snapshot_files(deleted);
             }
             "mark_snapshot_for_deletion" => {
                 let offset = step.integer("offset")?;
@@ -175,7 +175,7 @@ impl Replay {
                 let bases = step.list("segment_base_offsets")?.iter().map(integer);
                 let bases: Vec<i64> = bases.collect::<Result<_, _>>()?;
                 let deleted = self.states.forget_stray_snapshots(bases);
-                self.delete(deleted);
+                self.delete_snapshot_files(deleted);
             }
             "fetch_snapshot" => {
                 let offset = step.integer("offset")?;
@@ -184,14 +184,14 @@ impl Replay {
                 check_eq("file", &optional_string(expect, "file")?, &name.as_deref())?;
             }
             "write_file" => {
-                self.files.insert(step.string("name")?.to_owned(), bytes_of(step.string("hex")?)?);
+                self.files.insert(step.string("name")?.to_owned(), from_hex(step.string("hex")?)?);
             }
             "delete_file" => {
                 self.files.remove(step.string("name")?);
             }
             "restart" => {
-                let used = self.guards.len() as u64;
-                let first = NonZeroU64::MIN.saturating_add(used);
+                let guard_count = self.guards.len() as u64;
+                let first = NonZeroU64::MIN.saturating_add(guard_count);
                 let config = self.config.clone().with_first_guard(Guard::new(first));
                 self.states = ProducerStates::new(config);
                 self.list_snapshots();
@@ -344,7 +344,7 @@ impl Replay {
         let log_start = step.integer("log_start_offset")?;
         let truncation = self.states.truncate(log_start, step.integer("log_end_offset")?);
         let now = now(step)?;
-        self.delete(truncation.deleted);
+        self.delete_snapshot_files(truncation.deleted);
         if !truncation.must_load {
             return Ok(());
         }
@@ -370,13 +370,13 @@ impl Replay {
         let bytes = snapshot_file::write(&self.states);
         let name = snapshot_file_name(offset);
         check_eq("file", &expect.string("file")?, &name.as_str())?;
-        check_eq("hex", &bytes_of(expect.string("hex")?)?, &bytes)?;
+        check_eq("hex", &from_hex(expect.string("hex")?)?, &bytes)?;
         self.files.insert(name, bytes);
         self.states.snapshot_written(offset);
         Ok(())
     }
 
-    fn delete(&mut self, snapshots: Vec<i64>) {
+    fn delete_snapshot_files(&mut self, snapshots: Vec<i64>) {
         for offset in snapshots {
             self.files.remove(&snapshot_file_name(offset));
         }
@@ -390,7 +390,7 @@ impl Replay {
     /// Patches the expected state and compares it with the actual one.
     fn compare(&mut self, step: &Fields<'_>) -> Result<(), String> {
         if let Some(patch) = step.find("state") {
-            apply(&mut self.expected, patch)?;
+            patch_state(&mut self.expected, patch)?;
         }
         let verifications: Vec<_> =
             { self.states.verifications() }.map(|(id, it)| (id, *it)).collect();
@@ -424,7 +424,7 @@ impl Replay {
 
 /// Converts a state to the JSON of the vectors, without the verifications and the files.
 fn state_value(states: &ProducerStates) -> Value {
-    let producers = states.producers().map(|(id, entry)| (id.to_string(), producer(entry)));
+    let producers = states.producers().map(|(id, entry)| (id.to_string(), producer_json(entry)));
     let ongoing = states.ongoing_transactions().map(|it| {
         let (segment, byte) = it.position.map_or((-1, -1), |at| (at.segment_base_offset, at.byte));
         json!([it.first_offset, it.producer_id, segment, byte])
@@ -444,7 +444,7 @@ fn state_value(states: &ProducerStates) -> Value {
 }
 
 /// Converts a producer entry to the JSON of the vectors.
-pub(crate) fn producer(entry: &ProducerEntry) -> Value {
+pub(crate) fn producer_json(entry: &ProducerEntry) -> Value {
     let batches = entry.window().iter().map(|it| {
         json!([
             it.first_sequence(),
@@ -465,7 +465,7 @@ pub(crate) fn producer(entry: &ProducerEntry) -> Value {
 
 /// Patches the expected state. Producers and verifications are patched per producer id, and other
 /// fields are replaced.
-fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
+fn patch_state(expected: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("state is no object")?;
     for (field_name, value) in patch {
         let field =
@@ -524,7 +524,7 @@ fn optional_string<'a>(fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>
 }
 
 /// Decodes a hexadecimal string.
-pub(crate) fn bytes_of(hex: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
     let pair = |at| u8::from_str_radix(hex.get(at..at + 2).unwrap_or("?"), 16);
     let bytes = (0..hex.len()).step_by(2).map(pair);
     bytes.collect::<Result<_, _>>().map_err(|error| format!("not hexadecimal: {error}"))

@@ -71,12 +71,12 @@ fn directory_id(value: &Value) -> Result<u128, String> {
 
 pub(crate) fn key(value: &Value) -> Result<ReplicaKey, String> {
     let fields = Fields::of(value)?;
-    let key = key_of(&fields)?;
+    let key = key_from_fields(&fields)?;
     fields.check_all_read()?;
     Ok(key)
 }
 
-fn key_of(fields: &Fields<'_>) -> Result<ReplicaKey, String> {
+fn key_from_fields(fields: &Fields<'_>) -> Result<ReplicaKey, String> {
     let bits = directory_id(fields.value("directory_id")?)?;
     Ok(ReplicaKey::from_wire(fields.integer("id")?, bits))
 }
@@ -111,9 +111,9 @@ pub(crate) fn endpoints_value(endpoints: &Endpoints) -> Value {
 }
 
 /// A voter, or `None` if its version range is invalid.
-pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
+pub(crate) fn voter_node(value: &Value) -> Result<Option<VoterNode>, String> {
     let fields = Fields::of(value)?;
-    let (key, endpoints) = (key_of(&fields)?, endpoints(fields.list("endpoints")?)?);
+    let (key, endpoints) = (key_from_fields(&fields)?, endpoints(fields.list("endpoints")?)?);
     let (min, max) =
         (fields.integer("min_supported_version")?, fields.integer("max_supported_version")?);
     fields.check_all_read()?;
@@ -123,7 +123,7 @@ pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
 
 /// A voter set, or `None` if a version range is invalid.
 pub(crate) fn optional_voters(list: &[Value]) -> Result<Option<VoterSet>, String> {
-    let voters: Option<Vec<_>> = list.iter().map(node).collect::<Result<_, _>>()?;
+    let voters: Option<Vec<_>> = list.iter().map(voter_node).collect::<Result<_, _>>()?;
     Ok(voters.map(VoterSet::new))
 }
 

@@ -98,7 +98,7 @@ pub(crate) fn replay_folder(suite: &VectorSuite) {
         let folder = root.join(suite.folder);
         for file in vector_files_under(&folder).into_iter().filter(|file| !is_documentation(file)) {
             let pin = replay_file(&folder, &file, suite, &mut counts, &mut failures);
-            // Only the vectors in `tests/golden` have pins.
+            // Only the vectors in `tests/golden` have pins (snapshots of their deviations).
             pinned.extend((index == 0).then_some(pin));
         }
     }
@@ -128,10 +128,10 @@ fn replay_file(
     counts: &mut ScenarioCounts,
     failures: &mut Vec<String>,
 ) -> FilePin {
-    let string =
+    let jsonl =
         fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let mut pin = FilePin::new(file.strip_prefix(folder).expect("it is below its folder"), &string);
-    for (number, line) in string.lines().enumerate() {
+    let mut pin = FilePin::new(file.strip_prefix(folder).expect("it is below its folder"), &jsonl);
+    for (number, line) in jsonl.lines().enumerate() {
         if line.trim().is_empty() {
             continue;
         }

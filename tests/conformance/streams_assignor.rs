@@ -17,7 +17,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("topology").is_some() {
         configure_topology(scenario)
     } else {
-        sticky(scenario)
+        replay_sticky_assignor(scenario)
     }
 }
 
@@ -25,11 +25,12 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 struct Member<'a> {
     id: &'a str,
     process_id: &'a str,
-    roles: [Vec<TaskId>; 3],
+    /// The active, standby and warm-up tasks.
+    by_role: [Vec<TaskId>; 3],
     offsets: Vec<(TaskId, i64)>,
 }
 
-fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
+fn replay_sticky_assignor(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut subtopologies = Vec::new();
     for (id, subtopology) in by_id(scenario, "subtopologies")? {
         let (tasks, is_stateful) =
@@ -55,7 +56,7 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
     let mut members = Vec::new();
     for (id, member) in by_id(scenario, "members")? {
-        let roles =
+        let by_role =
             [tasks(&member, "active")?, tasks(&member, "standby")?, tasks(&member, "warmup")?];
         let offsets = member.find("offsets").and_then(Value::as_array).into_iter().flatten();
         let offsets = offsets.map(|entry| {
@@ -63,12 +64,12 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
             Ok((task(id, &entry[1])?, integer(&entry[2])?))
         });
         let offsets = offsets.collect::<Result<_, String>>()?;
-        members.push(Member { id, process_id: member.string("process_id")?, roles, offsets });
+        members.push(Member { id, process_id: member.string("process_id")?, by_role, offsets });
         member.check_all_read()?;
     }
     let specs = members.iter().map(|member| {
         let mut spec = TaskMemberSpec::new(member.id, member.process_id);
-        [spec.active, spec.standby, spec.warmup] = member.roles.each_ref().map(Vec::as_slice);
+        [spec.active, spec.standby, spec.warmup] = member.by_role.each_ref().map(Vec::as_slice);
         spec.task_offsets = &member.offsets;
         spec
     });

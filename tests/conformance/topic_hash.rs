@@ -19,14 +19,14 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut hasher = TopicHasher::new();
     for value in expect.list("topics")? {
         let expect = Fields::of(value)?;
-        if topic(&image, &mut hasher, &expect)? {
+        if check_topic_hash(&image, &mut hasher, &expect)? {
             outcome = Outcome::Deviated;
         }
         expect.check_all_read()?;
     }
     for value in expect.list("groups")? {
         let expect = Fields::of(value)?;
-        group(&image, &mut hasher, &expect)?;
+        check_metadata_hash(&image, &mut hasher, &expect)?;
         expect.check_all_read()?;
     }
     expect.check_all_read()?;
@@ -60,13 +60,18 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
 
 /// Compares a topic hash. Returns whether the crate deviates: it computes a hash for a topic on
 /// which Kafka fails.
-fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<bool, String> {
+fn check_topic_hash(
+    image: &Image,
+    hasher: &mut TopicHasher,
+    expect: &Fields<'_>,
+) -> Result<bool, String> {
     let name = expect.string("name")?;
     let topic = image.topic_by_name(name);
     check_eq("exists", &expect.boolean("exists")?, &topic.is_some())?;
     let error = expect.string("error")?;
     let hash = expect.value("topic_hash")?;
-    let without_racks = expect.value("topic_hash_missing_partition_as_no_racks")?;
+    // The hash if a missing partition counts as a partition without racks.
+    let fallback_hash = expect.value("topic_hash_missing_partition_as_no_racks")?;
     let racks = expect.value("partition_racks")?;
     let Some(topic) = topic else {
         check_eq("error", &error, &"NONE")?;
@@ -82,21 +87,25 @@ fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
     let actual: Vec<_> = (0..topic.partition_count()).map(racks_of).collect();
     check_eq("racks", racks, &serde_json::json!(actual))?;
     let is_deviation = error != "NONE";
-    let expected: i64 = integer(if is_deviation { without_racks } else { hash })?;
+    let expected: i64 = integer(if is_deviation { fallback_hash } else { hash })?;
     check_eq("hash", &expected, &hasher.topic_hash(image, topic).as_i64())?;
     check_eq("hash by name", &Some(TopicHash::from_i64(expected)), &TopicHash::of(image, name))?;
     Ok(is_deviation)
 }
 
-fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<(), String> {
+fn check_metadata_hash(
+    image: &Image,
+    hasher: &mut TopicHasher,
+    expect: &Fields<'_>,
+) -> Result<(), String> {
     let names = expect.list("subscribed_topic_names")?.iter();
     let names: Vec<_> = names.filter_map(Value::as_str).collect();
     let expected = integer(expect.value("metadata_hash")?)?;
-    let before = cache(&expect.object("topic_hash_cache_before")?)?;
-    let after = cache(&expect.object("topic_hash_cache_after")?)?;
+    let cache_before = cache(&expect.object("topic_hash_cache_before")?)?;
+    let cache_after = cache(&expect.object("topic_hash_cache_after")?)?;
 
     // First with a topic hash cache that the caller keeps.
-    let mut cached = before.clone();
+    let mut cached = cache_before.clone();
     let mut existing = Vec::new();
     for &name in &names {
         if let Some(topic) = image.topic_by_name(name) {
@@ -105,16 +114,16 @@ fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
         }
     }
     check_eq("hash", &expected, &MetadataHash::of(existing).as_i64())?;
-    check_eq("cache", &after, &cached)?;
+    check_eq("cache", &cache_after, &cached)?;
 
     // Then with the crate's cache, which only holds hashes that it computed for existing topics.
-    if before.is_empty() {
+    if cache_before.is_empty() {
         let mut subscriptions = Subscriptions::new(1);
         subscriptions.subscribe("group", &names);
         let hash = subscriptions.metadata_hash("group", image);
         check_eq("hash of the subscription", &expected, &hash.as_i64())?;
         let cached = subscriptions.topic_hashes().map(|(name, hash)| (name.to_string(), hash));
-        check_eq("hashes of the subscription", &after, &cached.collect())?;
+        check_eq("hashes of the subscription", &cache_after, &cached.collect())?;
     }
     Ok(())
 }

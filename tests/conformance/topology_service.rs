@@ -212,8 +212,8 @@ impl Replay {
     /// Whether an operation of an unloaded shard is still in progress in Kafka, but not in the
     /// crate.
     fn continues_in_kafka(&self, op: &str) -> bool {
-        let is_visible = self.broker.is_loaded() || op == "cleanup_cycle";
-        is_visible && !self.calls_before_unload.is_empty()
+        let affects_outputs = self.broker.is_loaded() || op == "cleanup_cycle";
+        affects_outputs && !self.calls_before_unload.is_empty()
     }
 
     /// The latest and the committed state of each group that was mentioned.
@@ -242,14 +242,14 @@ impl Replay {
         let (expected, mut expected_responses) = trace(expect.list("trace")?)?;
         self.pair_calls(&expected, &actual);
         check_eq("log and plugin", &normalised_events(&expected), &normalised_events(&actual))?;
-        let differed = !self.groups_with_other_backoff.is_empty();
+        let backoff_differed = !self.groups_with_other_backoff.is_empty();
         self.track_backoff_windows(expect)?;
-        let differs = differed || !self.groups_with_other_backoff.is_empty();
+        let backoff_differs = backoff_differed || !self.groups_with_other_backoff.is_empty();
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
                 // Whether a description is requested from a member depends on the backoff window.
                 if let Response::Heartbeat { is_requested, .. } = response
-                    && differs
+                    && backoff_differs
                 {
                     *is_requested = false;
                 }

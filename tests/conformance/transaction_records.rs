@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use std::fmt::Write as _;
 
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let key = bytes_of(scenario.string("key")?)?;
-    let value = scenario.value("value")?.as_str().map(bytes_of).transpose()?;
+    let key = from_hex(scenario.string("key")?)?;
+    let value = scenario.value("value")?.as_str().map(from_hex).transpose()?;
     let read = decode_transaction_key(&key)
         .and_then(|id| Ok((id, value.as_deref().map(decode_transaction_value).transpose()?)));
     let expected = scenario.value("read")?;
@@ -101,7 +101,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-pub(crate) fn bytes_of(hex: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
     let digits = hex.as_bytes().chunks(2);
     let bytes = digits.map(|pair| {
         let pair = std::str::from_utf8(pair).map_err(|error| error.to_string())?;

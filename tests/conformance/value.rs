@@ -62,7 +62,7 @@ pub(crate) fn optional_integer<T: TryFrom<i64>>(value: &Value) -> Result<Option<
 
 /// Reads the fetch parameters of a tuple: the five columns after topic id, topic name and
 /// partition.
-pub(crate) fn params(columns: &[Value; 8]) -> Result<FetchParams, String> {
+pub(crate) fn fetch_params(columns: &[Value; 8]) -> Result<FetchParams, String> {
     let [_, _, _, offset, log_start_offset, max_bytes, leader_epoch, last_fetched_epoch] = columns;
     Ok(FetchParams {
         fetch_offset: integer(offset)?,

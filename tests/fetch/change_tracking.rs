@@ -66,7 +66,7 @@ fn a_mark_before_the_last_visit_of_a_fetch_is_cleared_by_its_response() {
 #[test]
 fn an_unreported_partition_stays_marked() {
     type EndFetch = fn(&mut Broker, FetchContext);
-    let completions: [(&str, EndFetch); 3] = [
+    let fetch_endings: [(&str, EndFetch); 3] = [
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
         ("dropped", |_, context| drop(context)),
         ("superseded", |broker, context| {
@@ -76,17 +76,17 @@ fn an_unreported_partition_stays_marked() {
             assert_eq!(broker.finish(context, reads), superseded(id));
         }),
     ];
-    for (completion, complete) in completions {
+    for (case, end_fetch) in fetch_endings {
         let mut broker = broker(10, ChangeTracking::On);
         let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
         let epoch = fetch_until_idle(&mut broker, id);
         mark_changed(&mut broker, FOO, 1, Change::LogStartOffset);
         let context = broker.begin(&fetch(id, epoch));
         assert_eq!(broker.partitions_to_read(&context), ["foo-1"]);
-        complete(&mut broker, context);
+        end_fetch(&mut broker, context);
         let epoch = broker.session(id).epoch;
         let response = broker.serve(&fetch(id, epoch), |_| at_hwm(11));
-        assert_eq!(response, response_with(id, &["foo-1"]), "{completion}");
+        assert_eq!(response, response_with(id, &["foo-1"]), "{case}");
     }
 }
 

@@ -88,8 +88,8 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
             let mut broker = broker(3, tracking);
             let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
             let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
-            let result = |label: &str| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) };
-            let reads = broker.read(&context, result);
+            let read_result = |label: &str| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) };
+            let reads = broker.read(&context, read_result);
             let unlabeled_reads: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
             let size = broker.cache.response_size(&context, &unlabeled_reads);
             remove(&mut broker, id);

@@ -218,13 +218,13 @@ impl ReadResult {
         if let Some(count) = self.aborted_transactions {
             read = read.with_aborted_transactions(count);
         }
-        for (is_set, setter) in [
+        for (is_enabled, setter) in [
             (self.has_preferred_replica, PartitionRead::with_preferred_replica as fn(_) -> _),
             (self.has_diverging_epoch, PartitionRead::with_diverging_epoch),
             (self.has_current_leader, PartitionRead::with_current_leader),
             (self.needs_revisit, PartitionRead::with_revisit),
         ] {
-            if is_set {
+            if is_enabled {
                 read = setter(read);
             }
         }

@@ -59,7 +59,7 @@ fn with_lists_groups_adjacent_partitions_by_topic() {
 #[test]
 fn response_topics_groups_the_included_partitions_in_order() {
     let list = [(id(1), "a", 0), (id(1), "a", 1), (id(2), "a", 0), (id(1), "a", 2)];
-    for (version, topics) in [(12, vec!["a"]), (13, vec!["a", "a", "a"])] {
+    for (version, expected_names) in [(12, vec!["a"]), (13, vec!["a", "a", "a"])] {
         let mut cache = FetchCache::default();
         // Below version 13 both ids are the same topic "a", so its partition 0 is a duplicate.
         let partitions = list.map(|(id, name, partition)| (id, name, partition_request(partition)));
@@ -79,7 +79,7 @@ fn response_topics_groups_the_included_partitions_in_order() {
         let response = response_topics(version, &reads, visited_partitions.clone());
         assert_eq!(
             response.iter().map(|it| it.name.as_deref().unwrap()).collect::<Vec<_>>(),
-            topics
+            expected_names
         );
         let included_partitions: Vec<_> =
             response.into_iter().flat_map(|topic| topic.partitions).collect();

@@ -50,18 +50,18 @@ fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     let mut broker = Broker::with_one_shard(6, 100);
     let mut open = |now| broker.at_time(now).open_session(&fetch(0, 0).with_partition(FOO, 0));
-    let first: Vec<i32> = (0..6).map(&mut open).collect();
+    let first_ids: Vec<i32> = (0..6).map(&mut open).collect();
     let seventh = open(101);
-    assert!(!broker.session_ids().contains(&first[0]));
-    for &id in &first[1..5] {
+    assert!(!broker.session_ids().contains(&first_ids[0]));
+    for &id in &first_ids[1..5] {
         broker.cache.close(id);
     }
     let mut open = |now| broker.at_time(now).open_session(&fetch(0, 0).with_partition(FOO, 0));
-    let next: Vec<i32> = (110..114).map(&mut open).collect();
+    let later_ids: Vec<i32> = (110..114).map(&mut open).collect();
     let _ = open(150);
     let live = broker.session_ids();
-    assert!(!live.contains(&first[5]), "the least recently used session");
-    assert!(live.contains(&seventh) && next.iter().all(|id| live.contains(id)));
+    assert!(!live.contains(&first_ids[5]), "the least recently used session");
+    assert!(live.contains(&seventh) && later_ids.iter().all(|id| live.contains(id)));
 }
 
 #[test]
@@ -81,14 +81,14 @@ fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
     let mut ids = Vec::new();
     for round in 0..30 {
         // A new session, whose request may close an old one. All brokers get the same random value.
-        let old = ids.get(round / 2).copied().unwrap_or(0);
+        let old_id = ids.get(round / 2).copied().unwrap_or(0);
         for broker in shards.iter_mut().chain([&mut sharded_broker]) {
             broker.random.scripted = [7 + u32::try_from(round).unwrap()].into();
         }
-        let request = fetch(old, 0).with_partition(FOO, 0);
+        let request = fetch(old_id, 0).with_partition(FOO, 0);
         let expected = sharded_broker.serve(&request, |_| at_hwm(10));
-        if let Some(shard) = router.shard_of(old) {
-            shards[shard].cache.close(old);
+        if let Some(shard) = router.shard_of(old_id) {
+            shards[shard].cache.close(old_id);
         }
         let next = router.next_shard();
         assert_eq!(shards[next].serve(&request, |_| at_hwm(10)), expected, "{round}");
@@ -130,22 +130,22 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
 fn the_host_gets_the_evicted_session_and_the_reason() {
     let mut broker = Broker::with_one_shard(1, 1000);
     let first = broker.open_session(&fetch(0, 0).principal(7).with_partition(FOO, 0));
-    let mut create = |now: i64, request| {
+    let mut open_session = |now: i64, request| {
         let context = broker.at_time(now).begin(&request);
         let mut reads = Vec::new();
         let now = Monotonic::from_millis(now);
         let (cache, random) = (&mut broker.cache, &mut broker.random);
         cache.finish(context, &mut reads, random, now)
     };
-    let response = create(1001, fetch(0, 0).principal(8));
+    let response = open_session(1001, fetch(0, 0).principal(8));
     let evicted = response.evicted.expect("the cache has only one slot");
     assert_eq!((evicted.session_id, evicted.principal), (first, 7));
     assert_eq!(evicted.reason, EvictionReason::Stale);
-    let response = create(1002, fetch(0, 0).follower());
+    let response = open_session(1002, fetch(0, 0).follower());
     let evicted = response.evicted.expect("a follower evicts a consumer's session");
     assert_eq!(evicted.principal, 8);
     assert_eq!(evicted.reason, EvictionReason::Unprivileged);
-    let response = create(1003, fetch(0, 0).with_partition(BAR, 0));
+    let response = open_session(1003, fetch(0, 0).with_partition(BAR, 0));
     assert_eq!((response.session_id, response.evicted), (0, None));
     assert_eq!(response.error, ErrorCode::None);
     let stats = broker.cache.stats();

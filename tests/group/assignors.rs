@@ -70,8 +70,8 @@ impl Group {
     }
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<Vec<MemberPartitions>, AssignorError> {
-        let response = self.with_spec(|spec| assignor.assign(spec))?;
-        Ok((0..response.members()).map(|index| response.of_member(index).to_vec()).collect())
+        let assignment = self.with_spec(|spec| assignor.assign(spec))?;
+        Ok((0..assignment.members()).map(|index| assignment.of_member(index).to_vec()).collect())
     }
 
     fn uniform(&self) -> Vec<MemberPartitions> {

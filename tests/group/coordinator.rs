@@ -45,7 +45,8 @@ impl Coordinator {
         coordinator
     }
 
-    /// Applies a metadata delta. Returns the sorted ids of the groups that must refresh.
+    /// Applies a metadata delta. Returns the sorted ids of the groups that must refresh their
+    /// metadata hash.
     pub(crate) fn apply_delta(&mut self, build_delta: impl FnOnce(&mut ImageDelta)) -> Vec<String> {
         let mut delta = ImageDelta::new(self.image.offset() + 1);
         build_delta(&mut delta);
@@ -76,7 +77,7 @@ impl Coordinator {
     }
 
     /// Reports a metadata update that does not affect topic hashes, such as a leader or ISR change.
-    pub(crate) fn notify_unchanged(&mut self, topics: &[&str]) -> Vec<String> {
+    pub(crate) fn report_isr_change(&mut self, topics: &[&str]) -> Vec<String> {
         let topics = topics.iter().copied();
         let groups = self.subscriptions.on_metadata_update(topics, &[], &self.image);
         let mut groups: Vec<String> = groups.map(String::from).collect();

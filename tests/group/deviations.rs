@@ -20,9 +20,9 @@ fn a_rack_change_alone_bumps_the_epoch() {
         |delta| _ = delta.unregister_broker(3),
         |delta| _ = delta.register_broker(3, Some("eu-1c")),
     ];
-    for (at, change) in changes.into_iter().enumerate() {
-        assert_eq!(coordinator.apply_delta(change), ["g"], "{at}");
-        assert!(coordinator.heartbeat_bumps_epoch("g"), "{at}");
+    for (index, change) in changes.into_iter().enumerate() {
+        assert_eq!(coordinator.apply_delta(change), ["g"], "{index}");
+        assert!(coordinator.heartbeat_bumps_epoch("g"), "{index}");
     }
     assert_eq!(coordinator.stored_hash("g"), -6_423_155_369_827_150_768, "the original hash");
 }
@@ -83,7 +83,7 @@ fn a_rack_change_refreshes_a_group_whose_topic_hash_is_not_cached() {
 fn an_equal_hash_completes_a_refresh() {
     let mut coordinator = Coordinator::with_orders();
     coordinator.subscribe("streams", &["orders"]);
-    assert_eq!(coordinator.notify_unchanged(&["orders"]), ["streams"]);
+    assert_eq!(coordinator.report_isr_change(&["orders"]), ["streams"]);
     assert!(!coordinator.heartbeat("streams").unwrap().is_bump());
     assert_eq!(coordinator.heartbeat("streams"), None);
     assert_eq!(coordinator.subscriptions.computed_hashes(), 2);
@@ -107,7 +107,7 @@ fn a_removed_group_leaves_no_subscriptions() {
             (coordinator.cached_hash("orders"), coordinator.subscriptions.group_count()),
             (None, 0)
         );
-        assert_eq!(coordinator.notify_unchanged(&["orders"]), [] as [&str; 0]);
+        assert_eq!(coordinator.report_isr_change(&["orders"]), [] as [&str; 0]);
     }
 }
 

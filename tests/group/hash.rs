@@ -145,12 +145,12 @@ fn replica_lists_that_differ_in_the_first_replica_hash_differently() {
             |first: i32| -> Vec<i32> { core::iter::once(first).chain(1..count).collect() };
         let mut hasher = TopicHasher::new();
         let mut hasher = hasher.with_image(&image);
-        let both = vec![replicas_with_first(0), replicas_with_first(8)];
-        let both = hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &both));
-        let twice = vec![replicas_with_first(0), replicas_with_first(0)];
+        let different_lists = vec![replicas_with_first(0), replicas_with_first(8)];
+        let different_lists = hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &different_lists));
+        let equal_lists = vec![replicas_with_first(0), replicas_with_first(0)];
         assert_ne!(
-            both,
-            hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &twice)),
+            different_lists,
+            hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &equal_lists)),
             "{count} replicas"
         );
     }

@@ -227,7 +227,7 @@ fn only_groups_on_changed_topics_are_refreshed() {
     assert_eq!(expired.map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
     assert_eq!(coordinator.apply_delta(|_| {}), NO_GROUPS);
     assert_eq!(
-        coordinator.notify_unchanged(&["a", "a", "b"]),
+        coordinator.report_isr_change(&["a", "a", "b"]),
         ["1", "2"],
         "each group is returned once"
     );
@@ -247,7 +247,7 @@ fn replicas_that_move_within_their_racks_change_nothing() {
         coordinator.apply_delta(change);
         assert!(!coordinator.heartbeat_bumps_epoch("g"));
     }
-    let bumps: [fn(&mut ImageDelta); 5] = [
+    let hash_changes: [fn(&mut ImageDelta); 5] = [
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2, 1]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3]),
@@ -255,7 +255,7 @@ fn replicas_that_move_within_their_racks_change_nothing() {
         |delta| _ = delta.set_replicas(ORDERS, 1, &[3, 1]).set_replicas(ORDERS, 2, &[2, 3]),
         |delta| _ = delta.register_broker(3, None),
     ];
-    for (at, change) in bumps.into_iter().enumerate() {
+    for (at, change) in hash_changes.into_iter().enumerate() {
         coordinator.apply_delta(change);
         assert!(coordinator.heartbeat_bumps_epoch("g"), "{at}");
     }
@@ -303,7 +303,7 @@ fn stored_metadata_stays_readable() {
     group.load(4, MetadataHash::from_i64(-7));
     crate::serde_check::assert_serde_format(&group.export(), include_str!("metadata.json"));
     let new = GroupMetadata::new(1, MetadataHash::NONE).export();
-    let string =
+    let json =
         r#"{"V1": {"epoch": 1, "metadata_hash": 0, "deadline": null, "is_refresh_lost": false}}"#;
-    crate::serde_check::assert_serde_format(&new, string);
+    crate::serde_check::assert_serde_format(&new, json);
 }

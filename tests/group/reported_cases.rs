@@ -165,7 +165,7 @@ fn topic_hashes_are_shared_between_groups_and_evicted() {
         "matched by the name before the deletion"
     );
 
-    assert_eq!(coordinator.notify_unchanged(&["foo"]), ["g1", "g2"]);
+    assert_eq!(coordinator.report_isr_change(&["foo"]), ["g1", "g2"]);
     assert!(
         !coordinator.heartbeat_bumps_epoch("g1") && !coordinator.heartbeat_bumps_epoch("g2"),
         "an equal hash"
@@ -200,7 +200,7 @@ fn a_rolling_restart_of_brokers_causes_no_rebalance() {
         // The broker is fenced and unfenced: leaders and ISRs change, and its registration stays or
         // is replaced.
         coordinator.apply_delta(|delta| _ = delta.register_broker(2, Some("eu-1b")));
-        assert_eq!(coordinator.notify_unchanged(&["orders"]), ["g"]);
+        assert_eq!(coordinator.report_isr_change(&["orders"]), ["g"]);
         assert!(!coordinator.heartbeat_bumps_epoch("g"));
         assert_eq!(
             (coordinator.topic_hash("orders"), coordinator.stored_hash("g")),

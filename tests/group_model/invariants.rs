@@ -90,13 +90,13 @@ proptest! {
             let Some(old) = before.groups.get(group) else { return Ok(()) };
             let new = driver.groups[group];
             // A new subscription bumps the epoch whatever the hash.
-            let is_subscription = *change == GroupChange::Changed;
+            let is_new_subscription = *change == GroupChange::Changed;
             if update.is_bump() {
                 prop_assert_eq!(new.epoch(), old.epoch() + 1);
-                prop_assert!(is_subscription || new.metadata_hash() != old.metadata_hash());
+                prop_assert!(is_new_subscription || new.metadata_hash() != old.metadata_hash());
             } else {
                 prop_assert_eq!((new.epoch(), new.metadata_hash()), (old.epoch(), old.metadata_hash()));
-                prop_assert!(!is_subscription);
+                prop_assert!(!is_new_subscription);
             }
             Ok(())
         })?;

@@ -16,6 +16,7 @@ fn string_bytes(string: &str) -> Vec<u8> {
 /// The hash of a topic with these racks for each partition.
 pub(crate) fn hash_of(id: TopicId, name: &str, partitions: &[Vec<&str>]) -> i64 {
     let (high, low) = Uuid::from(id).as_u64_pair();
+    // The magic byte: the version of the hash format.
     let mut bytes = vec![0];
     bytes.extend(high.to_le_bytes());
     bytes.extend(low.to_le_bytes());

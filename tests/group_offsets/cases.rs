@@ -94,11 +94,11 @@ fn a_fetch_sees_each_replicated_value_of_an_offset_that_keeps_changing() {
     };
     let assert_fetches = |offsets: &mut Offsets, expected| {
         fetch(offsets, 9, false);
-        let seen = std::iter::from_fn(|| offsets.poll_effect()).find_map(|effect| match effect {
+        let actual = std::iter::from_fn(|| offsets.poll_effect()).find_map(|effect| match effect {
             OffsetsEffect::Answer { request: RequestId(9), answer: response } => Some(response),
             _ => None,
         });
-        assert_eq!(seen, Some(fetched(expected)));
+        assert_eq!(actual, Some(fetched(expected)));
     };
     commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
     let write = next_write(&mut offsets);
@@ -163,10 +163,11 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
     };
     // A client's commit is always one write, whatever its size.
     assert_eq!(append_all(&mut offsets).len(), 1);
-    let week = at_ms(7 * 24 * 60 * 60 * 1000);
-    assert_eq!(offsets.due_groups(at_ms(week.as_millis() - 1)).count(), 0);
-    assert_eq!(offsets.due_groups(week).count(), 1);
-    assert!(offsets.expire("g", None, NOW, week));
+    // The default retention is one week.
+    let expiry = at_ms(7 * 24 * 60 * 60 * 1000);
+    assert_eq!(offsets.due_groups(at_ms(expiry.as_millis() - 1)).count(), 0);
+    assert_eq!(offsets.due_groups(expiry).count(), 1);
+    assert!(offsets.expire("g", None, NOW, expiry));
     let lengths = append_all(&mut offsets);
     assert!(lengths.len() > 2 && lengths.iter().all(|&length| length < 250), "{lengths:?}");
     assert_eq!(offsets.inspect(), Offsets::new(OffsetsConfig::default()).inspect());

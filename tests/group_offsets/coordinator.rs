@@ -57,11 +57,11 @@ impl Shard {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    let first = self.log.len() as i64;
+                    let base_offset = self.log.len() as i64;
                     let records = write.records();
                     self.log
                         .extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
-                    self.coordinator.appended(write.id(), Ok(first), env);
+                    self.coordinator.appended(write.id(), Ok(base_offset), env);
                     self.coordinator.committed(self.log.len() as i64, env);
                 }
                 GroupEffect::Answer { answer: response, .. } => responses.push(response),
@@ -137,7 +137,7 @@ impl Shard {
         }
     }
 
-    fn groups(&self) -> usize {
+    fn group_count(&self) -> usize {
         self.coordinator.list(&GroupFilter::default()).unwrap().count()
     }
 }
@@ -168,7 +168,7 @@ fn offsets_expire_a_week_after_the_group_becomes_empty() {
     assert!(shard.has_offset());
     shard.advance(2 * RETENTION_CHECK_MS);
     assert!(!shard.has_offset());
-    assert_eq!(shard.groups(), 0);
+    assert_eq!(shard.group_count(), 0);
     assert_eq!(shard.log.last().map(|(key, value)| (key[1], value.is_some())), Some((3, false)));
 }
 
@@ -177,16 +177,16 @@ fn a_simple_group_exists_until_its_offsets_expire() {
     let mut shard = Shard::new();
     assert_eq!(shard.commit("", -1), ErrorCode::None);
     shard.advance(WEEK_MS - RETENTION_CHECK_MS);
-    assert_eq!((shard.groups(), shard.has_offset()), (1, true));
+    assert_eq!((shard.group_count(), shard.has_offset()), (1, true));
     shard.advance(3 * RETENTION_CHECK_MS);
-    assert_eq!((shard.groups(), shard.has_offset()), (0, false));
+    assert_eq!((shard.group_count(), shard.has_offset()), (0, false));
 }
 
 #[test]
 fn a_simple_group_is_loaded_from_its_offsets_and_can_be_deleted() {
     let mut shard = Shard::new();
     assert_eq!(shard.commit("", -1), ErrorCode::None);
-    assert_eq!(shard.groups(), 1);
+    assert_eq!(shard.group_count(), 1);
     // Another broker takes over.
     let log = std::mem::take(&mut shard.log);
     shard.coordinator = GroupCoordinator::new(GroupConfig::default());
@@ -195,10 +195,10 @@ fn a_simple_group_is_loaded_from_its_offsets_and_can_be_deleted() {
     }
     shard.log = log;
     shard.call(GroupCoordinator::loaded);
-    assert_eq!((shard.groups(), shard.has_offset()), (1, true));
+    assert_eq!((shard.group_count(), shard.has_offset()), (1, true));
     let deleted = shard.call(|it, env| it.delete_groups(RequestId(4), &["g"], env));
     assert!(matches!(&deleted[..], [GroupAnswer::Delete(groups)] if groups[0].1.is_ok()));
-    assert_eq!((shard.groups(), shard.has_offset()), (0, false));
+    assert_eq!((shard.group_count(), shard.has_offset()), (0, false));
 }
 
 #[test]

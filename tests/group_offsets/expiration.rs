@@ -60,18 +60,20 @@ impl Host {
         }
     }
 
+    /// Whether the offset's retention has elapsed.
     fn is_due(&self, kind: GroupKind, offset: &InspectedOffset) -> bool {
-        let (committed, expires) = timestamps_of(offset);
+        let (commit_time, expires) = timestamps_of(offset);
         let since = match kind {
             GroupKind::ClassicRebalancing => return false,
             GroupKind::ClassicEmpty(since) => since,
-            GroupKind::ConsumerEmpty(since) => since.max(committed.as_millis()),
-            GroupKind::None | GroupKind::Classic | GroupKind::Consumer => committed.as_millis(),
+            GroupKind::ConsumerEmpty(since) => since.max(commit_time.as_millis()),
+            GroupKind::None | GroupKind::Classic | GroupKind::Consumer => commit_time.as_millis(),
         };
         expires
             .map_or(self.time - since >= RETENTION_MS, |expires| self.time >= expires.as_millis())
     }
 
+    /// Runs one expiration pass. Returns the ids of the deleted groups.
     fn expire_once(&mut self) -> Vec<String> {
         let (now, time) = self.now();
         let due: Vec<String> =

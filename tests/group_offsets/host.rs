@@ -49,7 +49,7 @@ pub(crate) struct Host {
     has_buffered_records: bool,
     pub(crate) groups: BTreeMap<&'static str, GroupKind>,
     pub(crate) time: i64,
-    requests: u64,
+    last_request_id: u64,
     pending_requests: BTreeSet<u64>,
     responses: Vec<(u64, OffsetsAnswer)>,
     /// The responses of all earlier steps.
@@ -71,7 +71,7 @@ impl Host {
             has_buffered_records: false,
             groups: BTreeMap::new(),
             time: 1_000,
-            requests: 0,
+            last_request_id: 0,
             pending_requests: BTreeSet::new(),
             responses: Vec::new(),
             history: Vec::new(),
@@ -91,9 +91,9 @@ impl Host {
     }
 
     pub(crate) fn new_request(&mut self) -> RequestId {
-        self.requests += 1;
-        self.pending_requests.insert(self.requests);
-        RequestId(self.requests)
+        self.last_request_id += 1;
+        self.pending_requests.insert(self.last_request_id);
+        RequestId(self.last_request_id)
     }
 
     /// Runs operations and checks the invariants after each. Returns the first violation.
@@ -172,7 +172,7 @@ impl Host {
                 self.groups.insert(GROUPS[group], kind);
                 self.report_if_empty(GROUPS[group]);
             }
-            Operation::CompleteWrite { succeeds } => self.appended(succeeds),
+            Operation::CompleteWrite { succeeds } => self.complete_write(succeeds),
             Operation::AdvanceHighWatermark => {
                 self.high_watermark = self.log_end_offset;
                 self.state_machine.committed(self.log_end_offset);
@@ -222,7 +222,7 @@ impl Host {
         });
     }
 
-    fn appended(&mut self, succeeds: bool) {
+    fn complete_write(&mut self, succeeds: bool) {
         let Some((write, entries)) = self.in_flight.take() else { return };
         if succeeds {
             self.state_machine.appended(write, Ok(self.log_end_offset));
@@ -270,7 +270,7 @@ impl Host {
     pub(crate) fn append_pending(&mut self) -> Result<(), String> {
         self.execute_effects()?;
         while self.in_flight.is_some() {
-            self.appended(true);
+            self.complete_write(true);
             self.execute_effects()?;
         }
         self.high_watermark = self.log_end_offset;
@@ -328,7 +328,7 @@ impl Host {
                 | Operation::DeleteGroup { .. }
         );
         let is_rejected = self.responses.iter().any(|(request, response)| {
-            *request == self.requests
+            *request == self.last_request_id
                 && matches!(
                     response,
                     OffsetsAnswer::Commit(Err(_))
@@ -405,9 +405,9 @@ impl Host {
             .collect();
         // Fetch from a clone whose writes are all committed, so that stable fetches complete.
         let mut state_machine = self.state_machine.clone();
-        let first = self.requests + 1;
-        let kinds = GROUPS.into_iter().flat_map(|group_id| [(group_id, false), (group_id, true)]);
-        for (request, (group_id, require_stable)) in (first..).zip(kinds) {
+        let first_id = self.last_request_id + 1;
+        let cases = GROUPS.into_iter().flat_map(|group_id| [(group_id, false), (group_id, true)]);
+        for (request, (group_id, require_stable)) in (first_id..).zip(cases) {
             let (member_id, partitions) = (None, Some(&partitions[..]));
             let fetch = FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
             state_machine.fetch(RequestId(request), &fetch, None, now, time);
@@ -424,12 +424,12 @@ impl Host {
                     state_machine.committed(i64::MAX);
                 }
                 OffsetsEffect::Answer { request: RequestId(request), answer: response }
-                    if request >= first =>
+                    if request >= first_id =>
                 {
                     let OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) = response else {
                         return Err(format!("a fetch returns {response:?}"));
                     };
-                    let index = (request - first) as usize;
+                    let index = (request - first_id) as usize;
                     fetched[index / 2][index % 2] = offsets;
                 }
                 _ => {}

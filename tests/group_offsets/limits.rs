@@ -71,8 +71,8 @@ fn a_fetch_of_all_offsets_leaves_out_those_of_a_deleted_topic() {
     let mut offsets = Offsets::new(OffsetsConfig::default());
     offsets.loaded();
     commit(&mut offsets, "g", 0).unwrap();
-    for (present_id, expected) in [(1, 1), (2, 0)] {
-        let (id, mut delta) = (TopicId::from_u128(present_id), ImageDelta::new(1));
+    for (topic_id_in_image, expected) in [(1, 1), (2, 0)] {
+        let (id, mut delta) = (TopicId::from_u128(topic_id_in_image), ImageDelta::new(1));
         delta.create_topic(id, "t").add_partition(id, 0, &[1]);
         let mut image = ClusterImage::new();
         image.apply(&delta).unwrap();

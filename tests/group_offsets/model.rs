@@ -81,10 +81,10 @@ impl Model {
 
     /// Fails if the state machine's offsets differ from the model's, in value or in record order.
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
-        let mut order = BTreeMap::new();
+        let mut by_sequence = BTreeMap::new();
         let mut to_logged = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {
             let log_offset = logged.map_or(-1, |logged| logged.log_offset);
-            order.insert(offset.sequence, log_offset);
+            by_sequence.insert(offset.sequence, log_offset);
             to_logged_offset(offset, log_offset)
         };
         let committed: BTreeMap<PartitionKey, LoggedOffset> = { offsets.committed.iter() }
@@ -101,9 +101,9 @@ impl Model {
         if *self != actual {
             return Err(format!("offsets\n  expected {self:?}\n  actual   {actual:?}"));
         }
-        let has_all = order.len() == self.committed.len() + self.pending.len();
-        if !has_all || !order.values().is_sorted() {
-            return Err(format!("records are out of order: {order:?}"));
+        let has_all = by_sequence.len() == self.committed.len() + self.pending.len();
+        if !has_all || !by_sequence.values().is_sorted() {
+            return Err(format!("records are out of order: {by_sequence:?}"));
         }
         Ok(())
     }

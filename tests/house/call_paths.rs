@@ -59,11 +59,11 @@ fn function_source(contents: &str, name: &str) -> Option<String> {
     let mut lines =
         library_lines(contents).map(|(_, line)| line).skip_while(|line| !is_signature(line));
     let mut body = String::from(lines.next()?);
-    let is_open = |body: &str| {
+    let is_incomplete = |body: &str| {
         let count = |brace| body.matches(brace).count();
         count('{') == 0 || count('{') > count('}')
     };
-    while is_open(&body) {
+    while is_incomplete(&body) {
         body.push('\n');
         body.push_str(lines.next()?);
     }

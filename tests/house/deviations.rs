@@ -59,8 +59,8 @@ fn commented_item(path: &Path, contents: &str, at: usize) -> String {
     }
     if !line.starts_with("///") {
         let function = before.iter().rev().find(|line| {
-            let private = line.strip_prefix("pub(").and_then(|line| line.split_once(')'));
-            let head = private.map_or(**line, |(_, rest)| rest).split('(').next();
+            let restricted = line.strip_prefix("pub(").and_then(|line| line.split_once(')'));
+            let head = restricted.map_or(**line, |(_, rest)| rest).split('(').next();
             !line.starts_with("//") && super::has_word(head.unwrap_or_default(), "fn")
         });
         return function.and_then(|line| defined_name(line)).unwrap_or_default().to_owned();
@@ -94,6 +94,7 @@ fn deviation_comments() -> Vec<(String, String, String)> {
 /// A table row of `docs/deviations.md`, with the module that its heading names.
 struct Row<'a> {
     module: &'a str,
+    /// What Kafka does.
     kafka: &'a str,
     why: &'a str,
     /// The last segment of each path in the column "where".
@@ -130,6 +131,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// The contents of `docs/deviations.md`.
 fn page() -> String {
     fs::read_to_string(root().join("docs/deviations.md")).unwrap()
 }

@@ -51,8 +51,8 @@ fn group_submodules_have_no_import_cycle() {
     let imports = imports_of_group();
     for (submodule, names) in &imports {
         // Importing a re-export of `group` would hide which submodule the name comes from.
-        let hidden = names.iter().find(|name| !imports.contains_key(*name));
-        assert_eq!(hidden, None, "group::{submodule} must import this from its submodule");
+        let reexport = names.iter().find(|name| !imports.contains_key(*name));
+        assert_eq!(reexport, None, "group::{submodule} must import this from its submodule");
         assert!(
             !transitive_imports(&imports, submodule).contains(submodule.as_str()),
             "group::{submodule} imports itself"

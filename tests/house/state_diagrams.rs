@@ -47,11 +47,11 @@ fn the_stored_epoch_diagram_is_current() {
     for stored in [StoredEpoch::None, StoredEpoch::Uncertain, StoredEpoch::Held(epoch)] {
         let belief = Belief { stored, failed: None };
         let group = StreamsGroup { current: Some(epoch), belief, life: Life::Empty };
-        let before = |caller| match mark(Some(&group), caller) {
+        let written_before = |caller| match mark(Some(&group), caller) {
             Mark::Write(belief) => Some(belief),
             Mark::Covered | Mark::Refused => None,
         };
-        let (push, delete) = (before(Caller::Push), before(Caller::Delete));
+        let (push, delete) = (written_before(Caller::Push), written_before(Caller::Delete));
         let label = if delete.is_some() { "before any call" } else { "before a push" };
         let mut add = |belief: Option<Belief>, label| {
             let next = belief.map(|belief| belief.stored).filter(|next| *next != stored);
@@ -92,14 +92,14 @@ fn the_epoch_state_diagram_is_current() {
     let contents = file_with("tests/simulation", "const LEGAL_TRANSITIONS:");
     let table =
         contents.split("const LEGAL_TRANSITIONS:").nth(1).unwrap().split("];").next().unwrap();
-    let cells = table.lines().filter_map(|line| {
-        let cell = line.trim().strip_prefix("transition(")?.strip_suffix("),")?;
-        let mut parts = cell.split(", ");
+    let rows = table.lines().filter_map(|line| {
+        let row = line.trim().strip_prefix("transition(")?.strip_suffix("),")?;
+        let mut parts = row.split(", ");
         Some([parts.next()?, parts.next()?, parts.next()?.trim_start_matches("EpochChange::")])
     });
     // A later epoch ends every state: the replica is unattached, or follows the epoch's leader.
     let (higher_epoch, same_epoch): (Vec<_>, Vec<_>) =
-        cells.partition(|[.., epoch]| *epoch == "Higher");
+        rows.partition(|[.., epoch]| *epoch == "Higher");
     for state in STATES {
         for next in ["Unattached", "Follower"] {
             assert!(higher_epoch.contains(&[state, next, "Higher"]), "{state} to {next}");

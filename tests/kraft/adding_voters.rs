@@ -31,13 +31,13 @@ fn add_voter_sends_api_versions_then_appends_and_responds_on_commit() {
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     assert_eq!(quorum.leader.voter_states().len(), 3);
     assert_eq!(quorum.leader.observer_states().len(), 0);
-    assert!(quorum.is_pending());
+    assert!(quorum.has_pending_change());
     assert_eq!(quorum.error_code(request), None);
 
     quorum.catch_up(key(2));
     assert_eq!(quorum.leader.high_watermark(), Some(quorum.end_offset));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     assert_eq!(quorum.changes.next_deadline(), None);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
 
     // No other change is accepted until the `VotersRecord` is committed.
     let next = quorum.remove_replica(key(2));
@@ -101,7 +101,7 @@ fn a_voter_is_not_added_if_api_versions_fails_or_lacks_the_kraft_version() {
         assert_eq!(quorum.complete_api_versions(outcome), connection, "{outcome:?}");
         assert_eq!(quorum.error_code(request), Some(code), "{outcome:?}");
         assert_eq!(quorum.voter_ids(), [1, 2]);
-        assert!(!quorum.is_pending());
+        assert!(!quorum.has_pending_change());
     }
 }
 

@@ -36,13 +36,13 @@ fn catch_up_all(host: &mut Host) {
     }
 }
 
-fn add(host: &mut Host, id: i32) -> RequestId {
+fn add_voter(host: &mut Host, id: i32) -> RequestId {
     host.effects.clear();
     host.request_add_voter(id)
 }
 
 /// Sends `UpdateRaftVoter` from voter `id` with `endpoints`.
-fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
+fn update_voter(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     host.effects.clear();
     let request = UpdateVoter {
         cluster_id: None,
@@ -74,7 +74,7 @@ fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
 }
 
 /// The result of the voter change `requested`, if its response is in `host.effects`.
-fn change_response(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
+fn change_result(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
             if *request == requested =>
@@ -118,12 +118,12 @@ fn a_broker_does_not_become_a_voter() {
         (without_apis, true),
     ] {
         let mut host = leader();
-        let request = add(&mut host, 4);
+        let request = add_voter(&mut host, 4);
         let (correlation, to) =
             api_versions_request(&host).expect("an ApiVersions request is sent");
         assert_eq!(to, 4);
         host.respond(correlation, response.clone());
-        let rejection = change_response(&host, request).map(|result| result.clone().unwrap_err());
+        let rejection = change_result(&host, request).map(|result| result.clone().unwrap_err());
         assert_eq!(rejection.is_none(), is_added, "{response:?}");
         assert!(rejection.is_none_or(|error| error.code() == ErrorCode::InvalidRequest));
         host.tick();
@@ -136,10 +136,10 @@ fn a_broker_does_not_become_a_voter() {
 fn a_voter_is_not_updated_to_the_endpoint_of_a_broker() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
-    let request = update(&mut host, 2, endpoints(7));
+    let request = update_voter(&mut host, 2, endpoints(7));
     let (correlation, _) = api_versions_request(&host).expect("an ApiVersions request is sent");
     host.respond(correlation, Response::Broker);
-    assert_eq!(change_response(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
+    assert_eq!(change_result(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
     assert_eq!(host.replica.control_log().voters(), &before);
     // An `ApiVersions` response that arrives after the change has ended changes nothing either.
@@ -155,14 +155,14 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
     for first_attempt in (0..2_000).step_by(250) {
         let mut host = leader();
         let mut attempts = 0;
-        for at in (0..60_000).step_by(50) {
-            if at % 2_000 == 0 {
-                update(&mut host, 2, unreachable_endpoints());
+        for now in (0..60_000).step_by(50) {
+            if now % 2_000 == 0 {
+                update_voter(&mut host, 2, unreachable_endpoints());
             }
-            let is_attempt_due = at >= first_attempt && (at - first_attempt) % 1_000 == 0;
+            let is_attempt_due = now >= first_attempt && (now - first_attempt) % 1_000 == 0;
             if is_attempt_due && !voter_ids(&host).contains(&4) {
                 attempts += 1;
-                add(&mut host, 4);
+                add_voter(&mut host, 4);
                 if let Some((correlation, 4)) = api_versions_request(&host) {
                     let error = ErrorCode::None;
                     let response =
@@ -235,11 +235,11 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
 #[test]
 fn a_late_api_versions_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::single_voter_leader();
-    let first_request = add(&mut host, 4);
+    let first_request = add_voter(&mut host, 4);
     let (first, _) = api_versions_request(&host).expect("an ApiVersions request is sent");
     host.advance(2_000);
-    assert_eq!(change_response(&host, first_request), Some(&Err(ChangeError::TimedOut)));
-    let next_request = add(&mut host, 5);
+    assert_eq!(change_result(&host, first_request), Some(&Err(ChangeError::TimedOut)));
+    let next_request = add_voter(&mut host, 5);
     let (second, destination) =
         api_versions_request(&host).expect("an ApiVersions request is sent");
     assert_eq!(destination, 5);
@@ -251,5 +251,5 @@ fn a_late_api_versions_response_is_not_applied_to_the_next_voter() {
     // `ApiVersions` succeeds, and the change fails at the next check: replica 5 has never fetched.
     host.respond(second, response);
     let not_caught_up = Err(ChangeError::NotCaughtUp { voter: key(5) });
-    assert_eq!(change_response(&host, next_request), Some(&not_caught_up));
+    assert_eq!(change_result(&host, next_request), Some(&not_caught_up));
 }

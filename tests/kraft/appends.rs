@@ -31,8 +31,8 @@ fn leader_with_linger() -> Host {
     let mut config = config();
     config.append_linger_ms = 50;
     config.max_batch_bytes = 100;
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let mut host = Host::start(config, storage(&[1], &[(9, 4)], unknown));
+    let unknown_leader = ElectionState::with_unknown_leader(5, []);
+    let mut host = Host::start(config, storage(&[1], &[(9, 4)], unknown_leader));
     host.tick();
     host.effects.clear();
     host
@@ -130,8 +130,8 @@ fn max_batch_bytes_is_enforced_exactly() {
 /// testListenerCommitCallbackAfterLeaderWrite.
 #[test]
 fn a_leader_of_two_voters_commits_replicated_records_and_delivers_them_once() {
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown));
+    let unknown_leader = ElectionState::with_unknown_leader(5, []);
+    let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown_leader));
     host.elect(&[2]);
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.tick();
@@ -157,19 +157,19 @@ fn pending_appends_are_dropped_when_the_leadership_ends() {
         (Unattached, |host| assert!(host.grants_vote(2, 7, (13, 6), false))),
         (Resigned, |host| host.replica.resign(6, host.now).expect("is the leader")),
     ];
-    for (state, transition) in transitions {
+    for (role, transition) in transitions {
         let mut host = Host::leader();
         prepare(&mut host, 1).expect("is the leader");
         host.replica.schedule_append(host.now).expect("is the leader");
         transition(&mut host);
         host.effects.clear();
         host.tick();
-        assert_eq!(host.role_and_epoch().0, state);
+        assert_eq!(host.role_and_epoch().0, role);
         assert_eq!((appended_batches(&mut host), host.replica.log().end_offset()), (vec![], 13));
         assert!(prepare(&mut host, 1).is_err());
         assert!(host.replica.schedule_append(host.now).is_err());
         // After a re-election the leader appends at its log end offset.
-        if state == Unattached {
+        if role == Unattached {
             host.elect(&[2]);
             assert_eq!(host.replica.log().end_offset(), 14);
         }
@@ -180,8 +180,8 @@ fn pending_appends_are_dropped_when_the_leadership_ends() {
 /// control records.
 #[test]
 fn control_records_wait_for_earlier_prepared_records() {
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let disk = static_storage(&[1], &[(9, 4)], unknown);
+    let unknown_leader = ElectionState::with_unknown_leader(5, []);
+    let disk = static_storage(&[1], &[(9, 4)], unknown_leader);
     let mut host = Host::start(config(), disk);
     host.tick();
     host.effects.clear();

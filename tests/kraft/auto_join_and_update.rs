@@ -36,7 +36,7 @@ pub(crate) fn non_fetch_requests_within(
     response: &Response,
 ) -> Vec<(i64, Request)> {
     const STEP_MS: i64 = 500;
-    let mut requested = Vec::new();
+    let mut requests = Vec::new();
     for step in 1..=ms / STEP_MS {
         host.advance(STEP_MS);
         for _ in 0..2 {
@@ -50,7 +50,7 @@ pub(crate) fn non_fetch_requests_within(
                         fetch_response(leader_id, epoch, empty_fetch_response(None)),
                     );
                 } else {
-                    requested.push((step * STEP_MS, request));
+                    requests.push((step * STEP_MS, request));
                     host.respond(correlation, response.clone());
                 }
             }
@@ -59,7 +59,7 @@ pub(crate) fn non_fetch_requests_within(
             assert!(due > host.now, "the replica must not busy-loop");
         }
     }
-    requested
+    requests
 }
 
 fn auto_join_setup(voters: &[i32]) -> (ReplicaConfig, Storage) {
@@ -99,12 +99,12 @@ fn config_with_new_endpoint() -> ReplicaConfig {
 fn auto_join_retries_add_voter_every_period() {
     let (config, storage) = auto_join_setup(&[2, 3]);
     let mut host = start_follower(config, storage);
-    let requested = non_fetch_requests_within(
+    let requests = non_fetch_requests_within(
         &mut host,
         2 * VOTER_CHANGE_PERIOD_MS,
         &Response::AddVoter(ErrorCode::RequestTimedOut),
     );
-    let keys: Vec<_> = requested
+    let additions: Vec<_> = requests
         .iter()
         .map(|(at, request)| match request {
             Request::AddVoter(add) => (*at, add.voter, add.endpoints.clone()),
@@ -112,7 +112,7 @@ fn auto_join_retries_add_voter_every_period() {
         })
         .collect();
     let expected = |at| (at, key(1), voter(1).endpoints);
-    assert_eq!(keys, [expected(VOTER_CHANGE_PERIOD_MS), expected(2 * VOTER_CHANGE_PERIOD_MS)]);
+    assert_eq!(additions, [expected(VOTER_CHANGE_PERIOD_MS), expected(2 * VOTER_CHANGE_PERIOD_MS)]);
 }
 
 #[test]
@@ -155,12 +155,12 @@ fn a_rejected_update_is_not_fatal() {
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let mut host = start_follower(config(), storage);
     // Kafka terminates on an invalid request.
-    let requested = non_fetch_requests_within(
+    let requests = non_fetch_requests_within(
         &mut host,
         VOTER_CHANGE_PERIOD_MS,
         &update_response(ErrorCode::InvalidRequest, 2, 5),
     );
-    assert_eq!(requested.len(), 1);
+    assert_eq!(requests.len(), 1);
     assert_eq!(host.replica.fatal(), None);
 }
 
@@ -172,9 +172,9 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let mut stale_entry = voter(1);
     stale_entry.key = old;
     let mut control = ControlLog::new(VoterSet::empty());
-    let set = ControlRecord::Voters(VoterSet::new([stale_entry, voter(2), voter(3)]));
-    let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, set]).expect("valid snapshot");
+    let voters = ControlRecord::Voters(VoterSet::new([stale_entry, voter(2), voter(3)]));
+    let version = ControlRecord::KRaftVersion(KRaftVersion::V1);
+    control.load_snapshot(0, [version, voters]).expect("valid snapshot");
     control.on_data(0, 9).expect("contiguous");
     let mut config = config();
     config.auto_join = true;
@@ -195,9 +195,9 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let body = FetchedRecords { records, ..empty_fetch_response(Some(11)) };
     host.respond(correlation, fetch_response(2, 5, body));
     let added = Response::AddVoter(ErrorCode::None);
-    let requested = non_fetch_requests_within(&mut host, 2 * VOTER_CHANGE_PERIOD_MS, &added);
-    let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requested[..] else {
-        panic!("{requested:?}")
+    let requests = non_fetch_requests_within(&mut host, 2 * VOTER_CHANGE_PERIOD_MS, &added);
+    let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requests[..] else {
+        panic!("{requests:?}")
     };
     assert_eq!((add.voter, &add.endpoints), (key(1), &endpoints(1)));
     assert_eq!(second - first, VOTER_CHANGE_PERIOD_MS, "retried until the replica is a voter");
@@ -223,7 +223,7 @@ fn a_voter_whose_entry_is_current_sends_no_update() {
     assert_eq!(non_fetch_requests_within(&mut host, 3 * VOTER_CHANGE_PERIOD_MS, &response), []);
 }
 
-/// testFollowerSendsUpdateVoterWhenDifferent.
+/// Kafka's `testFollowerSendsUpdateVoterWhenDifferent`.
 #[test]
 fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     let mut config = config_with_new_endpoint();
@@ -243,9 +243,9 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
     host.tick();
     let (update, to, request) = host.take_only_request();
-    let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
-    assert_eq!((to.id, requested.leader_epoch, requested.voter), (2, 5, key(1)));
-    assert_eq!(requested.endpoints, config.quorum.local_endpoints);
+    let Request::UpdateVoter(body) = request else { panic!("{request:?}") };
+    assert_eq!((to.id, body.leader_epoch, body.voter), (2, 5, key(1)));
+    assert_eq!(body.endpoints, config.quorum.local_endpoints);
     host.advance(700);
     assert_eq!(host.take_requests(), []);
     host.respond(update, update_response(ErrorCode::None, 2, 5));
@@ -255,46 +255,46 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     assert!(matches!(host.take_only_request().2, Request::Fetch(_)));
 }
 
-/// testFollowerSendsUpdateVoter, KAFKA-16538.
+/// Kafka's `testFollowerSendsUpdateVoter`, KAFKA-16538.
 #[test]
 fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
         let mut host = start(config(), static_follower_storage());
-        let requested = non_fetch_requests_within(
+        let requests = non_fetch_requests_within(
             &mut host,
             3 * VOTER_CHANGE_PERIOD_MS,
             &update_response(error, 2, 5),
         );
         assert!(
-            matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
-            "{requested:?}"
+            matches!(requests[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+            "{requests:?}"
         );
         host.begin_quorum_epoch(3, 6);
         host.effects.clear();
-        let requested = non_fetch_requests_within(
+        let requests = non_fetch_requests_within(
             &mut host,
             3 * VOTER_CHANGE_PERIOD_MS,
             &update_response(error, 3, 6),
         );
         assert!(
-            matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
-            "{requested:?}"
+            matches!(requests[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+            "{requests:?}"
         );
     }
 }
 
-/// testUpdateVoterResponseCausesEpochChange.
+/// Kafka's `testUpdateVoterResponseCausesEpochChange`.
 #[test]
 fn a_voter_follows_the_new_leader_in_an_update_response() {
     let mut host = start(config_with_new_endpoint(), follower_storage(&[1, 2, 3]));
-    let requested = non_fetch_requests_within(
+    let requests = non_fetch_requests_within(
         &mut host,
         VOTER_CHANGE_PERIOD_MS,
         &update_response(ErrorCode::NotLeaderOrFollower, 3, 6),
     );
     assert!(
-        matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
-        "{requested:?}"
+        matches!(requests[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+        "{requests:?}"
     );
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
@@ -319,10 +319,10 @@ fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
         fetch,
         fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }),
     );
-    let requested = non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &response);
+    let requests = non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &response);
     assert!(
-        matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
-        "{requested:?}"
+        matches!(requests[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+        "{requests:?}"
     );
 }
 
@@ -356,10 +356,10 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
         host.respond(join, response.clone());
         // A connection backs off for 20 ms.
         host.now = host.now.saturating_add(20);
-        let requested = non_fetch_requests_within(&mut host, wait_ms, &response);
+        let requests = non_fetch_requests_within(&mut host, wait_ms, &response);
         assert!(
-            matches!(requested[..], [(at, Request::AddVoter(_))] if at == wait_ms),
-            "{error}: {requested:?}"
+            matches!(requests[..], [(at, Request::AddVoter(_))] if at == wait_ms),
+            "{error}: {requests:?}"
         );
     }
 }

@@ -45,7 +45,7 @@ enum Step {
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
     (1..6, 1..3_u32)
-        .prop_map(|(id, disk)| key_with_directory(id, if id == LEADER { 1 } else { disk }))
+        .prop_map(|(id, dir_id)| key_with_directory(id, if id == LEADER { 1 } else { dir_id }))
 }
 
 fn outcome() -> impl Strategy<Value = ProbeOutcome> {
@@ -114,7 +114,7 @@ impl Fixture {
 
     /// The offset of the latest `VotersRecord`, in the log or queued.
     fn latest_voters_offset(&self) -> Option<i64> {
-        let queued = self.quorum.queued.last().map(|queued| queued.base_offset);
+        let queued = self.quorum.queued_batches.last().map(|queued| queued.base_offset);
         queued.or_else(|| self.quorum.log.voters_offset())
     }
 }
@@ -155,7 +155,7 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
         let mut written = None;
         let mut high_watermark = None;
         move |fixture, _| {
-            prop_assert!(fixture.quorum.queued.len() <= 1);
+            prop_assert!(fixture.quorum.queued_batches.len() <= 1);
             let latest = fixture.latest_voters_offset();
             if latest != written {
                 // The previous `VotersRecord` was committed before this step.
@@ -166,7 +166,8 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
                 written = latest;
             }
             high_watermark = fixture.quorum.leader.high_watermark();
-            let (in_log, queued) = (fixture.quorum.log.voters_offset(), &fixture.quorum.queued);
+            let (in_log, queued) =
+                (fixture.quorum.log.voters_offset(), &fixture.quorum.queued_batches);
             prop_assert!(queued.is_empty() || in_log < high_watermark);
             Ok(())
         }
@@ -181,7 +182,7 @@ fn each_request_gets_one_response() {
                 .requests
                 .iter()
                 .filter(|request| fixture.quorum.error_code(**request).is_none());
-            prop_assert!(pending.count() <= usize::from(fixture.quorum.is_pending()));
+            prop_assert!(pending.count() <= usize::from(fixture.quorum.has_pending_change()));
             Ok(())
         }
     });
@@ -195,11 +196,11 @@ fn consecutive_voter_sets_differ_by_one_voter_and_their_majorities_overlap() {
             let voter_sets: Vec<&VoterSet> =
                 fixture.quorum.log.voter_sets().map(|(_, set)| set).collect();
             for pair in voter_sets.windows(2) {
-                let [one, next] = pair else { unreachable!() };
-                let removed = one.keys().filter(|key| !next.keys().any(|other| other == *key));
-                let added = next.keys().filter(|key| !one.keys().any(|other| other == *key));
+                let [previous, next] = pair else { unreachable!() };
+                let removed = previous.keys().filter(|key| !next.keys().any(|other| other == *key));
+                let added = next.keys().filter(|key| !previous.keys().any(|other| other == *key));
                 prop_assert!(removed.count() + added.count() <= 1);
-                prop_assert!(one.has_overlapping_majority(next));
+                prop_assert!(previous.has_overlapping_majority(next));
             }
             Ok(())
         }
@@ -229,7 +230,7 @@ fn a_change_ends_by_its_deadline() {
     after_each_step(|| {
         |fixture, _| {
             let deadline: Option<Monotonic> = fixture.quorum.changes.next_deadline();
-            prop_assert_eq!(deadline.is_some(), fixture.quorum.is_pending());
+            prop_assert_eq!(deadline.is_some(), fixture.quorum.has_pending_change());
             // `AdvanceTime` calls `handle_timeout`, so no deadline is in the past.
             prop_assert!(deadline.is_none_or(|deadline| deadline > fixture.quorum.now));
             Ok(())

@@ -13,7 +13,7 @@ fn leader_change() -> ControlRecord {
     ControlRecord::LeaderChange(LeaderChange::default())
 }
 
-fn version() -> ControlRecord {
+fn version_record() -> ControlRecord {
     ControlRecord::KRaftVersion(KRaftVersion::V1)
 }
 
@@ -39,7 +39,8 @@ fn a_batch_at_an_unexpected_offset_is_rejected() {
 #[test]
 fn control_records_at_truncated_offsets_are_re_read() {
     let mut log = ControlLog::new(VoterSet::empty());
-    log.on_control_batch(0, &[leader_change(), version(), voters_record([1, 2, 3])]).unwrap();
+    log.on_control_batch(0, &[leader_change(), version_record(), voters_record([1, 2, 3])])
+        .unwrap();
     log.on_control_batch(3, &[voters_record([1, 2])]).unwrap();
     log.on_data(4, 60).unwrap();
     log.truncate_to(3);
@@ -54,20 +55,20 @@ fn control_records_at_truncated_offsets_are_re_read() {
 #[test]
 fn trimming_at_a_snapshot_keeps_the_voter_set_for_its_header() {
     let mut log = ControlLog::new(VoterSet::empty());
-    log.on_control_batch(0, &[version(), voters_record([1])]).unwrap();
+    log.on_control_batch(0, &[version_record(), voters_record([1])]).unwrap();
     log.on_control_batch(2, &[voters_record([1, 2])]).unwrap();
     log.on_snapshot(2);
-    let at = Timestamp::from_millis(5);
+    let timestamp = Timestamp::from_millis(5);
     let expected = SnapshotHeader {
-        last_contained_log_timestamp: at,
+        last_contained_log_timestamp: timestamp,
         kraft_version: KRaftVersion::V1,
         voters: Some(voters([1])),
     };
-    assert_eq!(log.snapshot_header(2, at), Ok(expected));
+    assert_eq!(log.snapshot_header(2, timestamp), Ok(expected));
     log.on_snapshot(3);
     assert_eq!(log.voter_sets().collect::<Vec<_>>(), [(2, &voters([1, 2]))]);
     assert_eq!(log.kraft_version(), KRaftVersion::V1);
-    assert!(log.snapshot_header(4, at).is_err());
+    assert!(log.snapshot_header(4, timestamp).is_err());
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn a_snapshot_before_the_start_of_the_log_is_read_once() {
 fn truncation_keeps_the_bootstrap_checkpoint() {
     for end_offset in [0, -1, i64::MIN] {
         let mut log = ControlLog::new(VoterSet::empty());
-        log.load_snapshot(0, [version(), voters_record(1..=3)]).unwrap();
+        log.load_snapshot(0, [version_record(), voters_record(1..=3)]).unwrap();
         log.on_control_batch(0, &[voters_record(1..=4)]).unwrap();
         log.truncate_to(end_offset);
         assert_eq!((log.next_offset(), log.voters_offset()), (0, Some(-1)));
@@ -113,7 +114,7 @@ fn truncation_keeps_the_bootstrap_checkpoint() {
 #[test]
 fn a_snapshot_without_voters_restores_the_static_voters() {
     let mut log = ControlLog::new(voters([1, 2]));
-    log.on_control_batch(0, &[version(), voters_record([1])]).unwrap();
+    log.on_control_batch(0, &[version_record(), voters_record([1])]).unwrap();
     assert!(log.ignores_static_voters());
     log.load_snapshot(5, []).unwrap();
     assert_eq!((log.ignores_static_voters(), log.voters()), (false, &voters([1, 2])));

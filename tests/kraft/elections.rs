@@ -22,8 +22,8 @@ fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
-    let requested = vote_requests(&mut host, true);
-    (host, requested)
+    let requests = vote_requests(&mut host, true);
+    (host, requests)
 }
 
 /// One of three voters, which has won the pre-vote and sent vote requests to 2 and 3 in epoch 6.
@@ -31,22 +31,22 @@ fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [voter_2_request, _]) = prospective();
     host.respond(voter_2_request, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
-    let requested = vote_requests(&mut host, false);
-    (host, requested)
+    let requests = vote_requests(&mut host, false);
+    (host, requests)
 }
 
 /// Returns the correlation ids of the vote requests to 2 and 3.
 fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
-    let requested = host.take_requests();
+    let requests = host.take_requests();
     let epoch = host.role_and_epoch().1;
     let [
         (voter_2_request, first_node, Request::Vote(one)),
         (voter_3_request, second_node, Request::Vote(other)),
-    ] = &requested[..]
+    ] = &requests[..]
     else {
-        panic!("{requested:?}")
+        panic!("{requests:?}")
     };
     assert_eq!((first_node.id, second_node.id), (2, 3));
     for vote in [one, other] {
@@ -139,12 +139,12 @@ fn an_uncommitted_voter_set_counts_in_an_election() {
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
     host.tick();
-    let requested: Vec<_> =
+    let requests: Vec<_> =
         host.take_requests().into_iter().map(|(it, to, _)| (it, to.id)).collect();
-    assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
-    host.respond(requested[0].0, vote_response(true, 5));
+    assert_eq!(requests.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
+    host.respond(requests[0].0, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Prospective, 5), "two of four");
-    host.respond(requested[2].0, vote_response(true, 5));
+    host.respond(requests[2].0, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
 }
 
@@ -154,8 +154,8 @@ fn a_voter_without_known_endpoints_gets_no_request() {
     on_other_listener.endpoints = Endpoints::new([Endpoint::new("OTHER", "h3", 9_001)]);
     let mut control = ControlLog::new(VoterSet::empty());
     let voters = ControlRecord::Voters(VoterSet::new([voter(1), voter(2), on_other_listener]));
-    let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, voters]).expect("valid snapshot");
+    let version = ControlRecord::KRaftVersion(KRaftVersion::V1);
+    control.load_snapshot(0, [version, voters]).expect("valid snapshot");
     control.on_data(0, 9).expect("contiguous");
     let disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut host = Host::start(config(), Storage { control, ..disk });

@@ -171,7 +171,7 @@ fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
 
 /// testLeaderStateUpdateWithDifferentFetchRequestVersions.
 #[test]
-fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() {
+fn all_fetch_versions_advance_the_high_watermark_and_later_ones_get_the_leaders_endpoint() {
     for version in 13..=18 {
         let mut host = Host::leader();
         host.effects.clear();
@@ -217,8 +217,8 @@ fn a_fetch_of_deleted_records_returns_the_snapshot_id() {
     // Ten records of epoch 3 start at offset 5. The earlier records are only in the snapshot or,
     // with `starts_at_0`, also in the log.
     let leader = |starts_at_0: bool| {
-        let unknown = ElectionState::with_unknown_leader(5, []);
-        let mut disk: Storage = storage(&[1, 2, 3], &[(4, 2), (14, 3)], unknown);
+        let no_leader = ElectionState::with_unknown_leader(5, []);
+        let mut disk: Storage = storage(&[1, 2, 3], &[(4, 2), (14, 3)], no_leader);
         if starts_at_0 {
             disk.log.add_snapshot(OffsetAndEpoch::new(5, 2));
         } else {
@@ -275,8 +275,8 @@ fn a_fetch_response_has_the_leaders_endpoint_for_the_requests_listener() {
     let other = Endpoint::new("OTHER", "outside", 9_001);
     config.quorum.local_endpoints =
         config.quorum.local_endpoints.iter().cloned().chain([other]).collect();
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], unknown));
+    let no_leader = ElectionState::with_unknown_leader(5, []);
+    let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], no_leader));
     host.elect(&[2]);
     for (listener, expected) in
         [("CONTROLLER", Some("h1")), ("OTHER", Some("outside")), ("ELSEWHERE", None)]
@@ -298,10 +298,10 @@ fn a_fetch_response_has_the_leaders_endpoint_for_the_requests_listener() {
 #[test]
 fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_that() {
     // No replica knows a high watermark.
-    for known in [Unknown, Unsupported] {
+    for known_hwm in [Unknown, Unsupported] {
         let mut host = Host::leader();
         let mut observer_fetch = fetch_request(7, (13, 6), 6);
-        observer_fetch.high_watermark = known;
+        observer_fetch.high_watermark = known_hwm;
         assert_eq!(immediate_response(&mut host, &observer_fetch), None);
         // Then the high watermark reaches 13, and all delayed fetches complete.
         let replies = host.serve_fetch(&fetch_request(2, (13, 6), 6));
@@ -310,12 +310,12 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
             let response = partition_of(&reply);
             assert_eq!((response.error, response.body.high_watermark), (ErrorCode::None, Some(13)));
         }
-        for (known, is_delayed) in
+        for (known_hwm, is_delayed) in
             [(Unsupported, true), (At(13), true), (At(14), true), (At(12), false), (Unknown, false)]
         {
-            observer_fetch.high_watermark = known;
+            observer_fetch.high_watermark = known_hwm;
             let response = immediate_response(&mut host, &observer_fetch);
-            assert_eq!(response.is_none(), is_delayed, "{known:?}");
+            assert_eq!(response.is_none(), is_delayed, "{known_hwm:?}");
             if let Some(response) = response {
                 assert_eq!((response.body.high_watermark, response.body.records), (Some(13), None));
             }

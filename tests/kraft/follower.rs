@@ -160,9 +160,9 @@ fn a_diverged_log_is_reconciled_with_the_leaders() {
     }
     assert_eq!(requested, [(10, 4), (6, 2), (4, 2)]);
     assert_eq!(host.replica.log(), &{
-        let mut same = leader.clone();
-        same.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
-        same
+        let mut expected = leader.clone();
+        expected.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
+        expected
     });
 }
 
@@ -236,13 +236,13 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
     };
     let ok = |body| fetch_response(2, 5, body);
     let failed = |error| fetch_error_response(error, Some(2), 5);
-    let leader = |offset| Some((2, offset));
+    let from_leader = |offset| Some((2, offset));
     let bootstrap = Some((-2, 10));
     for (case, response, remaining_ms, next) in [
-        ("records", ok(fetched_records(vec![batch(10, 12, 5)], 10)), 2_000, leader(13)),
-        ("committed", ok(empty_fetch_response(Some(10))), 2_000, leader(10)),
-        ("diverging", ok(diverging(7, 4)), 2_000, leader(7)),
-        ("existing snapshot", ok(snapshot(0, 0)), 2_000, leader(10)),
+        ("records", ok(fetched_records(vec![batch(10, 12, 5)], 10)), 2_000, from_leader(13)),
+        ("committed", ok(empty_fetch_response(Some(10))), 2_000, from_leader(10)),
+        ("diverging", ok(diverging(7, 4)), 2_000, from_leader(7)),
+        ("existing snapshot", ok(snapshot(0, 0)), 2_000, from_leader(10)),
         ("snapshot without epoch", ok(snapshot(50, -1)), REMAINING_MS, bootstrap),
         ("snapshot without offset", ok(snapshot(-1, 5)), REMAINING_MS, bootstrap),
         ("unknown epoch", failed(ErrorCode::UnknownLeaderEpoch), REMAINING_MS, bootstrap),
@@ -442,8 +442,8 @@ fn no_election_starts_during_a_truncation() {
 fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], election);
-    let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
-    disk.control.on_control_batch(10, &[others]).expect("contiguous");
+    let without_local = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
+    disk.control.on_control_batch(10, &[without_local]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     assert!(host.replica.is_observer());
@@ -477,8 +477,9 @@ fn an_observer_that_is_a_voter_after_a_truncation_flushes_and_fetches_again() {
     let mut config = config();
     config.can_become_voter = false;
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], led_by(2)));
-    let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
-    host.fetch(2, fetched_records(vec![batch(10, 11, 5), control_batch(12, 5, vec![others])], 0));
+    let without_local = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
+    let batches = vec![batch(10, 11, 5), control_batch(12, 5, vec![without_local])];
+    host.fetch(2, fetched_records(batches, 0));
     assert!(host.replica.is_observer() && !has_flush_effect(&host));
     host.fetch(2, diverging(12, 5));
     assert_eq!(truncate(&mut host), 12);

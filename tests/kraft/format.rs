@@ -81,8 +81,8 @@ fn each_malformed_voter_string_has_a_specific_error() {
 
 #[test]
 fn initial_voters_are_separated_by_commas() {
-    let voters = initial_voters("2@b:1:DIR, ,1@a:1:DIR").unwrap_err();
-    assert_eq!(voters, ParseVotersError::Voter(ParseVoterError::NoAt), "a blank entry is invalid");
+    let error = initial_voters("2@b:1:DIR, ,1@a:1:DIR").unwrap_err();
+    assert_eq!(error, ParseVotersError::Voter(ParseVoterError::NoAt), "a blank entry is invalid");
     let voters = initial_voters(" 2@b:1:DIR,,1@a:1:DIR, ").unwrap();
     assert_eq!(voters.iter().map(DynamicVoter::node_id).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(voters.to_string(), format!("1@a:1:{DIRECTORY},2@b:1:{DIRECTORY}"));

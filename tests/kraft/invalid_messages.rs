@@ -121,21 +121,21 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
         host.fetch(2, empty_fetch_response(None));
         host
     });
-    let [mut first, mut other] = followers;
-    first.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
+    let [mut successor, mut other] = followers;
+    successor.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
     other.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
-    first.tick();
-    first.tick();
-    for (correlation, to, request) in first.take_requests() {
+    successor.tick();
+    successor.tick();
+    for (correlation, to, request) in successor.take_requests() {
         let Request::Vote(vote) = request else { continue };
         // Replicas 3, 4 and 5 differ only in their ids. The resigned leader also grants its
         // pre-vote.
         let vote = VoteRequest { voter: Some(key(3)), ..vote };
         let granted = other.vote(&vote).body;
         assert!(granted, "by {}", to.id);
-        first.respond(correlation, vote_response(granted, 5));
+        successor.respond(correlation, vote_response(granted, 5));
     }
-    assert_eq!(first.role_and_epoch(), (Candidate, 6));
+    assert_eq!(successor.role_and_epoch(), (Candidate, 6));
 }
 
 /// Kafka terminates on `EndQuorumEpoch` if the replica has no id.
@@ -143,8 +143,8 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
 fn a_replica_without_id_handles_begin_and_end_quorum_epoch() {
     let mut config = config();
     config.quorum.local_id = None;
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let mut host = Host::start(config, storage(&[2, 3], &[(9, 4)], unknown));
+    let election = ElectionState::with_unknown_leader(5, []);
+    let mut host = Host::start(config, storage(&[2, 3], &[(9, 4)], election));
     host.begin_quorum_epoch_with(&BeginQuorumEpochRequest {
         voter: None,
         leader_id: 2,

@@ -54,7 +54,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn node(key: ReplicaKey) -> VoterNode {
+fn voter_node(key: ReplicaKey) -> VoterNode {
     let (endpoints, supported_versions) = (Endpoints::empty(), SupportedVersions::ALL);
     VoterNode { key, endpoints, supported_versions }
 }
@@ -72,8 +72,8 @@ struct Fixture {
 
 impl Fixture {
     fn new(voters: Vec<ReplicaKey>) -> Self {
-        let local = node(key_with_directory(LEADER, 1));
-        let voters: VoterSet = voters.into_iter().map(node).chain([local.clone()]).collect();
+        let local = voter_node(key_with_directory(LEADER, 1));
+        let voters: VoterSet = voters.into_iter().map(voter_node).chain([local.clone()]).collect();
         let now = Monotonic::from_millis(0);
         let election = Election {
             local,
@@ -100,7 +100,7 @@ impl Fixture {
             Step::Append { records, voters } => {
                 self.end_offset += records;
                 if let Some(voters) = voters {
-                    self.voters = voters.iter().copied().map(node).collect();
+                    self.voters = voters.iter().copied().map(voter_node).collect();
                 }
                 self.leader.appended(self.end_offset, &self.voters).unwrap()
             }
@@ -279,8 +279,8 @@ fn the_fetched_voters_exclude_the_leader_and_are_fewer_than_a_majority() {
             if let Step::Fetch { replica, .. } = step
                 && replica.id != LEADER
             {
-                let leader = usize::from(ids.contains(&LEADER));
-                let count = fetched.len() + leader;
+                let leader_count = usize::from(ids.contains(&LEADER));
+                let count = fetched.len() + leader_count;
                 prop_assert!(fetched.is_empty() || count < fixture.voters.majority());
             }
             Ok(())

@@ -85,7 +85,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
     quorum.catch_up(key(3));
     quorum.advance(250);
     let timestamp = Timestamp::from_millis(1_800_000_000_000);
-    let fetched = timestamp.as_millis() - 250;
+    let fetch_ms = timestamp.as_millis() - 250;
     let now = quorum.now;
 
     let v0 = quorum.leader.describe_quorum(DescribeVersion::V0, now, timestamp);
@@ -96,7 +96,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
 
     let v1 = quorum.leader.describe_quorum(DescribeVersion::V1, now, timestamp);
     assert!(v1.nodes.is_empty());
-    assert_eq!((v1.voters[1].directory_id, v1.voters[1].last_fetch_timestamp), (None, fetched));
+    assert_eq!((v1.voters[1].directory_id, v1.voters[1].last_fetch_timestamp), (None, fetch_ms));
     assert_eq!(v1.voters[0].last_caught_up_timestamp, timestamp.as_millis());
 
     let request = quorum.add_replica(key(3));
@@ -104,7 +104,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
     assert_eq!(quorum.error_code(request), None);
     let v2 = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     assert_eq!(v2.voters[2].directory_id, key(3).directory_id);
-    assert_eq!(v2.voters[2].last_caught_up_timestamp, fetched);
+    assert_eq!(v2.voters[2].last_caught_up_timestamp, fetch_ms);
     assert_eq!(v2.nodes.len(), 3);
     assert_eq!(v2.nodes[2].endpoints, crate::quorum::endpoints(3));
     assert!(v2.observers.is_empty());

@@ -32,8 +32,8 @@ fn starting_at_snapshot(log: LogIndex, snapshot: OffsetAndEpoch) -> LogIndex {
 fn a_fetcher_gets_the_diverging_epoch() {
     let new = LogIndex::new;
     let three_epochs = &[(2, 1), (5, 3), (8, 5)];
-    let mut idle_leader = log(new(), three_epochs);
-    idle_leader.start_epoch(6);
+    let mut with_empty_epoch = log(new(), three_epochs);
+    with_empty_epoch.start_epoch(6);
     let cases: [(LogIndex, (i64, i32), LogPosition); 12] = [
         (log(new(), &[(0, 1)]), (1, 2), Diverging(offset_and_epoch(1, 1))),
         (
@@ -60,7 +60,7 @@ fn a_fetcher_gets_the_diverging_epoch() {
         (log(new(), &[(0, 1)]), (2, 1), Diverging(offset_and_epoch(1, 1))),
         (log(new(), &[(9, 1), (19, 2)]), (11, 1), Diverging(offset_and_epoch(10, 1))),
         (log(new(), &[(4, 1)]), (4, 1), Valid),
-        (idle_leader, (6, 2), Diverging(offset_and_epoch(3, 1))),
+        (with_empty_epoch, (6, 2), Diverging(offset_and_epoch(3, 1))),
         (
             with_snapshot(log(new(), &[(2, 2), (5, 4)]), offset_and_epoch(3, 2)),
             (4, 3),

@@ -97,7 +97,7 @@ fn validate_rejects_invalid_configs() {
         "AutoJoin"
     );
 
-    let changes = ChangeConfig::new("cluster", ListenerName::new("CONTROLLER"));
-    assert_eq!(changes.validate(), Ok(()));
-    changes.with_request_timeout_ms(0).validate().unwrap_err();
+    let change_config = ChangeConfig::new("cluster", ListenerName::new("CONTROLLER"));
+    assert_eq!(change_config.validate(), Ok(()));
+    change_config.with_request_timeout_ms(0).validate().unwrap_err();
 }

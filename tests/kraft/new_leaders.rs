@@ -20,7 +20,7 @@ fn a_new_leader_inherits_an_uncommitted_change() {
     assert_eq!(quorum.leader.high_watermark(), None);
     quorum.fetch(key(4), 23);
     assert_eq!(quorum.leader.high_watermark(), Some(23));
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
 
     quorum.catch_up(key(5));
     let request = quorum.add_replica(key(5));
@@ -51,5 +51,5 @@ fn a_new_epoch_starts_with_no_change_in_progress() {
     let next = Quorum::elected(voter(1), quorum.log.clone());
     assert_eq!(next.leader.voter_states().len(), 2);
     assert_eq!(next.leader.observer_states().len(), 0);
-    assert!(!next.is_pending());
+    assert!(!next.has_pending_change());
 }

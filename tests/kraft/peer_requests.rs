@@ -12,18 +12,18 @@ use kafka_coordination::kraft::message::{BeginQuorumEpochRequest, Node, Request,
 use kafka_coordination::kraft::voters::{Endpoint, Endpoints};
 use kafka_coordination::kraft::{Correlation, ElectionState};
 
-fn observer(bootstrap: i32, election: ElectionState) -> Host {
+fn observer(bootstrap_servers: i32, election: ElectionState) -> Host {
     let mut config = config();
     config.request_timeout_ms = 30_000;
     config.retry_backoff_ms = 100;
-    config.bootstrap = (2..2 + bootstrap).map(|id| Node { id: -id, ..node(id) }).collect();
+    config.bootstrap = (2..2 + bootstrap_servers).map(|id| Node { id: -id, ..node(id) }).collect();
     let mut host = Host::start(config, storage(&[2, 3], &[(9, 4)], election));
     host.effects.clear();
     host
 }
 
-fn unattached_observer(bootstrap: i32) -> Host {
-    observer(bootstrap, ElectionState::with_unknown_leader(5, []))
+fn unattached_observer(bootstrap_servers: i32) -> Host {
+    observer(bootstrap_servers, ElectionState::with_unknown_leader(5, []))
 }
 
 fn connection_failure() -> Response {
@@ -148,19 +148,19 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     config.request_timeout_ms = 500;
     let disk = storage(&[2, 3], &[(9, 4)], led_by(2));
     let mut host = Host::start(config, disk);
-    let mut requested = Vec::new();
+    let mut destinations = Vec::new();
     let mut correlations = Vec::new();
     host.effects.clear();
     for _ in 0..4 {
         host.tick();
         let (correlation, to, _) = host.take_only_request();
-        requested.push(to.id);
+        destinations.push(to.id);
         correlations.push(correlation);
         host.advance(499);
         assert_eq!(host.take_requests(), [], "a fetch is in flight");
         host.now = host.now.saturating_add(1);
     }
-    assert_eq!(requested, [2, -2, 2, -2]);
+    assert_eq!(destinations, [2, -2, 2, -2]);
     // The bootstrap server's late response is ignored.
     host.respond(correlations[1], not_leader_response(Some(3), 7));
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 5), Some(2)));

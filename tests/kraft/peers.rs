@@ -211,16 +211,16 @@ impl Host {
     }
 
     /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts
-    /// at `base`.
+    /// at `base_offset`.
     pub(crate) fn serve_fetch_in_batch(
         &mut self,
         request: &FetchRecordsRequest,
-        base: i64,
+        base_offset: i64,
     ) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
         let (random, now) = (&mut ZeroRandom, self.now);
-        self.replica.handle_fetch(id, &header(), request, base, random, now);
+        self.replica.handle_fetch(id, &header(), request, base_offset, random, now);
         self.execute_effects();
         let replies = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply, .. } => Some(reply.clone()),

@@ -92,7 +92,7 @@ pub(crate) struct Quorum {
     pub(crate) end_offset: i64,
     /// The offset of the next record to be queued.
     next_offset: i64,
-    pub(crate) queued: Vec<QueuedBatch>,
+    pub(crate) queued_batches: Vec<QueuedBatch>,
     pub(crate) api_versions_requests: Vec<ApiVersionsRequest>,
     /// Whether queued batches stay queued until [`append`](Self::append) is called.
     pub(crate) defers_appends: bool,
@@ -128,7 +128,7 @@ impl Quorum {
         };
         let leader = Leader::new(election, now).unwrap();
         let granting_voters = leader.granting_voters().to_vec();
-        let start = log.epoch_start(leader.local(), granting_voters).unwrap();
+        let first_batch = log.epoch_start(leader.local(), granting_voters).unwrap();
         let config =
             ChangeConfig::new(CLUSTER, listener()).with_request_timeout_ms(REQUEST_TIMEOUT_MS);
         let mut quorum = Self {
@@ -136,7 +136,7 @@ impl Quorum {
             now,
             end_offset: log.next_offset(),
             next_offset: log.next_offset(),
-            queued: Vec::new(),
+            queued_batches: Vec::new(),
             api_versions_requests: Vec::new(),
             defers_appends: false,
             responses: BTreeMap::new(),
@@ -144,7 +144,7 @@ impl Quorum {
             log,
             leader,
         };
-        quorum.queue(start);
+        quorum.queue(first_batch);
         quorum.append();
         quorum
     }
@@ -243,7 +243,7 @@ impl Quorum {
     /// The leader resigns.
     pub(crate) fn resign(&mut self) {
         self.changes.close(&self.leader);
-        self.queued.clear();
+        self.queued_batches.clear();
         self.execute_effects();
     }
 
@@ -279,12 +279,12 @@ impl Quorum {
     fn queue(&mut self, records: Vec<ControlRecord>) {
         let queued = QueuedBatch { base_offset: self.next_offset, records };
         self.next_offset += i64::try_from(queued.records.len()).unwrap();
-        self.queued.push(queued);
+        self.queued_batches.push(queued);
     }
 
     /// Appends and flushes the queued batches.
     pub(crate) fn append(&mut self) {
-        for queued in std::mem::take(&mut self.queued) {
+        for queued in std::mem::take(&mut self.queued_batches) {
             self.log.on_control_batch(queued.base_offset, &queued.records).unwrap();
         }
         self.appended();
@@ -292,7 +292,7 @@ impl Quorum {
 
     /// Appends and flushes one data record.
     pub(crate) fn append_data(&mut self) {
-        assert!(self.queued.is_empty());
+        assert!(self.queued_batches.is_empty());
         self.log.on_data(self.end_offset, self.end_offset).unwrap();
         self.next_offset += 1;
         self.appended();
@@ -328,7 +328,7 @@ impl Quorum {
         self.log.voters().ids().collect()
     }
 
-    pub(crate) fn is_pending(&self) -> bool {
+    pub(crate) fn has_pending_change(&self) -> bool {
         self.changes.pending() == PendingChange::Yes
     }
 

@@ -28,10 +28,16 @@ fn leader_change() -> ControlRecord {
     ControlRecord::LeaderChange(LeaderChange { leader_id: 1, voters, granting_voters })
 }
 
-fn batch(base_offset: i64, epoch: i32, at: i64, records: &[ControlRecord]) -> Vec<u8> {
+fn batch(base_offset: i64, epoch: i32, timestamp_ms: i64, records: &[ControlRecord]) -> Vec<u8> {
     let mut out = Vec::new();
-    encode_control_batch(base_offset, epoch, Timestamp::from_millis(at), records, &mut out)
-        .unwrap();
+    encode_control_batch(
+        base_offset,
+        epoch,
+        Timestamp::from_millis(timestamp_ms),
+        records,
+        &mut out,
+    )
+    .unwrap();
     out
 }
 
@@ -47,9 +53,9 @@ fn a_snapshot_has_voters_only_from_kraft_version_1() {
     let rejected = header(KRaftVersion::V0, Some(voters([1])));
     let result = encode_snapshot_header(&rejected, 0, now, &mut out);
     assert_eq!((result, out.as_slice()), (Err(EncodeError::VotersAtLevelZero), [7].as_slice()));
-    let mut next = |header| encode_snapshot_header(&header, 0, now, &mut out);
-    assert_eq!(next(header(KRaftVersion::V0, None)), Ok(1));
-    assert_eq!(next(header(KRaftVersion::V1, None)), Ok(2));
+    let mut encode = |header| encode_snapshot_header(&header, 0, now, &mut out);
+    assert_eq!(encode(header(KRaftVersion::V0, None)), Ok(1));
+    assert_eq!(encode(header(KRaftVersion::V1, None)), Ok(2));
 }
 
 #[test]
@@ -101,20 +107,20 @@ fn every_truncated_value_is_rejected() {
 fn a_huge_array_length_causes_no_large_allocation() {
     // Array lengths of 2147483646: of the voters, of the first voter's endpoints, and of the voters
     // in a `LeaderChangeMessage`.
-    let counts = bytes("0000ffffffff07");
+    let huge_voters = bytes("0000ffffffff07");
     let mut endpoints = bytes("000002");
     endpoints.extend([0; 4 + 16]);
     endpoints.extend(bytes("ffffffff0700000000"));
-    let leader = bytes("000000000001ffffffff0700");
+    let change_message = bytes("000000000001ffffffff0700");
     let measured = allocation_counter::measure(|| {
-        let rejected = VotersRecord::decode(&mut counts.as_slice()).map(|_| ());
+        let rejected = VotersRecord::decode(&mut huge_voters.as_slice()).map(|_| ());
         assert_eq!(
             rejected,
             Err(RecordError::Count { field: "voters", count: 2_147_483_646, remaining: 0 })
         );
         let rejected = VotersRecord::decode(&mut endpoints.as_slice()).map(|_| ());
         assert!(matches!(rejected, Err(RecordError::Count { field: "endpoints", .. })));
-        let rejected = LeaderChangeMessage::decode(0, &mut leader.as_slice()).map(|_| ());
+        let rejected = LeaderChangeMessage::decode(0, &mut change_message.as_slice()).map(|_| ());
         assert!(matches!(rejected, Err(RecordError::Count { field: "voters", .. })));
     });
     assert_eq!(measured.bytes_total, 0);

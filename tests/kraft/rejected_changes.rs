@@ -210,7 +210,7 @@ fn two_changes_are_never_in_progress() {
             assert_eq!(quorum.response_to(request).result, Err(ChangeError::ChangePending));
             assert_eq!(quorum.error_code(request), REQUEST_TIMED_OUT);
         }
-        assert!(quorum.is_pending());
+        assert!(quorum.has_pending_change());
     }
 }
 

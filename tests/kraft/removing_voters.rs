@@ -10,7 +10,7 @@ fn a_leader_resigns_when_its_removal_is_committed_late() {
     let request = quorum.remove_replica(key(1));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
     assert!(!quorum.leader.is_resignation_requested());
     quorum.catch_up(key(2));
     assert!(quorum.leader.is_resignation_requested());
@@ -38,7 +38,7 @@ fn a_queued_record_blocks_the_next_change_after_its_timeout() {
     assert_eq!(quorum.voter_ids(), [1, 2, 3, 4]);
     let next = quorum.remove_replica(key(3));
     assert_eq!(quorum.error_code(next), Some(ErrorCode::RequestTimedOut));
-    assert_eq!(quorum.queued.len(), 1);
+    assert_eq!(quorum.queued_batches.len(), 1);
 
     quorum.append();
     quorum.defers_appends = false;

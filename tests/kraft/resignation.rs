@@ -68,8 +68,8 @@ fn resigning_fails_a_delayed_fetch_with_the_resigned_leaders_id() {
 fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     let mut config = config();
     config.request_timeout_ms = 300;
-    let unknown = ElectionState::with_unknown_leader(5, []);
-    let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], unknown));
+    let election = ElectionState::with_unknown_leader(5, []);
+    let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election));
     host.elect(&[2]);
     host.replica.resign(6, host.now).expect("is the leader");
     host.tick();

@@ -22,7 +22,7 @@ fn led_by(leader_id: i32, epoch: i32) -> ElectionState {
 /// testInitializeSingleMemberQuorum.
 #[test]
 fn the_only_voter_leads_epoch_1_before_anything_is_written() {
-    for (mut disk, written) in [
+    for (mut disk, end_offset) in [
         (storage(&[1], &[], without_leader(0)), 3),
         (static_storage(&[1], &[], without_leader(0)), 1),
     ] {
@@ -31,8 +31,8 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
         assert_eq!(host.role_and_epoch(), (Leader, 1));
         assert_eq!(host.replica.log().end_offset(), 0);
         host.tick();
-        assert_eq!(host.replica.log().end_offset(), written);
-        assert_eq!(host.replica.inspect().state().high_watermark(), Some(written));
+        assert_eq!(host.replica.log().end_offset(), end_offset);
+        assert_eq!(host.replica.inspect().state().high_watermark(), Some(end_offset));
     }
 }
 

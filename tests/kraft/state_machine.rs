@@ -1,5 +1,7 @@
 //! Delivery of committed records to the state machine (Kafka's `RaftClient.Listener`), and
 //! `Replica::waits_for`, which lists the effects that the host has not completed yet.
+//!
+//! Names such as `testListenerRenotified` in the comments are Kafka's tests of the same behaviour.
 
 use crate::host::{Host, config, empty_fetch_response, static_storage, storage};
 use crate::peers::{fetch_request, led_by, start_with, vote_response};
@@ -35,11 +37,11 @@ fn waits_for(replica: &Replica) -> Vec<ReplicaEffect> {
 /// an empty log.
 #[test]
 fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() {
-    let unknown = || ElectionState::with_unknown_leader(5, []);
-    for (disk, start) in [
-        (storage(&[1, 2], &[(9, 4)], unknown()), 10),
-        (static_storage(&[1, 2], &[(9, 4)], unknown()), 10),
-        (static_storage(&[1, 2], &[], unknown()), 0),
+    let no_leader = || ElectionState::with_unknown_leader(5, []);
+    for (disk, epoch_start_offset) in [
+        (storage(&[1, 2], &[(9, 4)], no_leader()), 10),
+        (static_storage(&[1, 2], &[(9, 4)], no_leader()), 10),
+        (static_storage(&[1, 2], &[], no_leader()), 0),
     ] {
         let mut host = Host::start(config(), disk);
         host.is_slow = true;
@@ -57,7 +59,7 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         assert_eq!(host.delivered(), [(0, end)]);
         assert_eq!(host.leader_changes(), []);
         // Applying up to the epoch start offset is not enough.
-        host.acknowledge_delivery(start);
+        host.acknowledge_delivery(epoch_start_offset);
         assert_eq!(host.leader_changes(), []);
         host.acknowledge_delivery(end);
         assert_eq!(host.leader_changes(), [(Some(1), 6)]);
@@ -71,9 +73,9 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
 /// testHandleLeaderChangeFiresAfterResignRegistration.
 #[test]
 fn a_state_machine_is_first_notified_of_the_current_leader_but_not_of_a_resigned_one() {
-    let unknown = ElectionState::with_unknown_leader(5, []);
+    let no_leader = ElectionState::with_unknown_leader(5, []);
     for (election, reported) in
-        [(unknown, vec![(None, 5)]), (led_by(2), vec![(Some(2), 5)]), (led_by(1), vec![])]
+        [(no_leader, vec![(None, 5)]), (led_by(2), vec![(Some(2), 5)]), (led_by(1), vec![])]
     {
         let mut host = start_with(election, &[1, 2, 3]);
         host.tick();

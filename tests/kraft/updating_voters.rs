@@ -34,12 +34,12 @@ fn an_update_sends_api_versions_to_the_new_endpoint_and_responds_before_the_comm
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
     assert_eq!(quorum.log.voters().endpoints(2), new_endpoints());
     assert!(quorum.log.voters_offset() >= quorum.leader.high_watermark());
-    assert!(quorum.is_pending());
+    assert!(quorum.has_pending_change());
     let leader = quorum.response_to(request).leader.clone().unwrap();
     assert_eq!(leader.endpoint, voter(LEADER).endpoints.get(&listener()).cloned());
 
     quorum.catch_up(key(2));
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
     // Another update appends another record.
     let next = quorum.update(&update_voter(key(2)));
     let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
@@ -144,7 +144,7 @@ fn an_acknowledged_but_uncommitted_update_stops_being_pending_on_timeout() {
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
-    assert!(!quorum.is_pending());
+    assert!(!quorum.has_pending_change());
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
@@ -213,10 +213,12 @@ fn consecutive_updates_block_only_one_removal() {
 
 #[test]
 fn an_addition_is_preempted_only_if_it_is_an_auto_join_that_awaits_api_versions() {
-    let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
-    for (add, has_response, is_preempted) in
-        [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]
-    {
+    let auto_join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
+    for (add, has_response, is_preempted) in [
+        (auto_join.clone(), false, true),
+        (auto_join, true, false),
+        (add_voter(key(4)), false, false),
+    ] {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         quorum.catch_up(key(4));
         quorum.add(&add);

@@ -37,7 +37,7 @@ impl Quorum {
         let _ = self.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         assert_eq!(self.error_code(request), Some(ErrorCode::None));
         assert_eq!(self.end_offset, end, "nothing is written");
-        assert!(!self.is_pending());
+        assert!(!self.has_pending_change());
     }
 }
 
@@ -101,9 +101,9 @@ fn apply_step(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
             return Quorum::elected(voter(LEADER), log);
         }
         Step::Update { id } => {
-            let sent = quorum.api_versions_requests.len();
+            let sent_before = quorum.api_versions_requests.len();
             quorum.update(&update_voter(key(*id)));
-            if quorum.api_versions_requests.len() > sent {
+            if quorum.api_versions_requests.len() > sent_before {
                 let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
             }
         }
@@ -115,9 +115,9 @@ fn apply_step(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
             quorum.execute_effects();
         }
         Step::Add { id } => {
-            let sent = quorum.api_versions_requests.len();
+            let sent_before = quorum.api_versions_requests.len();
             quorum.add_replica(key(*id));
-            if quorum.api_versions_requests.len() > sent {
+            if quorum.api_versions_requests.len() > sent_before {
                 let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
             }
         }
@@ -145,19 +145,19 @@ fn voter_updates_are_kept_in_memory_and_written_by_the_upgrade() {
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unsupported(3));
     quorum.send_update_voter(3);
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::ValidateOnly), Ok(true));
-    assert!(quorum.queued.is_empty());
+    assert!(quorum.queued_batches.is_empty());
     assert_eq!(quorum.leader.requested_version(), None);
 
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(true));
     assert_eq!(quorum.leader.requested_version(), Some(KRaftVersion::V1));
-    assert_eq!(quorum.queued.len(), 1);
+    assert_eq!(quorum.queued_batches.len(), 1);
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    assert_eq!(quorum.queued[0].records, [level, ControlRecord::Voters(voters([1, 2, 3]))]);
+    assert_eq!(quorum.queued_batches[0].records, [level, ControlRecord::Voters(voters([1, 2, 3]))]);
 
     // The upgrade is in progress until the batch is in the log.
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(false));
-    let pending = quorum.queued.clone();
-    quorum.queued.clear();
+    let pending = quorum.queued_batches.clone();
+    quorum.queued_batches.clear();
     let request = quorum.update(&update_voter(key(2)));
     let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.response_to(request).result, Err(ChangeError::UpgradeUnderWay));
@@ -166,7 +166,7 @@ fn voter_updates_are_kept_in_memory_and_written_by_the_upgrade() {
     assert_eq!(quorum.error_code(request), Some(ErrorCode::UnsupportedVersion));
 
     // The upgrade takes effect with the append, and is then committed.
-    quorum.queued = pending;
+    quorum.queued_batches = pending;
     quorum.append();
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
     assert_eq!(*quorum.leader.voters(), voters([1, 2, 3]));
@@ -212,10 +212,10 @@ fn an_update_whose_api_versions_response_arrives_after_the_upgrade_is_rejected()
     quorum.send_update_voter(2);
     let request = quorum.update(&update_voter(key_with_directory(2, 5)));
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(true));
-    let queued = std::mem::take(&mut quorum.queued);
+    let queued = std::mem::take(&mut quorum.queued_batches);
     let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
-    quorum.queued = queued;
+    quorum.queued_batches = queued;
     quorum.append();
     assert!(quorum.log.voters().is_voter(&key(2)));
 }
@@ -241,7 +241,7 @@ proptest! {
         for step in &steps {
             quorum = apply_step(quorum, &mut committed, step);
             let written = quorum.log.kraft_versions().map(|(_, level)| level);
-            let queued = quorum.queued.iter().flat_map(|queued| &queued.records);
+            let queued = quorum.queued_batches.iter().flat_map(|queued| &queued.records);
             let queued = queued.filter_map(|record| match record {
                 ControlRecord::KRaftVersion(level) => Some(*level),
                 _ => None,

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 const CASES: u32 = 300;
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
-    (0..6, 0..3_u32).prop_map(|(id, disk)| {
-        if disk == 0 { ReplicaKey::without_directory(id) } else { key_with_directory(id, disk) }
+    (0..6, 0..3_u32).prop_map(|(id, dir)| {
+        if dir == 0 { ReplicaKey::without_directory(id) } else { key_with_directory(id, dir) }
     })
 }
 
@@ -30,7 +30,7 @@ fn endpoints() -> impl Strategy<Value = Endpoints> {
     })
 }
 
-fn node() -> impl Strategy<Value = VoterNode> {
+fn voter_node() -> impl Strategy<Value = VoterNode> {
     (replica(), endpoints(), 0..3_i16, 0..3_i16).prop_map(|(key, endpoints, min, extra)| {
         let supported_versions = SupportedVersions::new(min, min + extra).unwrap();
         VoterNode { key, endpoints, supported_versions }
@@ -38,7 +38,7 @@ fn node() -> impl Strategy<Value = VoterNode> {
 }
 
 fn voter_set() -> impl Strategy<Value = VoterSet> {
-    prop::collection::vec(node(), 0..6).prop_map(VoterSet::new)
+    prop::collection::vec(voter_node(), 0..6).prop_map(VoterSet::new)
 }
 
 proptest! {
@@ -49,13 +49,13 @@ proptest! {
         let mut value = Vec::new();
         set.encode(&mut value).unwrap();
         let mut rest = value.as_slice();
-        let read = VotersRecord::decode(&mut rest).unwrap().to_voter_set();
-        prop_assert_eq!(read, Ok(set));
+        let decoded = VotersRecord::decode(&mut rest).unwrap().to_voter_set();
+        prop_assert_eq!(decoded, Ok(set));
         prop_assert!(rest.is_empty());
     }
 
     #[test]
-    fn an_addition_and_a_removal_undo_each_other(set in voter_set(), voter in node()) {
+    fn an_addition_and_a_removal_undo_each_other(set in voter_set(), voter in voter_node()) {
         if let Ok(larger) = set.add_voter(voter.clone())
             && !set.is_empty()
         {
@@ -71,7 +71,7 @@ proptest! {
     #[test]
     fn additions_and_removals_change_the_size_by_one_and_updates_keep_the_ids(
         set in voter_set(),
-        voter in node(),
+        voter in voter_node(),
     ) {
         if let Ok(larger) = set.add_voter(voter.clone()) {
             prop_assert_eq!(larger.len(), set.len() + 1);
@@ -93,12 +93,12 @@ proptest! {
     #[test]
     fn majorities_before_and_after_each_addition_or_removal_overlap(
         set in voter_set(),
-        changes in prop::collection::vec((node(), any::<bool>()), 0..12),
+        changes in prop::collection::vec((voter_node(), any::<bool>()), 0..12),
     ) {
         let mut current = set;
-        for (voter, adds) in changes {
+        for (voter, is_add) in changes {
             let changed =
-                if adds { current.add_voter(voter) } else { current.remove_voter(&voter.key) };
+                if is_add { current.add_voter(voter) } else { current.remove_voter(&voter.key) };
             if let Ok(next) = changed {
                 prop_assert!(current.has_overlapping_majority(&next));
                 prop_assert!(next.has_overlapping_majority(&current));

@@ -86,8 +86,8 @@ fn hosts_are_compared_as_case_insensitive_strings() {
 #[test]
 fn add_voter_rejects_a_duplicate_id() {
     let three_voters = voters([1, 2, 3]);
-    let other_disk = VoterNode { key: key_with_directory(2, 9), ..voter(2) };
-    for duplicate in [voter(2), other_disk] {
+    let other_directory = VoterNode { key: key_with_directory(2, 9), ..voter(2) };
+    for duplicate in [voter(2), other_directory] {
         let error = three_voters.add_voter(duplicate.clone()).unwrap_err();
         assert_eq!(error, VoterChangeError::Duplicate { key: duplicate.key, voter: key(2) });
         assert_eq!(error.code(), ErrorCode::DuplicateVoter);
@@ -98,13 +98,13 @@ fn add_voter_rejects_a_duplicate_id() {
 #[test]
 fn remove_voter_rejects_an_unknown_voter_and_the_last_voter() {
     let three_voters = voters([1, 2, 3]);
-    for (replica, present) in [
+    for (replica, same_id) in [
         (ReplicaKey::without_directory(4), None),
         (key(4), None),
         (key_with_directory(3, 9), Some(key(3))),
     ] {
         let error = three_voters.remove_voter(&replica).unwrap_err();
-        assert_eq!(error, VoterChangeError::NotFound { key: replica, voter: present });
+        assert_eq!(error, VoterChangeError::NotFound { key: replica, voter: same_id });
         assert_eq!(error.code(), ErrorCode::VoterNotFound);
     }
     assert_eq!(three_voters.remove_voter(&key(3)), Ok(voters([1, 2])));

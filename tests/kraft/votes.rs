@@ -154,10 +154,10 @@ fn a_vote_is_durable_before_its_response() {
         is_pre_vote: false,
     };
     host.handle_vote_request(&request);
-    let index = |predicate: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(predicate);
-    let persisted = index(
+    let last_of = |predicate: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(predicate);
+    let persisted = last_of(
         |effect| matches!(effect, ReplicaEffect::Persist(persist) if persist.election.voted_key() == Some(key(2))),
     );
-    let responded = index(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
+    let responded = last_of(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
     assert!(persisted.is_some() && persisted < responded, "{:?}", host.effects);
 }

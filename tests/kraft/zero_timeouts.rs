@@ -42,13 +42,13 @@ fn grant_votes(host: &mut Host) {
 }
 
 /// Runs the timers for 50 ms. Returns the roles that the replica had.
-fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
+fn run_timers(mut host: Host, grants_votes: bool) -> Vec<ReplicaRole> {
     let mut roles = Vec::new();
     for _ in 0..50 {
         let mut calls = 0;
         while host.replica.next_deadline().is_some_and(|deadline| deadline <= host.now) {
             host.tick();
-            if is_elected {
+            if grants_votes {
                 grant_votes(&mut host);
             }
             roles.push(host.replica.role());
@@ -76,9 +76,9 @@ fn replicas_with_zero_timeouts_do_not_busy_loop_in_any_role() {
                 ElectionState::with_elected_leader(5, 1, None, []).expect("valid id"),
                 ElectionState::with_elected_leader(5, 2, None, []).expect("valid id"),
             ] {
-                for is_elected in [false, true] {
+                for grants_votes in [false, true] {
                     let storage = storage(voters, &[(9, 4)], election.clone());
-                    run_timers(Host::start(config.clone(), storage), is_elected);
+                    run_timers(Host::start(config.clone(), storage), grants_votes);
                 }
             }
         }

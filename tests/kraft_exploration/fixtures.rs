@@ -9,7 +9,7 @@ pub(crate) const REPLICAS: usize = 5;
 
 /// All voter sets, indexed by their bit mask.
 static VOTER_SETS: LazyLock<Vec<VoterSet>> = LazyLock::new(|| {
-    let set = |bits: usize| (0..REPLICAS).filter(|id| bits >> id & 1 == 1).map(voter).collect();
+    let set = |mask: usize| (0..REPLICAS).filter(|id| mask >> id & 1 == 1).map(voter).collect();
     (0..1 << REPLICAS).map(set).collect()
 });
 
@@ -34,10 +34,10 @@ pub(crate) fn voter(id: usize) -> VoterNode {
     VoterNode { key: key(id), endpoints: endpoints(), supported_versions: SupportedVersions::ALL }
 }
 
-pub(crate) fn voter_set(bits: u8) -> VoterSet {
-    VOTER_SETS[usize::from(bits)].clone()
+pub(crate) fn voter_set(mask: u8) -> VoterSet {
+    VOTER_SETS[usize::from(mask)].clone()
 }
 
-pub(crate) fn bits(voters: &VoterSet) -> u8 {
+pub(crate) fn voter_mask(voters: &VoterSet) -> u8 {
     voters.ids().map(|id| 1 << id).sum()
 }

@@ -1,6 +1,6 @@
 //! Leaders with a deliberately injected bug: each omits one safety rule.
 
-use crate::fixtures::{bits, endpoints, key, voter_set};
+use crate::fixtures::{endpoints, key, voter_mask, voter_set};
 use crate::model::InjectedBug;
 use crate::replica::{Log, Replica, VoterChange, log_voters};
 use kafka_coordination::kraft::voter_changes::{
@@ -9,7 +9,7 @@ use kafka_coordination::kraft::voter_changes::{
 use kafka_coordination::kraft::voters::SupportedVersions;
 
 impl Replica {
-    /// Like [`change`](Self::change), but omits the safety rule of `bug` by passing a falsified
+    /// Like `start_voter_change`, but omits the safety rule of `bug` by passing a falsified
     /// state to the crate's checks.
     pub(crate) fn change_with_bug(
         &mut self,
@@ -27,8 +27,8 @@ impl Replica {
                 // The highest high watermark that the leader can have learned as a follower.
                 let common = self.log.iter().zip(committed);
                 let common = common.take_while(|(one, other)| one == other).count();
-                let known = i64::try_from(common).unwrap();
-                high_watermark = high_watermark.or(Some(known));
+                let learned = i64::try_from(common).unwrap();
+                high_watermark = high_watermark.or(Some(learned));
             }
             InjectedBug::ChangesUncommittedVoters => {
                 offset = 0;
@@ -49,7 +49,7 @@ impl Replica {
         let Ok(new_voters) = new_voters else { return false };
         self.append_queued();
         let Some(leader_state) = &mut self.leader_state else { return false };
-        leader_state.queued = Some(bits(&new_voters));
+        leader_state.queued = Some(voter_mask(&new_voters));
         true
     }
 }

@@ -47,9 +47,9 @@ fn explore(bounds: Bounds, min_states: usize) {
 fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
-    let always = properties::invariant_names();
+    let invariants = properties::invariant_names();
     let found = checker.discoveries().into_keys();
-    found.filter(|name| always.contains(name)).collect()
+    found.filter(|name| invariants.contains(name)).collect()
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl Model for Bounds {
                     // The new voter catches up, unless it is in a later epoch.
                     fetch(&mut state.replicas, id, leader);
                 }
-                if !self.change(&mut state, leader, change) {
+                if !self.start_voter_change(&mut state, leader, change) {
                     return None;
                 }
                 state.voter_changes += 1;
@@ -189,10 +189,10 @@ impl Bounds {
     }
 
     /// Makes a leader start a voter change. Returns whether the leader accepts it.
-    fn change(&self, state: &mut Quorum, leader: usize, change: VoterChange) -> bool {
+    fn start_voter_change(&self, state: &mut Quorum, leader: usize, change: VoterChange) -> bool {
         let replica = &mut state.replicas[leader];
         match self.bug {
-            InjectedBug::None => replica.change(change),
+            InjectedBug::None => replica.start_voter_change(change),
             _ => replica.change_with_bug(self.bug, change, &state.committed),
         }
     }
@@ -227,9 +227,9 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     }
     follower.log = log;
     let is_changed = before != *follower;
-    let known = replicas[leader].replica_end_offset(replica);
+    let known_end_offset = replicas[leader].replica_end_offset(replica);
     replicas[leader].fetched(replica, end);
-    is_changed || known != Some(end)
+    is_changed || known_end_offset != Some(end)
 }
 
 /// Hashes only the state that affects later steps, and is invariant under permutations of replicas

@@ -18,8 +18,8 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
         Property::<Bounds>::always("at most one uncommitted voters record", |_, state| {
             state.replicas.iter().all(|replica| {
                 let common = replica.log.iter().zip(&state.committed);
-                let common = common.take_while(|(one, other)| one == other).count();
-                let uncommitted = replica.log[common..].iter();
+                let prefix_len = common.take_while(|(one, other)| one == other).count();
+                let uncommitted = replica.log[prefix_len..].iter();
                 uncommitted.filter(|entry| entry.voters.is_some()).count() <= 1
             })
         }),
@@ -74,11 +74,11 @@ fn majorities_overlap(state: &Quorum) -> bool {
         voter_sets.windows(2).all(|pair| overlap(pair[0], pair[1]))
     });
     let newest = state.leaders().max_by_key(|(_, replica)| replica.epoch);
-    let committed_leader = newest.filter(|(_, replica)| {
+    let leader_with_hwm = newest.filter(|(_, replica)| {
         let leader_state = replica.leader_state.as_ref().unwrap();
         leader_state.leader.high_watermark().is_some()
     });
     let committed = state.committed.iter().rev().find_map(|entry| entry.voters).unwrap();
     consecutive_overlap
-        && committed_leader.is_none_or(|(_, replica)| overlap(replica.voters().1, committed))
+        && leader_with_hwm.is_none_or(|(_, replica)| overlap(replica.voters().1, committed))
 }

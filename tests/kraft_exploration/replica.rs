@@ -132,7 +132,7 @@ impl Replica {
 
     /// Starts a voter change, whose `ApiVersions` request succeeds at once. Returns whether a
     /// `VotersRecord` was queued.
-    pub(crate) fn change(&mut self, change: VoterChange) -> bool {
+    pub(crate) fn start_voter_change(&mut self, change: VoterChange) -> bool {
         let (offset, voters) = self.voters();
         let (end, current_voters) = (self.end_offset(), voter_set(voters));
         let Some(leader_state) = &mut self.leader_state else { return false };
@@ -166,7 +166,7 @@ impl Replica {
                         panic!("{records:?}")
                     };
                     assert_eq!(*queued, None, "two records are queued");
-                    *queued = Some(crate::fixtures::bits(voters));
+                    *queued = Some(crate::fixtures::voter_mask(voters));
                     is_queued = true;
                     changes.appended(id, end, leader);
                 }

@@ -19,14 +19,14 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     let voters = state.committed[0].voters.unwrap().count_ones() as usize;
     let replicas = state.replicas.iter().enumerate();
     let signatures: Vec<_> = replicas.map(|(id, replica)| signature(id, replica)).collect();
-    let (first, rest) = signatures.split_at(voters);
+    let (of_voters, of_observers) = signatures.split_at(voters);
     let mut permutation = Vec::with_capacity(REPLICAS);
     let mut smallest = None;
-    for first in sorting_permutations(first) {
-        for rest in sorting_permutations(rest) {
+    for voter_order in sorting_permutations(of_voters) {
+        for observer_order in sorting_permutations(of_observers) {
             permutation.clear();
-            permutation.extend(first);
-            permutation.extend(rest.iter().map(|id| voters + id));
+            permutation.extend(voter_order);
+            permutation.extend(observer_order.iter().map(|id| voters + id));
             let encoding = encode(state, &permutation);
             if smallest.as_ref().is_none_or(|smallest| encoding < *smallest) {
                 smallest = Some(encoding);

@@ -1,6 +1,6 @@
 //! Replication in the `broker` layer. `tests/cluster_simulation` runs whole clusters on it.
 
-use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, value};
+use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;
 use kafka_coordination::broker::{
     Checkpoint, FetchOrigin, FetchedRecords, IsolationLevel, LogStorage, LogValidator,
@@ -58,7 +58,7 @@ fn produce_errors(broker: &mut Broker) -> impl Iterator<Item = ErrorCode> {
 
 fn partition_change(leader: Option<i32>, isr: &[i32]) -> Vec<u8> {
     let leader = leader.unwrap_or(PartitionChangeRecord::NO_LEADER_CHANGE);
-    value(PartitionChangeRecord {
+    serialize(PartitionChangeRecord {
         topic_id: TOPIC,
         leader,
         isr: Some(isr.into()),
@@ -67,7 +67,7 @@ fn partition_change(leader: Option<i32>, isr: &[i32]) -> Vec<u8> {
 }
 
 fn min_isr_config(resource_type: i8, resource: &str, min: &str) -> Vec<u8> {
-    value(ConfigRecord {
+    serialize(ConfigRecord {
         resource_type,
         resource_name: resource.into(),
         name: "min.insync.replicas".into(),
@@ -138,8 +138,8 @@ impl Follower {
         records: &[u8],
     ) -> Option<bool> {
         let (replication, log) = (&mut self.broker.replication, &mut self.broker.logs[0]);
-        let (mut fetch, plan) = replication.begin_fetch(2, self.now)?;
-        let (is_full, error) = (plan.metadata().is_full(), ErrorCode::None);
+        let (mut fetch, request) = replication.begin_fetch(2, self.now)?;
+        let (is_full, error) = (request.metadata().is_full(), ErrorCode::None);
         let head = ResponseHead { version: 18, error, session_id: 5, throttle_time_ms: 0 };
         let topic = AnsweredTopic { id: TOPIC, name: "", partitions: [0] };
         assert!(replication.handle_fetch_response(&mut fetch, head, [topic]));
@@ -282,7 +282,7 @@ fn coordinators_are_elected_and_resign_on_leader_changes_but_not_on_isr_changes(
     let steps = broker.apply(&[partition_change(Some(2), &[1, 2])]);
     assert!(matches!(steps[..], [Resign { kind: GROUP, leader_epoch: Some(2), .. }]));
     broker.apply(&[partition_change(Some(1), &[1, 2])]);
-    let steps = broker.apply(&[value(RemoveTopicRecord { topic_id: TOPIC })]);
+    let steps = broker.apply(&[serialize(RemoveTopicRecord { topic_id: TOPIC })]);
     assert!(matches!(steps[..], [Resign { leader_epoch: None, .. }, TopicsChanged(_)]));
     assert_eq!(broker.logs[0].leader_epoch(), None);
 }

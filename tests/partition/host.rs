@@ -148,6 +148,7 @@ pub(crate) fn fetch(replica_id: i32, fetch_offset: i64) -> FollowerFetch {
     }
 }
 
+/// The partition data of a leader's successful `Fetch` response.
 pub(crate) const fn response(log_start_offset: i64, high_watermark: i64) -> FetchedPartition {
     let error = ErrorCode::None;
     FetchedPartition { error, high_watermark, log_start_offset, diverging_epoch: None }

@@ -94,7 +94,7 @@ struct Harness<'a> {
 /// The host's requests in progress, and the state that the checks keep.
 #[derive(Default)]
 struct Model {
-    requests: u64,
+    request_count: u64,
     /// The latest time so far. The simulated clock may go backwards.
     latest_time: Monotonic,
     /// Whether the last `AlterPartition` is in flight or waits for its retry.
@@ -167,10 +167,11 @@ impl Harness<'_> {
     fn apply_registration(&mut self, key: PartitionKey) {
         let partition = self.manager.partition(key).unwrap();
         let bump = self.input.pick(&[0, 1, 1, 2]);
-        let other = self.input.pick(&[Some(1), Some(1), Some(1), Some(2), Some(2), Some(3), None]);
+        let new_leader =
+            self.input.pick(&[Some(1), Some(1), Some(1), Some(2), Some(2), Some(3), None]);
         let replicas: &[i32] = if self.input.one_in(16) { &[2, 3] } else { &[3, 1, 2] };
         let mut registration = Registration {
-            leader_id: if bump == 0 { partition.leader_id() } else { other },
+            leader_id: if bump == 0 { partition.leader_id() } else { new_leader },
             leader_epoch: self.input.epoch(partition.leader_epoch().saturating_add(bump)),
             partition_epoch: self.input.epoch(partition.partition_epoch().saturating_add(bump)),
             replicas,
@@ -269,9 +270,9 @@ impl Harness<'_> {
     }
 
     fn advance(&mut self) {
-        let interval = |time: Monotonic| time.as_millis() / (REPLICA_LAG_MAX_MS / 2);
+        let check_period = |time: Monotonic| time.as_millis() / (REPLICA_LAG_MAX_MS / 2);
         self.now = self.now.saturating_add(self.input.pick(&[10, 60, 300, 700]));
-        let is_check_due = interval(self.now) > interval(self.model.latest_time);
+        let is_check_due = check_period(self.now) > check_period(self.model.latest_time);
         self.model.latest_time = self.model.latest_time.max(self.now);
         self.manager.handle_timeout(self.now);
         self.poll();
@@ -300,6 +301,7 @@ impl Harness<'_> {
             !has_out_of_sync_member || is_blocked || partition.has_pending_isr_change(),
             "PR-9: no shrink"
         );
+        // Whether the follower may hold back the high watermark.
         let may_wait = |it: &RemoteReplica| {
             is_lagging(it) && (it.is_in_maximal_isr() || !has_stopped_fetching(it))
         };
@@ -417,8 +419,9 @@ impl Harness<'_> {
     }
 
     fn request(&mut self) -> (RequestId, i32) {
-        self.model.requests += 1;
-        (RequestId(self.model.requests), self.input.pick(&[i32::MIN, 0, 50, 400, 2_000, i32::MAX]))
+        self.model.request_count += 1;
+        let timeout_ms = self.input.pick(&[i32::MIN, 0, 50, 400, 2_000, i32::MAX]);
+        (RequestId(self.model.request_count), timeout_ms)
     }
 
     fn log(&self, key: PartitionKey) -> LogState {
@@ -448,8 +451,8 @@ impl PartitionSnapshot {
         assert!(entries.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset < b.start_offset));
         assert!(entries.iter().all(|entry| entry.start_offset <= log.end_offset()), "PR-1");
         assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "PR-4");
-        let has_ended = self.has_proposal && !has_proposal;
-        assert!(!has_ended || is_resolved || epochs != self.epochs, "PR-6");
+        let has_proposal_ended = self.has_proposal && !has_proposal;
+        assert!(!has_proposal_ended || is_resolved || epochs != self.epochs, "PR-6");
         assert!(is_leader == self.is_leader || epochs.0 > self.epochs.0, "PR-4");
         if !is_leader {
             return;

@@ -28,11 +28,11 @@ proptest! {
         for host in &mut hosts {
             host.apply_registration(1, (0, 0), &[1, 2, 3]);
         }
-        let (mut offsets, mut is_idle) = ([0; 4], [false; 4]);
+        let (mut fetch_offsets, mut is_idle) = ([0; 4], [false; 4]);
         for (operation, follower, ms) in steps {
             let [reads_all, skips_idle] = &mut hosts;
             let index = follower.unsigned_abs() as usize;
-            let end = reads_all.partition().log().end_offset();
+            let log_end = reads_all.partition().log().end_offset();
             match operation {
                 0 => {
                     reads_all.append(1, ACKS_ALL);
@@ -41,14 +41,14 @@ proptest! {
                 }
                 1..=3 => hosts.iter_mut().for_each(|host| host.advance(ms)),
                 _ => {
-                    reads_all.fetch(follower, offsets[index]);
+                    reads_all.fetch(follower, fetch_offsets[index]);
                     if !is_idle[index] {
-                        let read = skips_idle.fetch(follower, offsets[index]);
-                        is_idle[index] = !read.revisit && offsets[index] == end;
+                        let read = skips_idle.fetch(follower, fetch_offsets[index]);
+                        is_idle[index] = !read.revisit && fetch_offsets[index] == log_end;
                     }
-                    let epoch = i64::from(follower) * 100;
-                    skips_idle.manager.record_fetch_request(follower, epoch, skips_idle.now);
-                    offsets[index] = end;
+                    let broker_epoch = i64::from(follower) * 100;
+                    skips_idle.manager.record_fetch_request(follower, broker_epoch, skips_idle.now);
+                    fetch_offsets[index] = log_end;
                 }
             }
             let [reads_all, skips_idle] =

@@ -154,11 +154,11 @@ fn pending_entries_equal_the_state_after_the_commit() {
         for batch in &batches {
             assert_eq!(log.states.push(&mut append, batch), Ok(ProducerVerdict::New));
         }
-        let stored = pending_entries(&log, &append);
-        assert_eq!(stored.len(), batches.len());
+        let pending = pending_entries(&log, &append);
+        assert_eq!(pending.len(), batches.len());
         let superseded_append = log.states.begin(Origin::Client);
         log.states.commit(append, now).unwrap();
-        for (id, entry) in stored {
+        for (id, entry) in pending {
             assert_eq!(log.states.producer(id), Some(&entry));
         }
         assert_eq!(pending_entries(&log, &superseded_append), [], "superseded");

@@ -15,12 +15,12 @@ const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 fn rebuild_steps(
     states: &mut ProducerStates,
     segments: &[i64],
-    log: (i64, i64),
+    (log_start, log_end): (i64, i64),
     missing: MissingSnapshots,
     valid_snapshots: &[i64],
 ) -> Vec<RebuildStep> {
     let base_offsets = segments.iter().copied();
-    let mut rebuild = states.rebuild(base_offsets, log.0, log.1, missing, ReloadFrom::Newest);
+    let mut rebuild = states.rebuild(base_offsets, log_start, log_end, missing, ReloadFrom::Newest);
     let mut steps = Vec::new();
     while let Some(step) = rebuild.next_step(states) {
         match step {
@@ -34,7 +34,7 @@ fn rebuild_steps(
         steps.push(step);
         assert!(steps.len() < 100, "{steps:?}");
     }
-    assert_eq!(states.map_end_offset(), log.1);
+    assert_eq!(states.map_end_offset(), log_end);
     steps
 }
 
@@ -191,9 +191,9 @@ fn inconsistent_snapshots_are_not_loaded() {
     let before = log.states.export();
     let mut load = |entries: &[SnapshotEntry]| {
         let now = Timestamp::from_millis(0);
-        let rejected = log.states.load_snapshot(10, entries.iter().copied(), now);
+        let result = log.states.load_snapshot(10, entries.iter().copied(), now);
         assert_eq!(log.states.export(), before);
-        rejected.unwrap_err()
+        result.unwrap_err()
     };
     assert_eq!(
         load(&[valid_entry, valid_entry]),

@@ -22,6 +22,7 @@ fn the_transaction_index_of_a_follower_does_not_hide_the_next_transaction() {
     }
     log.states.commit(append, Timestamp::from_millis(0)).unwrap();
     let completed = log.complete_transactions();
+    // The aborted transaction's first offset, and the last stable offset in its index entry.
     assert_eq!((completed[0].0.first_offset, completed[0].1), (0, 11), "Kafka: 12");
 }
 

@@ -20,7 +20,7 @@ fn tentative_sequences_wrap() {
 }
 
 #[test]
-fn another_client_version_makes_a_new_verification() {
+fn a_change_in_epoch_bump_support_starts_a_new_verification() {
     let mut log = Log::new(ProducerConfig::default());
     let old_guard = log.start_verification(1, 5, 0, EpochBump::Unsupported);
     let new_guard = log.start_verification(1, 0, 0, EpochBump::Supported);

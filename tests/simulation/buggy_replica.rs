@@ -118,19 +118,19 @@ pub(crate) fn other_vote_request(node: &Node, response: &Response) -> Option<Cor
     vote_request_to(&node.in_flight, None)
 }
 
-/// Hides the control records of fetched batches below `node.hidden_below` from the replica.
+/// Hides the control records of fetched batches below `node.hidden_end_offset` from the replica.
 pub(crate) fn hide_control_records(node: &mut Node, response: &mut Response) {
     let Response::Fetch(result) = response else { return };
     let Some(partition) = &mut result.partition else { return };
     for batch in &mut partition.body.records {
-        if batch.base_offset >= node.hidden_below {
+        if batch.base_offset >= node.hidden_end_offset {
             continue;
         }
         if let BatchContent::Encoded { bytes, control: Some(_) } = &batch.content {
             let bytes = bytes.clone();
             let content = BatchContent::Encoded { bytes, control: None };
-            let read = LogBatch { content, ..batch.clone() };
-            node.hidden_batches.insert(batch.base_offset, std::mem::replace(batch, read));
+            let as_data_batch = LogBatch { content, ..batch.clone() };
+            node.hidden_batches.insert(batch.base_offset, std::mem::replace(batch, as_data_batch));
         }
     }
 }
@@ -155,7 +155,7 @@ pub(crate) fn rewrite_effect(
             ReplicaEffect::Append(node.hidden_batches.remove(&batch.base_offset).unwrap_or(batch))
         }
         (InjectedBug::SkipsReplacedControlRecords, ReplicaEffect::Truncate { end_offset }) => {
-            node.hidden_below = end;
+            node.hidden_end_offset = end;
             ReplicaEffect::Truncate { end_offset }
         }
         (InjectedBug::TruncatesCommitted, ReplicaEffect::Truncate { .. })
@@ -173,13 +173,13 @@ pub(crate) fn rewrite_effect(
 /// Adds one more voter to each `VotersRecord` of the batch that has several voters.
 fn with_extra_voter(batch: LogBatch, others: &[VoterNode]) -> LogBatch {
     let BatchContent::Control(records) = batch.content else { return batch };
-    let more = |voters: &VoterSet| {
+    let add_one_voter = |voters: &VoterSet| {
         let other = others.iter().find(|other| voters.get(other.key.id).is_none());
         other.and_then(|other| voters.add_voter(other.clone()).ok())
     };
     let records = records.into_iter().map(|record| match record {
         ControlRecord::Voters(voters) if voters.len() > 1 => {
-            ControlRecord::Voters(more(&voters).unwrap_or(voters))
+            ControlRecord::Voters(add_one_voter(&voters).unwrap_or(voters))
         }
         record => record,
     });

@@ -63,18 +63,18 @@ impl Cluster {
             return Ok(());
         }
         let target = self.rng.below(self.nodes.len());
-        let has_voter = |index: usize| voters.is_voter(&self.nodes[index].key());
+        let is_voter = |index: usize| voters.is_voter(&self.nodes[index].key());
         // A voter that has lost its disk can no longer vote or fetch as a voter, so it is removed
         // first.
-        let lost = self
+        let lost_voter = self
             .node_with_lost_disk
-            .filter(|index| voters.get(self.nodes[*index].id()).is_some() && !has_voter(*index));
-        let change = match lost {
+            .filter(|index| voters.get(self.nodes[*index].id()).is_some() && !is_voter(*index));
+        let change = match lost_voter {
             Some(lost) => {
                 voters.get(self.nodes[lost].id()).map(|voter| VoterChange::Remove(voter.key))
             }
             None if self.scenario_config.disk_losses => None,
-            None if has_voter(target) => {
+            None if is_voter(target) => {
                 Some(VoterChange::Remove(self.nodes[target].key())).filter(|_| voters.len() > 1)
             }
             None => Some(VoterChange::Add(target)),
@@ -131,9 +131,9 @@ impl Cluster {
         if !replica.may_make_snapshot(id) {
             return Ok(());
         }
-        let control = replica.control_log();
-        let voters = control.voters_at(offset - 1).expect("it is read").cloned();
-        let version = control.kraft_version_at(offset - 1).expect("it is read");
+        let control_log = replica.control_log();
+        let voters = control_log.voters_at(offset - 1).expect("it is read").cloned();
+        let version = control_log.kraft_version_at(offset - 1).expect("it is read");
         let mut records = vec![ControlRecord::KRaftVersion(version)];
         records.extend(voters.map(ControlRecord::Voters));
         let snapshot = Snapshot { control: records, digest: node.state_machine.digest };

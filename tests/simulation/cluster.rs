@@ -49,9 +49,10 @@ pub(crate) struct Cluster {
     pub(crate) rng: Rng,
     pub(crate) events: EventQueue,
     pub(crate) now: i64,
+    /// Whether fault injection has ended.
     pub(crate) is_healed: bool,
     /// One-way network partitions, as pairs of nodes.
-    pub(crate) partitions: BTreeSet<(usize, usize)>,
+    pub(crate) network_partitions: BTreeSet<(usize, usize)>,
     /// The node that has lost a disk.
     pub(crate) node_with_lost_disk: Option<usize>,
     pub(crate) safety: SafetyChecker,
@@ -104,7 +105,7 @@ impl Cluster {
             events: EventQueue::default(),
             now: 0,
             is_healed: false,
-            partitions: BTreeSet::new(),
+            network_partitions: BTreeSet::new(),
             node_with_lost_disk: None,
             safety: SafetyChecker::new(voters),
             bug,
@@ -178,7 +179,7 @@ impl Cluster {
         self.report.recovery_ms = self.now - self.scenario_config.faults_end_at;
         // Repairing one cause of a stuck cluster may reveal another. A replica with a long log to
         // fetch gets more time as long as it makes progress.
-        let mut before: Option<Vec<i64>> = None;
+        let mut previous: Option<Vec<i64>> = None;
         for _ in 0..MAX_EXTENSIONS {
             if self.has_made_progress() {
                 return Ok(());
@@ -189,12 +190,12 @@ impl Cluster {
                 self.trace_event(|_| format!("stuck   {stuck:?}"));
                 self.repair(stuck)?;
             } else if self.has_leader_since_heal
-                && before
+                && previous
                     .is_some_and(|before| !self.high_watermarks_advanced(&before, &high_watermarks))
             {
                 break;
             }
-            before = Some(high_watermarks);
+            previous = Some(high_watermarks);
             self.run_until(self.now + RUN_EXTENSION_MS)?;
         }
         if self.has_made_progress() {
@@ -355,7 +356,7 @@ fn new_node(
     let mut config = config(index, scenario_config.nodes, scenario_config.listeners);
     config.auto_join = scenario_config.auto_join;
     config.append_linger_ms = rng.below_u32(30);
-    // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
+    // If the run has nodes with old versions, half of the other nodes run the latest Kafka.
     let release = match rng.below_u32(1_000) {
         sample
             if sample < scenario_config.old_release_rate
@@ -391,9 +392,9 @@ fn new_node(
         snapshot_bytes_received: 0,
         timer_at: None,
         state: State { role: ReplicaRole::Unattached, epoch: 0, leader: None },
-        generation: 0,
+        transition_count: 0,
         observed: None,
         hidden_batches: BTreeMap::new(),
-        hidden_below: 0,
+        hidden_end_offset: 0,
     }
 }

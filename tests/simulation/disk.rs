@@ -187,11 +187,13 @@ impl Disk {
     pub(crate) fn control_log(&self, bug: Option<InjectedBug>) -> ControlLog {
         let mut control = ControlLog::new(self.static_voters.clone());
         let latest = self.snapshots.last_key_value();
-        let mut from = 0;
+        let mut read_from = 0;
         if let Some((id, snapshot)) = latest.filter(|(id, _)| id.offset >= self.start_offset) {
             // The log is read from the snapshot's end offset on.
-            from = id.offset;
-            control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is valid");
+            read_from = id.offset;
+            control
+                .load_snapshot(read_from, snapshot.control.iter().cloned())
+                .expect("it is valid");
         }
         control.next_read(latest.map(|(id, _)| *id), self.start_offset, self.end_offset());
         let last_voters = self.log.iter().rposition(|batch| {
@@ -199,7 +201,7 @@ impl Disk {
             records.iter().any(|record| matches!(record, ControlRecord::Voters(_)))
         });
         for (index, batch) in self.log.iter().enumerate() {
-            if batch.base_offset < from {
+            if batch.base_offset < read_from {
                 continue;
             }
             let is_skipped = bug == Some(InjectedBug::StaleVoters) && last_voters == Some(index);

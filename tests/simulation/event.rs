@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub(crate) enum Event {
     /// A node's deadline may be due.
     Timer { node: usize },
-    /// A request arrives.
+    /// A request arrives. `incarnation` is the sender's.
     Request { from: usize, to: usize, incarnation: u64, correlation: Correlation, request: Request },
     /// A response arrives, for the incarnation of the node that sent the request.
     Response {

@@ -29,12 +29,12 @@ impl Cluster {
             3 => self.partition_network(),
             4 => {
                 let other = self.rng.below(self.nodes.len());
-                self.partitions.insert((index, other));
+                self.network_partitions.insert((index, other));
                 self.trace_event(|_| format!("network cut {index} -> {other}"));
             }
             5 | 6 => {
-                self.partitions.clear();
-                self.trace_event(|_| String::from("network whole"));
+                self.network_partitions.clear();
+                self.trace_event(|_| String::from("network partitions healed"));
             }
             7 if self.scenario_config.disk_losses => self.lose_disk(index)?,
             8 => self.resign()?,
@@ -52,7 +52,7 @@ impl Cluster {
         for one in 0..self.nodes.len() {
             for other in 0..self.nodes.len() {
                 if half.contains(&one) != half.contains(&other) {
-                    self.partitions.insert((one, other));
+                    self.network_partitions.insert((one, other));
                 }
             }
         }
@@ -85,7 +85,7 @@ impl Cluster {
 
     pub(crate) fn heal(&mut self) -> Result<(), String> {
         self.is_healed = true;
-        self.partitions.clear();
+        self.network_partitions.clear();
         self.last_value_before_heal = Some(self.next_value);
         self.trace_event(|_| String::from("healed"));
         for index in 0..self.nodes.len() {

@@ -31,24 +31,25 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return Ok(entered) };
         let state = replica.inspect().state();
-        let transition_count = replica.inspect().generation() - node.generation;
-        if usize::try_from(transition_count) != Ok(entered.len()) {
+        let new_transitions = replica.inspect().generation() - node.transition_count;
+        if usize::try_from(new_transitions) != Ok(entered.len()) {
             return Err(format!(
-                "node {index} makes {transition_count} transitions, and reports {entered:?}"
+                "node {index} makes {new_transitions} transitions, and reports {entered:?}"
             ));
         }
         let is_observer = !node.is_voter();
         let was_observer = node.observed.as_ref().is_none_or(|observed| observed.is_observer);
-        let endpoints = state.leader_endpoints().map_or(0, Endpoints::len);
-        let known_endpoints = node.observed.as_ref().map_or(0, |observed| observed.endpoints);
+        // The number of known leader endpoints, now and at the last check.
+        let count = state.leader_endpoints().map_or(0, Endpoints::len);
+        let count_before =
+            node.observed.as_ref().map_or(0, |observed| observed.leader_endpoint_count);
         for to in &entered {
             let from = node.state;
             let transition = Transition::of(from, *to);
             let transition =
                 transition.ok_or_else(|| format!("node {index} goes from {from:?} to {to:?}"))?;
-            if transition.is_endpoint_update() && entered.len() == 1 && endpoints <= known_endpoints
-            {
-                return Err(format!("node {index} re-enters Follower with {endpoints} endpoints"));
+            if transition.is_endpoint_update() && entered.len() == 1 && count <= count_before {
+                return Err(format!("node {index} re-enters Follower with {count} endpoints"));
             }
             if !transition.only_records_vote() {
                 node.in_flight.clear();
@@ -59,7 +60,7 @@ impl Cluster {
             }
             node.state = *to;
         }
-        node.generation += transition_count;
+        node.transition_count += new_transitions;
         let is_reported = State::of(state) == node.state;
         if !is_reported {
             return Err(format!("node {index} shows {state:?}, and reports {:?}", node.state));
@@ -134,9 +135,9 @@ impl Cluster {
 
     fn check_node(&mut self, index: usize) -> Result<(), String> {
         let now = self.now;
-        let is_persisting = self.bug != Some(InjectedBug::VoteNotPersisted);
+        let persists_votes = self.bug != Some(InjectedBug::VoteNotPersisted);
         let node = &self.nodes[index];
-        check_invariants(node, &mut self.safety, is_persisting)?;
+        check_invariants(node, &mut self.safety, persists_votes)?;
         let Some(replica) = &node.replica else { return Ok(()) };
         let observed = observable_state(node, replica, node.clock(now));
         check_state_change(node, &observed, self.input_kind)?;
@@ -158,7 +159,7 @@ impl Cluster {
         effect: ReplicaEffect,
     ) -> Result<(), String> {
         let bug = self.bug_of(index);
-        let fails = !self.is_healed && self.rng.chance(self.scenario_config.disk_error_rate);
+        let disk_fails = !self.is_healed && self.rng.chance(self.scenario_config.disk_error_rate);
         let is_write = matches!(
             effect,
             ReplicaEffect::Persist(_)
@@ -166,7 +167,7 @@ impl Cluster {
                 | ReplicaEffect::Flush { .. }
                 | ReplicaEffect::Truncate { .. }
         );
-        if fails && is_write {
+        if disk_fails && is_write {
             self.trace_event(|_| format!("disk    error at node {index}"));
             return self.crash(index);
         }

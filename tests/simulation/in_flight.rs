@@ -66,8 +66,8 @@ impl InFlightRequests {
         now: Monotonic,
         timeout_ms: u32,
     ) -> ResponseStatus {
-        let index = self.0.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
-        let Some(to) = index.map(|(to, _)| *to) else { return ResponseStatus::Stale };
+        let entry = self.0.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
+        let Some(to) = entry.map(|(to, _)| *to) else { return ResponseStatus::Stale };
         let Some(in_flight) = self.0.remove(&to) else { return ResponseStatus::Stale };
         if now.millis_since(in_flight.sent_at) < i64::from(timeout_ms) {
             ResponseStatus::Expected(in_flight.request)

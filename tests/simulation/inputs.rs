@@ -31,14 +31,14 @@ impl Cluster {
         node.in_flight = InFlightRequests::default();
         node.state_machine = StateMachine::default();
         node.prepared_appends.clear();
-        (node.snapshot_bytes_received, node.hidden_below) = (0, 0);
+        (node.snapshot_bytes_received, node.hidden_end_offset) = (0, 0);
         let storage = node.disk.open(bug);
         let clock = node.clock(now);
         let (case, state) = initial_state(node, &storage);
         let replica = Replica::start(node.config.clone(), storage, &mut node.random, clock);
         let replica = replica.map_err(|error| format!("node {index} does not start: {error}"))?;
         // The start itself may make transitions.
-        (node.state, node.generation, node.observed) = (state, 0, None);
+        (node.state, node.transition_count, node.observed) = (state, 0, None);
         node.replica = Some(replica);
         self.report.coverage.start(case);
         self.trace_event(|cluster| format!("start   {}", cluster.describe(index)));

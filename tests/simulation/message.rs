@@ -66,14 +66,14 @@ pub(crate) fn dispatch_request(
         }
         Request::Fetch(fetch) => {
             let offset = fetch.log_end.offset;
-            let base = node.disk.batch_at(offset).map_or(offset, |batch| batch.base_offset);
+            let base_offset = node.disk.batch_at(offset).map_or(offset, |batch| batch.base_offset);
             let mut fetch = fetch.clone();
             if behaves_like_kafka && fetch.leader_epoch > replica.epoch() {
                 // Kafka only rejects this fetch, and keeps its epoch. The crate's leader does the
                 // same if the fetcher's log is ahead of its own.
                 fetch.log_end = OffsetAndEpoch::new(i64::MAX, fetch.leader_epoch);
             }
-            replica.handle_fetch(id, &header, &fetch, base, random, clock);
+            replica.handle_fetch(id, &header, &fetch, base_offset, random, clock);
         }
         Request::FetchSnapshot(fetch) => {
             let size = node.disk.snapshots.get(&fetch.snapshot).map(|_| SNAPSHOT_SIZE as u64);
@@ -229,10 +229,10 @@ pub(crate) fn response(
         Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
             // A response holds a random maximum of one to four batches.
-            let capacity = 1 + rng.below(4);
+            let max_batches = 1 + rng.below(4);
             let records = body.records.map_or_else(Vec::new, |read| {
                 let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);
-                log.take(capacity).map(encoded).collect()
+                log.take(max_batches).map(encoded).collect()
             });
             let mut high_watermark = body.high_watermark;
             if bug == Some(InjectedBug::CommitsEarlierEpochs) {

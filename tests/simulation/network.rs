@@ -50,7 +50,7 @@ impl Cluster {
         if self.is_healed {
             return vec![self.now + 1 + self.rng.millis(scenario_config.max_delay_ms)];
         }
-        if self.partitions.contains(&(from, to))
+        if self.network_partitions.contains(&(from, to))
             || self.rng.chance(scenario_config.message_loss_rate)
         {
             return Vec::new();

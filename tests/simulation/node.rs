@@ -44,9 +44,9 @@ pub(crate) struct StateMachine {
 pub(crate) struct ObservedState {
     pub(crate) state: State,
     /// The number of transitions so far.
-    pub(crate) generation: u64,
-    pub(crate) voted: Option<ReplicaKey>,
-    pub(crate) endpoints: usize,
+    pub(crate) transition_count: u64,
+    pub(crate) voted_key: Option<ReplicaKey>,
+    pub(crate) leader_endpoint_count: usize,
     /// The high watermarks of the epoch state and of the log.
     pub(crate) high_watermark: Option<i64>,
     pub(crate) log_high_watermark: i64,
@@ -96,13 +96,13 @@ pub(crate) struct Node {
     pub(crate) timer_at: Option<i64>,
     /// The state after the last recorded transition, and the transition count since the start.
     pub(crate) state: State,
-    pub(crate) generation: u64,
+    pub(crate) transition_count: u64,
     /// `None` between the node's start and its first invariant check.
     pub(crate) observed: Option<ObservedState>,
     /// For `InjectedBug::SkipsReplacedControlRecords`: the batches whose control records are hidden
     /// from the replica, and the offset below which they are hidden.
     pub(crate) hidden_batches: BTreeMap<i64, LogBatch>,
-    pub(crate) hidden_below: i64,
+    pub(crate) hidden_end_offset: i64,
 }
 
 /// The directory id of a node's `disk`th disk, counted from 0.

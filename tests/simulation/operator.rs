@@ -20,12 +20,12 @@ impl Cluster {
 
     /// Copies the log of the node that removed itself to one of the remaining voters.
     fn copy_log(&mut self, removed: usize) -> Result<(), String> {
-        let log = self.nodes[removed].disk.clone();
-        let control = log.control_log(None);
-        let voter = self.nodes.iter().find(|node| control.voters().is_voter(&node.key()));
+        let source_disk = self.nodes[removed].disk.clone();
+        let control_log = source_disk.control_log(None);
+        let voter = self.nodes.iter().find(|node| control_log.voters().is_voter(&node.key()));
         let voter = voter.ok_or_else(|| format!("node {removed} has left no voter"))?.index;
         self.crash(voter)?;
-        self.nodes[voter].disk.copy_log(&log);
+        self.nodes[voter].disk.copy_log(&source_disk);
         self.trace_event(|_| format!("disk    node {voter} has the log of node {removed}"));
         Ok(())
     }

@@ -37,6 +37,7 @@ struct Receiver<'a> {
     replica: &'a Replica,
     local_id: i32,
     state: State,
+    /// The number of known leader endpoints.
     endpoints: usize,
 }
 
@@ -92,10 +93,10 @@ impl<'a> Receiver<'a> {
     ) -> Prediction {
         // A replica ignores a leader id in a response that equals its own id.
         let leader = leader.filter(|leader| *leader != self.local_id);
-        let in_voter_set = leader.map_or(0, |leader| self.voter_endpoint_count(leader));
-        let endpoints = if sent_endpoints == 0 { in_voter_set } else { sent_endpoints };
+        let voter_endpoints = leader.map_or(0, |leader| self.voter_endpoint_count(leader));
+        let endpoints = if sent_endpoints == 0 { voter_endpoints } else { sent_endpoints };
         let mut cases = Vec::new();
-        if sent_endpoints == 0 && in_voter_set > 0 {
+        if sent_endpoints == 0 && voter_endpoints > 0 {
             cases.push(MessageCase::EndpointsFromVoterSet);
         }
         let error_case = match error {

@@ -39,9 +39,9 @@ pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic)
     };
     ObservedState {
         state: State::of(state),
-        generation: replica.inspect().generation(),
-        voted: state.voted_key(),
-        endpoints: state.leader_endpoints().map_or(0, Endpoints::len),
+        transition_count: replica.inspect().generation(),
+        voted_key: state.voted_key(),
+        leader_endpoint_count: state.leader_endpoints().map_or(0, Endpoints::len),
         high_watermark: state.high_watermark(),
         log_high_watermark: replica.log().high_watermark(),
         is_observer: !replica.control_log().voters().is_voter(&node.key()),
@@ -66,7 +66,7 @@ pub(crate) fn check_state_change(
             return err("changes the leader of an epoch");
         }
         let has_led = matches!(new.role, ReplicaRole::Leader | ReplicaRole::Resigned);
-        if before.voted.is_some() && now.voted != before.voted && !has_led {
+        if before.voted_key.is_some() && now.voted_key != before.voted_key && !has_led {
             return err("changes its vote");
         }
     }
@@ -77,7 +77,7 @@ pub(crate) fn check_state_change(
     if now.high_watermark < before.high_watermark && (!may_reset || new == old) {
         return err("lowers its high watermark");
     }
-    let is_same_state = now.generation == before.generation;
+    let is_same_state = now.transition_count == before.transition_count;
     if is_same_state && now.fetch_deadline > before.fetch_deadline && input_kind == InputKind::Other
     {
         return err("resets its fetch timeout without a response from its leader");
@@ -127,7 +127,7 @@ pub(crate) fn check_response(
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
     // A response for an epoch that has since ended is valid if it contains no leader id.
     let is_past_epoch = |(epoch, leader): (i32, Option<i32>)| {
-        leader.is_none() && durable.is_some_and(|(now, _)| epoch < now)
+        leader.is_none() && durable.is_some_and(|(durable_epoch, _)| epoch < durable_epoch)
     };
     if sent.is_some_and(|sent| Some(sent) != durable && !is_past_epoch(sent)) {
         return Err(format!("node {index} responds with {response:?}, and {disk:?} is durable"));
@@ -155,7 +155,7 @@ pub(crate) fn check_response(
 pub(crate) fn check_invariants(
     node: &Node,
     safety: &mut SafetyChecker,
-    is_persisting: bool,
+    persists_votes: bool,
 ) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
     let index = node.index;
@@ -167,12 +167,14 @@ pub(crate) fn check_invariants(
         safety.check_single_leader(state.epoch(), leader)?;
     }
     let disk = node.disk.election();
-    if is_persisting && !disk.is_some_and(|disk| matches_durable_state(disk, state)) {
+    if persists_votes && !disk.is_some_and(|disk| matches_durable_state(disk, state)) {
         return Err(format!("node {index} is {state:?}, and {disk:?} is durable"));
     }
-    let endpoints = state.leader_endpoints().map_or(0, Endpoints::len);
+    let endpoint_count = state.leader_endpoints().map_or(0, Endpoints::len);
     match state {
-        EpochState::Follower(follower) if endpoints == 0 || follower.leader_id() == node.id() => {
+        EpochState::Follower(follower)
+            if endpoint_count == 0 || follower.leader_id() == node.id() =>
+        {
             return Err(format!("node {index} follows {}", follower.leader_id()));
         }
         EpochState::Leader(leader) => {
@@ -184,7 +186,7 @@ pub(crate) fn check_invariants(
         EpochState::Prospective(_) | EpochState::Candidate(_) if !node.is_voter() => {
             return Err(format!("node {index} starts an election but is not a voter"));
         }
-        EpochState::Unattached(_) | EpochState::Candidate(_) if endpoints > 0 => {
+        EpochState::Unattached(_) | EpochState::Candidate(_) if endpoint_count > 0 => {
             return Err(format!("node {index} has endpoints of an unknown leader"));
         }
         _ => {}
@@ -294,12 +296,12 @@ pub(crate) fn check_log_matches_disk(node: &Node) -> Result<(), String> {
             return Err(format!("node {index} knows {known:?} at {offset}, its log has {read:?}"));
         }
     }
-    let view = |log: &ControlLog| (log.voters().clone(), log.kraft_version(), log.next_offset());
-    if view(&from_disk) != view(control_log) {
+    let latest = |log: &ControlLog| (log.voters().clone(), log.kraft_version(), log.next_offset());
+    if latest(&from_disk) != latest(control_log) {
         return Err(format!(
             "node {index} reads {:?}, its log has {:?}",
-            view(control_log),
-            view(&from_disk)
+            latest(control_log),
+            latest(&from_disk)
         ));
     }
     Ok(())

@@ -26,6 +26,7 @@ pub(crate) struct SafetyChecker {
     votes: BTreeMap<(ReplicaKey, i32), ReplicaKey>,
     /// The last election state that each replica has made durable.
     elections: BTreeMap<ReplicaKey, ElectionState>,
+    /// The incarnation of each replica, and its last high watermark in that incarnation.
     high_watermarks: BTreeMap<ReplicaKey, (u64, i64)>,
     /// For each batch ever appended, by its end offset and epoch: a digest of the log up to it.
     prefix_digests: BTreeMap<(i64, i32), u64>,
@@ -63,8 +64,8 @@ fn values(batch: &LogBatch) -> Bytes {
 }
 
 fn is_same_batch(one: &LogBatch, other: &LogBatch) -> bool {
-    let index = |batch: &LogBatch| (batch.base_offset, batch.last_offset, batch.epoch);
-    index(one) == index(other)
+    let span = |batch: &LogBatch| (batch.base_offset, batch.last_offset, batch.epoch);
+    span(one) == span(other)
         && values(one) == values(other)
         && control_records(one) == control_records(other)
 }
@@ -204,13 +205,13 @@ impl SafetyChecker {
     pub(crate) fn check_log_matching(&mut self, node: &Node) -> Result<(), String> {
         let mut log = node.disk.log.iter().rev();
         let (Some(batch), last) = (log.next(), log.next()) else { return Ok(()) };
-        let index = |batch: &LogBatch| (batch.last_offset + 1, batch.epoch);
-        let before = last.map(index).or_else(|| {
+        let end_of = |batch: &LogBatch| (batch.last_offset + 1, batch.epoch);
+        let before = last.map(end_of).or_else(|| {
             let first = node.disk.snapshots.keys().find(|id| id.offset == node.disk.start_offset());
             first.map(|id| (id.offset, id.epoch))
         });
         let before = before.and_then(|end| self.prefix_digests.get(&end)).copied().unwrap_or(0);
-        let (offset, epoch) = index(batch);
+        let (offset, epoch) = end_of(batch);
         if last.is_some_and(|last| last.epoch > epoch) {
             return Err(format!("node {} appends {batch:?} after {last:?}", node.index));
         }
@@ -236,9 +237,9 @@ impl SafetyChecker {
         }
         let voters = replica.control_log().voters();
         let disks = nodes.iter().flat_map(|node| {
-            let now = (node.key(), node.disk.flushed_end_offset());
+            let current = (node.key(), node.disk.flushed_end_offset());
             // A disk that has since been lost still counts for the records that it had flushed.
-            [Some(now), node.lost_disk].into_iter().flatten()
+            [Some(current), node.lost_disk].into_iter().flatten()
         });
         let flushed_voters = disks.filter(|(key, end)| voters.is_voter(key) && *end >= offset);
         let flushed_voters = flushed_voters.count();
@@ -291,9 +292,9 @@ impl SafetyChecker {
             if batch.last_offset >= offset {
                 return Err(format!("node {index} commits {offset}, in the middle of {batch:?}"));
             }
-            let known =
+            let position =
                 self.committed.partition_point(|known| known.last_offset < batch.base_offset);
-            match self.committed.get(known) {
+            match self.committed.get(position) {
                 Some(known) if is_same_batch(known, batch) => {}
                 Some(known) => {
                     return Err(format!(
@@ -317,10 +318,10 @@ impl SafetyChecker {
         for record in control_records(&batch).unwrap_or_default() {
             match record {
                 ControlRecord::Voters(voters) => {
-                    let change = changed_voter_count(&self.voters, voters);
+                    let changed = changed_voter_count(&self.voters, voters);
                     let overlaps = self.voters.has_overlapping_majority(voters);
                     // A static voter that gains a directory id is still the same voter.
-                    if change > 1 || change == 1 && !overlaps {
+                    if changed > 1 || changed == 1 && !overlaps {
                         return Err(format!("{voters:?} follows {:?}", self.voters));
                     }
                     self.voters = voters.clone();

@@ -121,13 +121,14 @@ fn leaders_without_endpoints() -> Vec<Scenario> {
     let epoch = candidate.epoch();
     candidate.receive_begin_quorum_epoch(epoch);
 
-    let mut notified = prospective();
+    let mut from_vote_response = prospective();
     let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(UNKNOWN_LEADER));
-    let partition = PartitionAnswer { error, leader_id, epoch: notified.epoch(), body: false };
+    let partition =
+        PartitionAnswer { error, leader_id, epoch: from_vote_response.epoch(), body: false };
     let (error, nodes) = (ErrorCode::None, Vec::new());
-    notified.respond(Response::Vote(Answer { error, partition: Some(partition), nodes }));
+    from_vote_response.respond(Response::Vote(Answer { error, partition: Some(partition), nodes }));
 
-    let all = vec![in_new_epoch, unattached, observer, pre_voting, candidate, notified];
+    let all = vec![in_new_epoch, unattached, observer, pre_voting, candidate, from_vote_response];
     for scenario in &all {
         let state = scenario.cluster.nodes[scenario.node].state;
         assert_eq!((state.role, state.leader), (ReplicaRole::Unattached, Some(UNKNOWN_LEADER)));

@@ -99,12 +99,12 @@ pub(crate) fn stuck_reason(nodes: &[Node]) -> Option<StuckReason> {
 fn no_leader_reason(replicas: &[(&Node, &Replica)]) -> Option<StuckReason> {
     let all: Vec<_> =
         replicas.iter().map(|(node, replica)| ElectionView::new(node, replica)).collect();
-    let is_elected =
+    let can_elect_leader =
         |all: &[ElectionView<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
-    if is_elected(&all) {
+    if can_elect_leader(&all) {
         let (rejecting, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| it.rejects_pre_votes);
-        let is_blocked = !is_elected(&others);
+        let is_blocked = !can_elect_leader(&others);
         return is_blocked
             .then(|| StuckReason::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
@@ -117,19 +117,19 @@ fn no_leader_reason(replicas: &[(&Node, &Replica)]) -> Option<StuckReason> {
     is_longest.then_some(StuckReason::LeaderRemovedItself(removed.index))
 }
 
-/// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
-/// their vote requests, is among the leader's voters, since the leader would then learn the epoch.
+/// The nodes that are in later epochs than the leader. `None` if the leader may still learn the
+/// epoch: one of them is among its voters, or sends vote requests to a replica in no later epoch.
 fn ahead_of_leader_epoch(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
     let in_later_epoch: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
     let is_in_later_epoch =
         |key: &ReplicaKey| in_later_epoch.iter().any(|(node, _)| node.key() == *key);
     let learns_epoch = leader.control_log().voters().keys().any(|voter| is_in_later_epoch(&voter));
-    let contacts_others = |(node, replica): &&(&Node, &Replica)| {
+    let spreads_epoch = |(node, replica): &&(&Node, &Replica)| {
         node.is_voter()
             && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
     };
     let is_permanent =
-        !in_later_epoch.is_empty() && !learns_epoch && !in_later_epoch.iter().any(contacts_others);
+        !in_later_epoch.is_empty() && !learns_epoch && !in_later_epoch.iter().any(spreads_epoch);
     is_permanent.then(|| in_later_epoch.iter().map(|(node, _)| node.index).collect())
 }

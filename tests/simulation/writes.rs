@@ -50,7 +50,7 @@ impl Cluster {
     pub(crate) fn truncate(&mut self, index: usize, end_offset: i64) -> Result<(), String> {
         let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
-        let clock = node.clock(now);
+        let node_now = node.clock(now);
         let replica = node.replica.as_ref().expect("node is up");
         if end_offset < replica.log().high_watermark() && bug.is_none() {
             return Err(format!("node {index} truncates committed records at {end_offset}"));
@@ -61,7 +61,7 @@ impl Cluster {
             node.disk.truncate(end_offset)
         };
         let replica = node.replica.as_mut().expect("node is up");
-        replica.truncated(end_offset, &mut node.random, clock);
+        replica.truncated(end_offset, &mut node.random, node_now);
         self.trace_event(|_| format!("log     node {index} truncated to {end_offset}"));
         self.check_voter_history(index)
     }
@@ -85,9 +85,9 @@ impl Cluster {
             node.state_machine.digest = digest(node.state_machine.digest, batch);
             node.state_machine.next_offset = batch.last_offset + 1;
         }
-        let clock = node.clock(now);
+        let node_now = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");
-        replica.applied(to, &mut node.random, clock);
+        replica.applied(to, &mut node.random, node_now);
         self.safety.check_state_machine(&self.nodes[index])
     }
 
@@ -104,9 +104,9 @@ impl Cluster {
         let snapshot = snapshot.ok_or_else(|| format!("node {index} has no snapshot {id}"))?;
         node.state_machine.next_offset = id.offset;
         node.state_machine.digest = snapshot.digest;
-        let clock = node.clock(now);
+        let node_now = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");
-        replica.applied(id.offset, &mut node.random, clock);
+        replica.applied(id.offset, &mut node.random, node_now);
         self.safety.check_state_machine(&self.nodes[index])
     }
 
@@ -131,9 +131,9 @@ impl Cluster {
         if bug != Some(InjectedBug::SnapshotKeepsLog) {
             node.disk.truncate_fully_and_start_at(id);
         }
-        let clock = node.clock(now);
+        let node_now = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");
-        replica.snapshot_installed(id, control, &mut node.random, clock);
+        replica.snapshot_installed(id, control, &mut node.random, node_now);
         self.trace_event(|_| format!("log     node {index} starts at snapshot {id}"));
         self.check_voter_history(index)
     }

@@ -41,7 +41,7 @@ pub(crate) fn records(topics: u32, partitions: i32) -> Vec<Vec<u8>> {
 }
 
 /// Encodes a `PartitionChangeRecord` that makes broker 1 the leader.
-pub(crate) fn election(topic: u32, partition_id: i32) -> Vec<u8> {
+pub(crate) fn leader_change(topic: u32, partition_id: i32) -> Vec<u8> {
     let topic_id = topic_id(topic);
     value(PartitionChangeRecord { partition_id, topic_id, leader: 1, ..Default::default() })
 }

@@ -32,7 +32,7 @@ pub(crate) struct Broker {
     reads: Vec<PartitionRead>,
 }
 
-pub(crate) fn value<'a>(record: impl Into<MetadataRecord<'a>>) -> Vec<u8> {
+pub(crate) fn serialize<'a>(record: impl Into<MetadataRecord<'a>>) -> Vec<u8> {
     record.into().to_bytes(0).expect("the record fits version 0")
 }
 
@@ -58,16 +58,16 @@ impl Broker {
         };
         broker.replication.set_broker_epoch(BROKER_EPOCH);
         let mut values = Vec::from([1, 2, 3].map(|broker_id| {
-            value(RegisterBrokerRecord {
+            serialize(RegisterBrokerRecord {
                 broker_id,
                 broker_epoch: BROKER_EPOCH,
                 ..Default::default()
             })
         }));
-        values.push(value(TopicRecord { name: topic.into(), topic_id: TOPIC }));
+        values.push(serialize(TopicRecord { name: topic.into(), topic_id: TOPIC }));
         values.extend((0..partitions).map(|partition_id| {
             let (topic_id, replicas, isr) = (TOPIC, (&[1, 2, 3]).into(), (&[1, 2, 3]).into());
-            value(PartitionRecord {
+            serialize(PartitionRecord {
                 partition_id,
                 topic_id,
                 replicas,

@@ -227,7 +227,7 @@ impl Thread {
     }
 
     /// Calls `send` with a heartbeat that reports the thread's owned tasks.
-    pub(crate) fn report<T>(&self, send: impl FnOnce(&StreamsHeartbeat<'_>) -> T) -> T {
+    pub(crate) fn with_heartbeat<T>(&self, send: impl FnOnce(&StreamsHeartbeat<'_>) -> T) -> T {
         let lists = TaskRole::ALL.map(|role| {
             let partitions =
                 |tasks: &[Task]| tasks.iter().map(|it| it.partition).collect::<Vec<_>>();
@@ -248,7 +248,7 @@ impl Thread {
     /// Sends a heartbeat with the owned tasks, and adopts the assignment in the response.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) -> StreamsHeartbeatResponse {
         let response =
-            self.report(|request| host.heartbeat(request)).expect("the thread is a member");
+            self.with_heartbeat(|request| host.heartbeat(request)).expect("the thread is a member");
         self.epoch = response.member_epoch;
         self.tasks = response.tasks.clone().unwrap_or_else(|| self.tasks.clone());
         response

@@ -121,15 +121,15 @@ fn a_group_whose_delete_could_not_be_recorded_is_not_removed() {
 fn a_description_that_the_plugin_lost_is_requested_again() {
     let mut broker = broker_with_groups(&[("g", group(3, &["m"]))]);
     let epoch = TopologyEpoch::new(3).unwrap();
-    let response = |broker: &mut Broker, call_result| {
+    let status_after_get = |broker: &mut Broker, call_result| {
         let groups = broker.log.groups();
         let status = broker.manager.described("g", epoch, call_result, &groups);
         broker.commit();
         status
     };
-    assert_eq!(response(&mut broker, GetEnding::Failed), DescriptionStatus::Error);
+    assert_eq!(status_after_get(&mut broker, GetEnding::Failed), DescriptionStatus::Error);
     assert_eq!(stored_epoch(&broker), 3, "a failure proves nothing about what the plugin stores");
-    assert_eq!(response(&mut broker, GetEnding::Missing), DescriptionStatus::NotStored);
+    assert_eq!(status_after_get(&mut broker, GetEnding::Missing), DescriptionStatus::NotStored);
     assert_eq!(broker.log.committed.streams("g").unwrap().belief.stored, StoredEpoch::Uncertain);
     broker.heartbeat(0, "g", "n", 0, 1, None);
     assert!(matches!(broker.responses[&0], Response::Heartbeat { is_requested: true, .. }));

@@ -20,16 +20,17 @@ pub(crate) enum Step {
     Join(GroupAndMember, i32),
     Heartbeat(GroupAndMember),
     Leave(GroupAndMember),
-    Push(GroupAndMember, i32),
+    PushDescription(GroupAndMember, i32),
     ClassicJoin(usize),
     DeleteGroups(Vec<usize>),
+    /// Starts the periodic cleanup of topology descriptions.
     Cleanup,
     ExpireGroups,
     CompleteCall(usize, Behaviour),
     /// A call that the manager no longer waits for takes effect at the plugin.
-    ApplyZombieCall(usize),
+    ApplyAbandonedCall(usize),
     FailAppend(ErrorCode),
-    SetAutoCommit(bool),
+    SetCommitsAtOnce(bool),
     Commit,
     AdvanceTime(i64),
     /// Handles the timeouts that have expired.
@@ -76,15 +77,15 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (group_and_member(), 5..7).prop_map(|(member, epoch)| Step::Join(member, epoch)),
         2 => group_and_member().prop_map(Step::Heartbeat),
         5 => group_and_member().prop_map(Step::Leave),
-        8 => (group_and_member(), 4..7).prop_map(|(member, epoch)| Step::Push(member, epoch)),
+        8 => (group_and_member(), 4..7).prop_map(|(it, epoch)| Step::PushDescription(it, epoch)),
         3 => (0..GROUPS.len()).prop_map(Step::ClassicJoin),
         3 => prop::collection::vec(0..GROUPS.len(), 1..4).prop_map(Step::DeleteGroups),
         4 => Just(Step::Cleanup),
         3 => Just(Step::ExpireGroups),
         8 => (0..4_usize, call_result()).prop_map(|(index, call_result)| Step::CompleteCall(index, call_result)),
-        2 => (0..2_usize).prop_map(Step::ApplyZombieCall),
+        2 => (0..2_usize).prop_map(Step::ApplyAbandonedCall),
         1 => log_error().prop_map(Step::FailAppend),
-        1 => any::<bool>().prop_map(Step::SetAutoCommit),
+        1 => any::<bool>().prop_map(Step::SetCommitsAtOnce),
         6 => Just(Step::Commit),
         3 => (0..70_000_i64).prop_map(Step::AdvanceTime),
         3 => Just(Step::HandleTimeouts),
@@ -150,7 +151,7 @@ pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
                 None,
             );
         }
-        Step::Push((index, is_second_member), epoch) => {
+        Step::PushDescription((index, is_second_member), epoch) => {
             broker.push(step_index, GROUPS[*index], member(*is_second_member), *epoch);
         }
         Step::ClassicJoin(index) => broker.classic_join(step_index, GROUPS[*index], ""),
@@ -165,11 +166,11 @@ pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
                 broker.complete_call(call, *call_result);
             }
         }
-        Step::ApplyZombieCall(index) => broker.plugin.apply_abandoned_call(*index),
+        Step::ApplyAbandonedCall(index) => broker.plugin.apply_abandoned_call(*index),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
-        Step::SetAutoCommit(auto_commit) => {
-            broker.log.commits_at_once = *auto_commit;
-            if *auto_commit {
+        Step::SetCommitsAtOnce(commits_at_once) => {
+            broker.log.commits_at_once = *commits_at_once;
+            if *commits_at_once {
                 broker.commit();
             }
         }

@@ -192,6 +192,7 @@ fn the_first_call_to_time_out_need_not_be_the_first_that_was_made() {
 /// Each shard has its own manager, and their first calls have the same token.
 #[test]
 fn the_result_of_a_call_of_another_shard_changes_nothing() {
+    // Stored epoch -2 is `Uncertain`: the plugin may or may not hold a description.
     let uncertain = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
     let start_call = |group_id, is_push| {
         let mut manager = manager(Fencing::Tokens, None);
@@ -304,7 +305,7 @@ fn a_push_is_validated_before_the_plugin_is_called() {
     assert_eq!(Description::of([], [(2, 1)]), Description::MalformedGlobalStore);
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = SingleGroup::new(-1, Life::Live);
-    let node = Description::UnknownNodeType(9);
+    let invalid = Description::UnknownNodeType(9);
     for (request, code, message) in [
         (PushRequest { member_id: " \t\u{1}", ..PUSH_REQUEST }, 42, "MemberId can't be empty."),
         (PushRequest { group_id: "", ..PUSH_REQUEST }, 42, "GroupId can't be empty."),
@@ -315,11 +316,11 @@ fn a_push_is_validated_before_the_plugin_is_called() {
         ),
         (PushRequest { group_id: "h", ..PUSH_REQUEST }, 69, "Group h not found."),
         (
-            PushRequest { topology_epoch: 4, description: node, ..PUSH_REQUEST },
+            PushRequest { topology_epoch: 4, description: invalid, ..PUSH_REQUEST },
             42,
             "Topology epoch 4 does not match the group's current topology epoch 3.",
         ),
-        (PushRequest { description: node, ..PUSH_REQUEST }, 42, "Unknown topology node type: 9"),
+        (PushRequest { description: invalid, ..PUSH_REQUEST }, 42, "Unknown topology node type: 9"),
     ] {
         manager.push(&request, &group, &mut ZeroRandom, at_ms(0));
         let error =

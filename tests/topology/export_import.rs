@@ -66,10 +66,10 @@ fn each_invalid_state_fails_the_import_with_its_error() {
     assert_eq!(import_error(|it| it.operations.reverse()), order("operations"));
     assert_eq!(import_error(|it| it.calls.reverse()), order("calls"));
     assert_eq!(import_error(|it| it.shard = None), not_loaded("push windows"));
-    let operations = |it: &mut TopologyState| {
+    let unload = |it: &mut TopologyState| {
         (it.shard, it.push_windows, it.uncleaned) = (None, Vec::new(), Vec::new());
     };
-    assert_eq!(import_error(operations), not_loaded("operations"));
+    assert_eq!(import_error(unload), not_loaded("operations"));
     assert_eq!(import_error(|it| it.next_operation = 1), invalid_counter("operations"));
     assert_eq!(import_error(|it| it.next_token = Token::new(0, 1)), invalid_counter("calls"));
     let above_limit = u64::MAX / 2 + 1;
@@ -93,12 +93,12 @@ fn each_invalid_state_fails_the_import_with_its_error() {
     assert_eq!(import_error(|it| it.cycle = Some(push)), Error::Cycle(push));
     assert_eq!(import_error(|it| it.calls.truncate(2)), Error::Calls(cycle));
     assert_eq!(import_error(|it| it.calls[2].index = 0), Error::Calls(cycle));
-    let unknown = import_error(|it| {
+    let wrong_call_index = import_error(|it| {
         it.next_operation = 9;
         let call = CallState { operation: push, index: 1, ..it.calls[0] };
         it.calls[0] = call;
     });
-    assert_eq!(unknown, Error::Calls(push));
+    assert_eq!(wrong_call_index, Error::Calls(push));
 }
 
 #[test]

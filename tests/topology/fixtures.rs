@@ -41,8 +41,8 @@ impl Random for ZeroRandom {
 pub(crate) struct SingleGroup(pub(crate) Option<StreamsGroup>);
 
 impl SingleGroup {
-    pub(crate) fn new(stored: i32, life: Life) -> Self {
-        let belief = Belief::from_record(stored, -1).unwrap();
+    pub(crate) fn new(stored_epoch: i32, life: Life) -> Self {
+        let belief = Belief::from_record(stored_epoch, -1).unwrap();
         Self(Some(StreamsGroup { current: TopologyEpoch::new(3), belief, life }))
     }
 }

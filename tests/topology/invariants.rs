@@ -163,7 +163,7 @@ proptest! {
     fn tb_6_a_group_reported_as_failed_is_uncertain_or_unchanged(steps in steps()) {
         let mut pushes = BTreeMap::new();
         run_checked(&steps, |transition| {
-            if let Step::Push((at, _), _) = transition.step {
+            if let Step::PushDescription((at, _), _) = transition.step {
                 pushes.insert(transition.step_index, (GROUPS[*at], stored_epoch(transition.before, GROUPS[*at])[0]));
             }
             for (request, response) in transition.responses {

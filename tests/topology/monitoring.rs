@@ -29,18 +29,18 @@ fn stats_count_backoff_windows_operations_and_plugin_calls() {
 
 #[test]
 fn a_config_that_would_be_clamped_is_invalid() {
-    let error = |config: TopologyConfig| match config.validate() {
+    let bad_field = |config: TopologyConfig| match config.validate() {
         Err(TopologyConfigError::OutOfRange { name, .. }) => Some(name),
         _ => None,
     };
     let default = TopologyConfig::default;
-    let lifetime =
+    let time_limited =
         |lifetime_ms| default().with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms }));
     assert_eq!(default().validate(), Ok(()));
-    assert_eq!(lifetime(5).with_call_timeout_ms(5).validate(), Ok(()));
-    assert_eq!(error(lifetime(5).with_call_timeout_ms(4)), Some("call_timeout_ms"));
-    assert_eq!(error(default().with_call_timeout_ms(0)), Some("call_timeout_ms"));
-    assert_eq!(error(lifetime(0)), Some("lifetime_ms"));
+    assert_eq!(time_limited(5).with_call_timeout_ms(5).validate(), Ok(()));
+    assert_eq!(bad_field(time_limited(5).with_call_timeout_ms(4)), Some("call_timeout_ms"));
+    assert_eq!(bad_field(default().with_call_timeout_ms(0)), Some("call_timeout_ms"));
+    assert_eq!(bad_field(time_limited(0)), Some("lifetime_ms"));
     let backoff = BackoffConfig::default().with_max_ms(29_999);
-    assert_eq!(error(default().with_backoff(backoff)), Some("backoff.max_ms"));
+    assert_eq!(bad_field(default().with_backoff(backoff)), Some("backoff.max_ms"));
 }

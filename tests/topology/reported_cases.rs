@@ -200,11 +200,11 @@ fn kafka_20623_the_backoff_doubles_up_to_an_hour() {
 
 #[test]
 fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
-    for (member, pushed, error) in
+    for (member, topology_epoch, error) in
         [("unknown", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
         let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
-        broker.push(0, "g", member, pushed);
+        broker.push(0, "g", member, topology_epoch);
         assert_eq!(broker.responses[&0], Response::Push { error, message: None });
         assert_eq!(broker.manager.push_window("g"), None);
     }
@@ -237,18 +237,18 @@ fn kafka_20748_a_failed_conversion_does_not_change_the_push_backoff() {
     let error = ErrorCode::RebalanceInProgress;
     assert_eq!(broker.responses[&1], Response::Other { error });
     assert!(requests_description(&mut broker, "n"));
-    let (pushes, conversions) = (
+    let (push_window, conversion_window) = (
         *broker.manager.push_window("g").unwrap(),
         *broker.manager.conversion_window("g").unwrap(),
     );
-    assert_eq!((pushes.epoch, conversions.epoch), (3, -2));
+    assert_eq!((push_window.epoch, conversion_window.epoch), (3, -2));
     broker.heartbeat(2, "g", "n", -1, 1, None);
     broker.events.clear();
     broker.classic_join(3, "g", "");
     assert_eq!(broker.responses[&3], Response::Other { error });
     assert_eq!(broker.events, [], "the plugin is not called");
-    assert_eq!(broker.manager.push_window("g"), Some(&pushes));
-    assert_eq!(broker.manager.conversion_window("g"), Some(&conversions));
+    assert_eq!(broker.manager.push_window("g"), Some(&push_window));
+    assert_eq!(broker.manager.conversion_window("g"), Some(&conversion_window));
 }
 
 /// The description status in a `StreamsGroupDescribe` response.
@@ -260,8 +260,9 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
         current: current.map(epoch),
         stored: Some(StoredEpoch::from_record(stored).unwrap()),
     };
-    let with = |plugin| TopologyManager::new(TopologyConfig::default().with_plugin(plugin));
-    let (absent, present) = (with(Plugin::Absent), with(Plugin::Present(Fencing::Tokens)));
+    let manager_with = |plugin| TopologyManager::new(TopologyConfig::default().with_plugin(plugin));
+    let (absent, present) =
+        (manager_with(Plugin::Absent), manager_with(Plugin::Present(Fencing::Tokens)));
     let response = |status| Describe::Answer(status);
     let not_requested = Described { is_requested: false, ..described(Some(3), 3) };
     let in_error = Described { error: ErrorCode::GroupIdNotFound, ..described(Some(3), 3) };

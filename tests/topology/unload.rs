@@ -1,4 +1,4 @@
-//! Shards that are unloaded while an operation is in progress.
+//! Shards that are unloaded while a topology description operation (KIP-1331) is in progress.
 
 use crate::fixtures::{
     PUSH_REQUEST, SingleGroup, UniformGroups, ZeroRandom, at_ms, drain, manager,
@@ -165,12 +165,12 @@ fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group(
         let mut group = SingleGroup::new(-2, Life::Empty);
         manager.observe("g", group.0.as_ref());
         let request = manager.delete_groups(["g"], &group, at_ms(0));
-        let old = drain(&mut manager, &mut group, at_ms(0)).delete_calls.remove(0);
+        let old_delete = drain(&mut manager, &mut group, at_ms(0)).delete_calls.remove(0);
         manager.unloaded();
         manager.loaded(1, at_ms(0)).unwrap();
         group.0.as_mut().unwrap().life = Life::Live;
         let push = manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
-        let set = drain(&mut manager, &mut group, at_ms(0)).set_calls.remove(0);
+        let set_call = drain(&mut manager, &mut group, at_ms(0)).set_calls.remove(0);
         manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
         assert_eq!(
             drain(&mut manager, &mut group, at_ms(0)).push_responses[0].1,
@@ -179,14 +179,14 @@ fn a_late_result_of_a_delete_does_not_affect_the_push_that_has_locked_the_group(
         let window = manager.push_window("g").copied();
         assert!(window.is_some());
 
-        manager.delete_ended(&old, call_result, &group, &mut ZeroRandom, at_ms(1));
+        manager.delete_ended(&old_delete, call_result, &group, &mut ZeroRandom, at_ms(1));
         let responses = drain(&mut manager, &mut group, at_ms(1)).other_effects;
         assert!(
             matches!(responses[..], [TopologyEffect::DeleteGroups { operation, .. }] if operation == request)
         );
         assert!(manager.is_busy("g"));
         assert_eq!(manager.push_window("g").copied(), window);
-        manager.set_ended(&set, Ending::Done, &group, &mut ZeroRandom, at_ms(2));
+        manager.set_ended(&set_call, Ending::Done, &group, &mut ZeroRandom, at_ms(2));
         assert_eq!(drain(&mut manager, &mut group, at_ms(2)).push_responses, [(push, Ok(()))]);
         assert_eq!((manager.operation_count(), manager.is_busy("g")), (0, false));
     }

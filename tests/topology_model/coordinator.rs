@@ -85,7 +85,9 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn new(leader_epoch: i32, view: GroupView) -> Self;
     /// Unloads and reloads the shard in the same process.
     fn reload_shard(&mut self, leader_epoch: i32, view: GroupView);
+    /// A member pushes its topology description (`StreamsGroupTopologyDescriptionUpdate`).
     fn push(&mut self, view: GroupView);
+    /// Runs the periodic cleanup, which deletes the topology description of an empty group.
     fn cleanup(&mut self, view: GroupView);
     fn delete_groups(&mut self, view: GroupView);
     fn classic_join(&mut self, view: GroupView);
@@ -94,6 +96,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     fn run_scheduled(&mut self, operation: u64, view: GroupView);
     fn write_completed(&mut self, operation: u64, is_committed: bool, view: GroupView);
     fn call_completed(&mut self, call: Call, call_result: CallResult, view: GroupView);
+    /// Reports that the latest state of the group has changed.
     fn observe(&mut self, view: GroupView);
     fn poll(&mut self) -> Option<Effect>;
     /// Whether the last step of `DeleteGroups` or a conversion may continue.

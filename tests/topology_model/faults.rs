@@ -1,8 +1,8 @@
 //! Bugs injected into the broker and the plugin around the manager. The model checker must find
-//! each.
+//! each. A leak is a topology description that stays in the plugin and is never deleted.
 
 use crate::coordinator::Coordinator;
-use crate::manager::{OneGroup, Unfenced};
+use crate::manager::{OneGroup, WithoutFencingTokens};
 use crate::model::{Action, ActionBudget, Fault};
 use crate::search::explore;
 use crate::verification::invariants;
@@ -63,9 +63,9 @@ fn a_late_call_leaks_if_the_plugin_ignores_tokens() {
 
 #[test]
 fn a_late_call_leaks_if_it_outlives_the_wait_of_the_new_coordinator() {
-    let fault = Fault::CallsExceedLifetime;
+    let fault = Fault::CallsExceedMaxDuration;
     let budget = ActionBudget { cleanups: 1, crashes: 1, allows_late_calls: true, ..BASE_BUDGET };
-    let (violated_invariants, path) = find_violation_of::<Unfenced>(budget, fault);
+    let (violated_invariants, path) = find_violation_of::<WithoutFencingTokens>(budget, fault);
     assert!(
         violated_invariants.contains(&"TB-3: the plugin is empty without a stored epoch"),
         "{violated_invariants:?}"

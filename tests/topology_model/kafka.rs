@@ -23,7 +23,7 @@ enum Stage {
     /// The barrier write is queued.
     BarrierQueued,
     WritingBarrier,
-    Calling,
+    CallingPlugin,
     /// The final write is queued.
     FinalWriteQueued(CallResult),
     WritingFinal,
@@ -144,7 +144,7 @@ impl Coordinator for KafkaCoordinator {
 
     fn scheduled(&self) -> Vec<u64> {
         let is_scheduled = |stage: &Stage| {
-            !matches!(stage, Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal)
+            !matches!(stage, Stage::WritingBarrier | Stage::CallingPlugin | Stage::WritingFinal)
         };
         let scheduled = self.operations.iter().filter(|(_, (_, stage))| is_scheduled(stage));
         scheduled.map(|(operation, _)| *operation).collect()
@@ -165,7 +165,7 @@ impl Coordinator for KafkaCoordinator {
             Stage::FinalWriteAfterJoinQueued => {
                 self.write_final_record(operation, kind, CallResult::Done, view);
             }
-            Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => {
+            Stage::WritingBarrier | Stage::CallingPlugin | Stage::WritingFinal => {
                 self.set_stage(operation, kind, stage);
             }
         }
@@ -180,7 +180,7 @@ impl Coordinator for KafkaCoordinator {
                 self.calls.insert(token, operation);
                 let set_epoch =
                     if let OperationKind::Push(epoch) = kind { Some(epoch) } else { None };
-                self.set_stage(operation, kind, Stage::Calling);
+                self.set_stage(operation, kind, Stage::CallingPlugin);
                 self.effects.push_back(Effect::Call(Call { token, set_epoch }));
             }
             // The group is removed whether or not the final write was committed.

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
 
-/// The maximum lifetime of a call, if the plugin does not check fencing tokens.
-const LIFETIME_MS: u8 = 1;
+/// The maximum duration of a plugin call, if the plugin does not check fencing tokens.
+const MAX_CALL_DURATION_MS: u8 = 1;
 
 struct ZeroRandom;
 
@@ -69,7 +69,7 @@ pub(crate) type OneGroup = Manager<false, true>;
 /// The manager with two groups.
 pub(crate) type TwoGroups = Manager<true, true>;
 /// The manager with one group, and a plugin that does not check fencing tokens.
-pub(crate) type Unfenced = Manager<false, false>;
+pub(crate) type WithoutFencingTokens = Manager<false, false>;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Manager<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> {
@@ -94,8 +94,8 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
     fn new(leader_epoch: i32, view: GroupView) -> Self {
         // The model needs no backoff windows.
         let backoff = BackoffConfig::default().with_initial_ms(0);
-        let lifetime = Fencing::Lifetime { lifetime_ms: LIFETIME_MS.into() };
-        let plugin = Plugin::Present(if USES_FENCING_TOKENS { Fencing::Tokens } else { lifetime });
+        let by_time = Fencing::Lifetime { lifetime_ms: MAX_CALL_DURATION_MS.into() };
+        let plugin = Plugin::Present(if USES_FENCING_TOKENS { Fencing::Tokens } else { by_time });
         let config = TopologyConfig::default().with_plugin(plugin).with_backoff(backoff);
         let mut manager = Self {
             inner: TopologyManager::new(config),
@@ -254,7 +254,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
     }
 
     fn wait_for_old_calls(&mut self) {
-        self.now = self.now.saturating_add(LIFETIME_MS.into());
+        self.now = self.now.saturating_add(MAX_CALL_DURATION_MS.into());
     }
 
     fn operation_count(&self) -> usize {

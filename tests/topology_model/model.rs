@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 /// How many times each action may happen, and whether plugin calls may take effect late.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ActionBudget {
+    /// `StreamsGroupTopologyDescriptionUpdate` requests.
     pub(crate) pushes: u8,
     pub(crate) cleanups: u8,
     pub(crate) delete_groups_requests: u8,
@@ -55,8 +56,8 @@ pub(crate) enum Fault {
     CommitNotAwaited,
     /// The plugin accepts calls in any order.
     TokensIgnored,
-    /// Calls outlive the lifetime for which a new coordinator has waited.
-    CallsExceedLifetime,
+    /// Calls exceed the maximum call duration, for which a new coordinator has waited.
+    CallsExceedMaxDuration,
 }
 
 /// A transition of the model.
@@ -72,6 +73,7 @@ pub(crate) enum Action {
     Cleanup,
     DeleteGroups,
     ClassicJoin,
+    /// The coordinator removes the empty group, as group expiration does.
     Expire,
     /// The next step of a queued operation runs.
     RunScheduled(u64),
@@ -115,6 +117,7 @@ pub(crate) struct InFlightCall {
 #[derive(Clone, Debug)]
 pub(crate) struct ModelState<C> {
     pub(crate) coordinator: C,
+    /// The group at the log end offset; `committed` is the group at the high watermark.
     pub(crate) latest: Group,
     pub(crate) committed: Group,
     pub(crate) uncommitted_batches: VecDeque<Batch>,
@@ -224,9 +227,9 @@ impl<C: Coordinator> ModelState<C> {
             // While `awaits_old_calls`, every call in flight is from an earlier coordinator, and
             // may be abandoned without using the budget.
             allow(may_fail || self.awaits_old_calls, Action::ReportResult(at, CallResult::Failed));
-            let is_set = in_flight_call.call.set_epoch.is_some();
+            let is_set_call = in_flight_call.call.set_epoch.is_some();
             allow(
-                may_fail && is_set && !in_flight_call.is_applied,
+                may_fail && is_set_call && !in_flight_call.is_applied,
                 Action::ReportResult(at, CallResult::Rejected),
             );
             let may_be_lost = may_fail && remaining.allows_late_calls && C::USES_FENCING_TOKENS;
@@ -240,7 +243,7 @@ impl<C: Coordinator> ModelState<C> {
             self.zombie_calls.is_empty() && self.in_flight.iter().all(|it| it.is_applied);
         allow(
             self.awaits_old_calls
-                && (old_calls_ended || self.has_fault(Fault::CallsExceedLifetime)),
+                && (old_calls_ended || self.has_fault(Fault::CallsExceedMaxDuration)),
             Action::WaitForOldCalls,
         );
         if remaining.crashes > 0 {
@@ -256,10 +259,10 @@ impl<C: Coordinator> ModelState<C> {
         match action {
             Action::Join => {
                 self.remaining.joins -= 1;
-                let first = TopologyEpoch::new(1);
-                let new = StreamsGroup { current: first, belief: Belief::NEW, life: Life::Live };
-                let known = self.latest.streams();
-                let group = known.map_or(new, |it| StreamsGroup { life: Life::Live, ..it });
+                let current = TopologyEpoch::new(1);
+                let new = StreamsGroup { current, belief: Belief::NEW, life: Life::Live };
+                let existing = self.latest.streams();
+                let group = existing.map_or(new, |it| StreamsGroup { life: Life::Live, ..it });
                 self.append(Group::Streams(group), None);
             }
             Action::Leave => {

@@ -99,8 +99,8 @@ fn a_set_that_took_effect_reports_a_transient_failure_after_a_delete() {
         ReportResult(0, CallResult::Failed),
     ];
     apply_steps(&mut state, &steps);
-    let finalized = run_steps(&mut state, &[ReportResult(0, DONE), RunScheduled(1), Commit]);
-    assert_eq!(finalized, Some(Violation::LeakWithoutStoredEpoch));
+    let found = run_steps(&mut state, &[ReportResult(0, DONE), RunScheduled(1), Commit]);
+    assert_eq!(found, Some(Violation::LeakWithoutStoredEpoch));
     assert_eq!(run_steps(&mut state, &[Expire, Commit]), Some(Violation::LeakAfterRemoval));
 }
 
@@ -140,9 +140,9 @@ fn a_push_is_stored_between_the_check_of_delete_groups_and_its_tombstone() {
         NO_FENCING,
     );
     apply_steps(&mut state, &[Join, Commit, DeleteGroups, Push, RunScheduled(1), Commit]);
-    let stored =
+    let found =
         run_steps(&mut state, &[ApplyCall(0), ReportResult(0, DONE), RunScheduled(1), Commit]);
-    assert_eq!(stored, None);
+    assert_eq!(found, None);
     assert_eq!(
         run_steps(&mut state, &[Leave, Commit, RunScheduled(0), Commit]),
         Some(Violation::LeakAfterRemoval)
@@ -186,8 +186,8 @@ fn a_conversion_ignores_that_a_push_was_stored_meanwhile() {
         run_steps(&mut state, &[ApplyCall(0), ReportResult(0, DONE), RunScheduled(0), Commit]),
         None
     );
-    let converted = run_steps(&mut state, &[ReportResult(0, DONE), RunScheduled(1), Commit]);
-    assert_eq!((converted, state.latest), (Some(Violation::LeakAfterRemoval), Group::Classic));
+    let found = run_steps(&mut state, &[ReportResult(0, DONE), RunScheduled(1), Commit]);
+    assert_eq!((found, state.latest), (Some(Violation::LeakAfterRemoval), Group::Classic));
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn the_search_finds_leaks_and_losses() {
         let found = explore::<KafkaCoordinator>(budget, NO_FENCING, &[lost]);
         assert_eq!(found.violation, None, "one push alone is not lost");
     }
-    let two = ActionBudget { pushes: 2, cleanups: 1, ..base };
-    let found = explore::<KafkaCoordinator>(two, NO_FENCING, &[lost]);
+    let two_pushes = ActionBudget { pushes: 2, cleanups: 1, ..base };
+    let found = explore::<KafkaCoordinator>(two_pushes, NO_FENCING, &[lost]);
     assert!(found.violation.is_some(), "{} states", found.states);
 }

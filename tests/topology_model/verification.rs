@@ -2,7 +2,7 @@
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, per_state_invariants, safety_invariants};
-use crate::manager::{OneGroup, TwoGroups, Unfenced};
+use crate::manager::{OneGroup, TwoGroups, WithoutFencingTokens};
 use crate::model::ActionBudget;
 use crate::search::explore;
 
@@ -47,7 +47,7 @@ fn two_pushes_and_a_conversion() {
 }
 
 #[test]
-fn two_pushes_and_a_get_that_finds_nothing() {
+fn two_pushes_and_a_plugin_get_that_finds_no_description() {
     verify(ActionBudget { pushes: 2, cleanups: 1, empty_gets: 1, failed_calls: 0, ..BASE_BUDGET });
 }
 
@@ -114,7 +114,7 @@ fn deletions_that_wait_for_another_group() {
 }
 
 /// A plugin without fencing tokens is safe from late calls if every new coordinator waits for the
-/// maximum lifetime of a call.
+/// maximum time in which a call can take effect (`lifetime_ms`).
 #[test]
 fn calls_of_an_old_coordinator_that_are_not_fenced() {
     for deletions in [
@@ -124,13 +124,13 @@ fn calls_of_an_old_coordinator_that_are_not_fenced() {
     ] {
         let budget =
             ActionBudget { pushes: 2, failed_writes: 0, allows_late_calls: true, ..deletions };
-        verify_with::<Unfenced>(budget);
+        verify_with::<WithoutFencingTokens>(budget);
     }
 }
 
 #[test]
 fn two_failovers_with_a_plugin_without_fencing_tokens() {
-    verify_with::<Unfenced>(ActionBudget {
+    verify_with::<WithoutFencingTokens>(ActionBudget {
         pushes: 2,
         cleanups: 1,
         failed_calls: 0,

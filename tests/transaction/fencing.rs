@@ -28,11 +28,11 @@ fn a_fenced_producer_does_not_abort_its_successor() {
 
 #[test]
 fn a_new_producer_or_the_current_one_aborts_the_open_transaction() {
-    for sends_producer in [false, true] {
+    for sends_id_and_epoch in [false, true] {
         let mut host = Host::default();
         let producer = host.init_new_producer("a");
         host.add_partitions("a", producer, &[0]);
-        assert_eq!(host.init_producer_id("a", sends_producer.then_some(producer)), CONCURRENT);
+        assert_eq!(host.init_producer_id("a", sends_id_and_epoch.then_some(producer)), CONCURRENT);
         assert_eq!(host.state("a"), TransactionState::PrepareAbort);
     }
 }
@@ -66,18 +66,18 @@ fn a_retry_gets_the_same_response_after_a_load() {
     let bump: fn(&mut Host, ProducerKey) = |host, producer| {
         host.init_producer_id("a", Some(producer));
     };
-    let (low_epoch, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
+    let (low_epoch, new_id) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
     let bumped = ProducerKey::new(500, 8);
-    for (producer, missed_bump, next) in [
+    for (producer, bump_epoch, next) in [
         (low_epoch, time_out, bumped),
         (low_epoch, commit, bumped),
-        (EPOCH_EXHAUSTED, time_out, rotated),
-        (EPOCH_EXHAUSTED, commit, rotated),
-        (EPOCH_EXHAUSTED, bump, rotated),
+        (EPOCH_EXHAUSTED, time_out, new_id),
+        (EPOCH_EXHAUSTED, commit, new_id),
+        (EPOCH_EXHAUSTED, bump, new_id),
     ] {
         for reloads in [false, true] {
             let mut host = Host::with_producer("a", producer);
-            missed_bump(&mut host, producer);
+            bump_epoch(&mut host, producer);
             if reloads {
                 host.reload();
             }
@@ -135,11 +135,11 @@ fn a_fenced_producer_stays_fenced_after_a_load() {
 #[test]
 fn a_failed_first_write_leaves_no_transactional_id() {
     let mut host = Host::default();
-    let empty = host.coordinator.stats();
+    let initial_stats = host.coordinator.stats();
     host.append_error = Some(ErrorCode::NotEnoughReplicas);
     assert_eq!(host.init_producer_id("a", None), Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(host.coordinator.describe("a"), Err(TransactionError::UnknownId));
-    assert_eq!(host.coordinator.stats(), empty);
+    assert_eq!(host.coordinator.stats(), initial_stats);
 
     host.append_error = None;
     let producer = host.init_new_producer("a");

@@ -93,6 +93,7 @@ pub(crate) struct Step {
     pub(crate) sent_responses: Vec<(u64, TransactionAnswer)>,
     pub(crate) writes: Vec<Vec<Record>>,
     pub(crate) markers: Vec<(TransactionalId, TransactionMarker, i32)>,
+    /// The state of each transactional id after the step.
     pub(crate) ids: BTreeMap<TransactionalId, TransactionalIdState>,
     /// The wall clock, in milliseconds.
     pub(crate) time: i64,
@@ -226,10 +227,10 @@ impl Simulation {
                     self.pending_io.push(PendingIo::Write { epoch, write, records });
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
-                    let has_marker_producer = |known: &TransactionalIdState| {
-                        known.entry.values.producer_id == marker.producer.id
+                    let has_marker_producer = |state: &TransactionalIdState| {
+                        state.entry.values.producer_id == marker.producer.id
                     };
-                    let id = *ids.iter().find(|(_, known)| has_marker_producer(known)).unwrap().0;
+                    let id = *ids.iter().find(|(_, state)| has_marker_producer(state)).unwrap().0;
                     let partition = partition.partition;
                     markers.push((id, marker, partition));
                     self.pending_io.push(PendingIo::WriteMarker { epoch, mark, id, partition });
@@ -273,8 +274,8 @@ impl Simulation {
     /// id.
     fn send_request(&mut self) {
         let id = TRANSACTIONAL_IDS[self.below(TRANSACTIONAL_IDS.len())];
-        let known = self.producers[id].len();
-        let index = if self.below(5) == 0 { self.below(known) } else { known - 1 };
+        let count = self.producers[id].len();
+        let index = if self.below(5) == 0 { self.below(count) } else { count - 1 };
         let producer = self.producers[id][index];
         let request = self.requests.len() as u64;
         self.requests.push(id);

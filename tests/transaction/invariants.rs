@@ -312,7 +312,7 @@ fn prepare_records(history: &History) -> Vec<(TransactionalId, &TransactionEntry
 fn all_markers_of_a_transaction_agree() {
     check_all_runs(|history| {
         for (id, entry, steps) in prepare_records(history) {
-            let markers = steps.iter().flat_map(|step| &step.markers).filter(|mark| mark.0 == id);
+            let markers = steps.iter().flat_map(|step| &step.markers).filter(|it| it.0 == id);
             for (_, marker, _) in markers {
                 assert_eq!(marker.producer, entry.values.producer());
                 assert_eq!(marker.commit, entry.values.state == TransactionState::PrepareCommit);
@@ -327,7 +327,7 @@ fn every_partition_that_was_added_gets_the_marker() {
     check_all_runs(|history| {
         let requests = history.requests();
         let mut added: BTreeSet<(TransactionalId, i32)> = BTreeSet::new();
-        let mut missing: BTreeSet<(TransactionalId, i32)> = BTreeSet::new();
+        let mut need_marker: BTreeSet<(TransactionalId, i32)> = BTreeSet::new();
         for step in &history.steps {
             for (request, response) in &step.sent_responses {
                 if let (id, ClientRequest::AddPartition(_, partition)) = requests[request]
@@ -340,7 +340,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                 Event::MarkerResult { id, partition, outcome } => {
                     let done = [MarkOutcome::Deleted, MarkOutcome::Answered(ErrorCode::None)];
                     if done.contains(outcome) {
-                        missing.remove(&(*id, *partition));
+                        need_marker.remove(&(*id, *partition));
                     }
                     Vec::new()
                 }
@@ -362,7 +362,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                     assert!(added.all(|it| contains_partition(it.1)), "{id}: {entry:?}");
                 }
                 if state.is_prepared() {
-                    missing.extend(entry.partitions.iter().map(|it| (id, it.partition)));
+                    need_marker.extend(entry.partitions.iter().map(|it| (id, it.partition)));
                 }
                 if state != TransactionState::Ongoing {
                     added.retain(|it| it.0 != id);
@@ -373,7 +373,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                 if let Some(TransactionState::CompleteCommit | TransactionState::CompleteAbort) =
                     state
                 {
-                    assert!(missing.iter().all(|it| it.0 != *id), "{id}: {missing:?}");
+                    assert!(need_marker.iter().all(|it| it.0 != *id), "{id}: {need_marker:?}");
                 }
             }
         }
@@ -502,10 +502,10 @@ fn late_results_change_nothing() {
 fn every_request_gets_one_response() {
     check_all_runs(|history| {
         let responses = history.steps.iter().flat_map(|step| &step.sent_responses);
-        let mut returned: Vec<u64> = responses.map(|(request, _)| *request).collect();
-        returned.sort_unstable();
+        let mut answered: Vec<u64> = responses.map(|(request, _)| *request).collect();
+        answered.sort_unstable();
         let requests: Vec<u64> = history.requests().into_keys().collect();
-        assert_eq!(returned, requests);
+        assert_eq!(answered, requests);
     });
 }
 
@@ -563,8 +563,8 @@ fn open_transactions_time_out_and_do_not_expire() {
             }
             for (id, TransactionalIdState { entry, pending, .. }) in &step.ids {
                 let values = &entry.values;
-                let limit = values.started.as_millis() + i64::from(values.timeout_ms);
-                let is_overdue = values.state == TransactionState::Ongoing && limit < step.time;
+                let deadline = values.started.as_millis() + i64::from(values.timeout_ms);
+                let is_overdue = values.state == TransactionState::Ongoing && deadline < step.time;
                 // After an abort whose write failed, the retry is delayed, as in Kafka.
                 let is_in_backoff = history.has_failed_abort(step, id);
                 assert!(!is_overdue || pending.is_some() || is_in_backoff, "{id}: {entry:?}");
@@ -663,31 +663,31 @@ proptest! {
     fn records_round_trip(entry in entries(), split in any::<u64>()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1] {
             // The entry already has some of the partitions, and the change adds the others.
-            let (mut kept, mut added) = (entry.clone(), Vec::new());
+            let (mut existing, mut added) = (entry.clone(), Vec::new());
             let mut bits = split;
-            kept.partitions.retain(|it| {
+            existing.partitions.retain(|it| {
                 bits = bits.rotate_left(1);
                 if bits & 1 == 0 { added.push(it.clone()) }
                 bits & 1 == 1
             });
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Add(added) };
             let mut bytes = Vec::new();
-            encode_transaction_value(&kept, &change, version, &mut bytes);
-            let read = decode_transaction_value(&bytes).unwrap();
+            encode_transaction_value(&existing, &change, version, &mut bytes);
+            let decoded = decode_transaction_value(&bytes).unwrap();
             let mut expected = entry.clone();
             if version == TransactionVersion::V0 {
                 expected.values.previous_producer_id = -1;
                 expected.values.next_producer_id = -1;
                 expected.values.client_version = TransactionVersion::V0;
             }
-            prop_assert_eq!(&read, &expected);
-            kept.apply(change);
-            prop_assert_eq!(&kept, &entry);
+            prop_assert_eq!(&decoded, &expected);
+            existing.apply(change);
+            prop_assert_eq!(&existing, &entry);
 
-            let change = EntryChange { values: read.values, partitions: PartitionChange::Keep };
-            let mut repeated = Vec::new();
-            encode_transaction_value(&read, &change, version, &mut repeated);
-            prop_assert_eq!(repeated, bytes);
+            let change = EntryChange { values: decoded.values, partitions: PartitionChange::Keep };
+            let mut reencoded = Vec::new();
+            encode_transaction_value(&decoded, &change, version, &mut reencoded);
+            prop_assert_eq!(reencoded, bytes);
         }
     }
 }

@@ -112,16 +112,16 @@ fn markers_reported_one_by_one_take_linear_work() {
         host.add_partitions("a", producer, &(0..count).collect::<Vec<_>>());
         host.commit("a", producer);
         let mark = host.markers[0].0;
-        let listed = |host: &Host| host.coordinator.describe("a").unwrap().partitions.len();
+        let listed_count = |host: &Host| host.coordinator.describe("a").unwrap().partitions.len();
         let mut moved = 0;
         for done in 0..count {
             assert_eq!(host.state("a"), TransactionState::PrepareCommit);
-            let (before, missing) = (listed(&host), (count - done) as usize);
-            assert!(missing <= before && (before - missing) * 32 < before);
+            let (before, unwritten) = (listed_count(&host), (count - done) as usize);
+            assert!(unwritten <= before && (before - unwritten) * 32 < before);
             // A repeated result counts once.
             let result = (TOPIC, done * stride % count, MARKER_WRITTEN);
             host.call(|coordinator, env| coordinator.marked(mark, [result, result], env));
-            moved += if listed(&host) == before { 0 } else { before };
+            moved += if listed_count(&host) == before { 0 } else { before };
         }
         assert_eq!(host.state("a"), TransactionState::CompleteCommit);
         assert!(moved <= 50 * count as usize, "{moved} moves for {count} partitions");

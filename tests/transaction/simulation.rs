@@ -55,7 +55,7 @@ struct Client {
 pub(crate) struct ClientTransaction {
     /// The number of accepted records, by partition.
     records: BTreeMap<usize, usize>,
-    /// The outcome that the client has received.
+    /// The outcome that the client has received: `true` for a commit.
     acknowledged: Option<bool>,
 }
 
@@ -83,18 +83,20 @@ pub(crate) struct Simulation {
     clock: ManualClock,
     version: TransactionVersion,
     bug: Bug,
+    /// The coordinator epoch.
     epoch: i32,
     coordinator: TransactionCoordinator,
     /// `__transaction_state`.
     log: Vec<LogRecord>,
     topic: TopicName,
     next_producer_id: i64,
+    /// The unused producer id that the next coordinator call may take.
     producer_id_slot: Option<Result<i64, ErrorCode>>,
     pub(crate) partitions: Vec<Partition>,
     clients: Vec<Client>,
     pending_io: Vec<PendingIo>,
     pending_requests: BTreeMap<u64, (usize, ClientRequest)>,
-    requests: u64,
+    last_request_id: u64,
     pub(crate) transactions: Vec<ClientTransaction>,
     /// The producer ids and epochs that `InitProducerId` has returned, by transactional id.
     returned_producers: BTreeMap<&'static str, Vec<ProducerKey>>,
@@ -122,7 +124,7 @@ impl Simulation {
             clients: Vec::new(),
             pending_io: Vec::new(),
             pending_requests: BTreeMap::new(),
-            requests: 0,
+            last_request_id: 0,
             transactions: Vec::new(),
             returned_producers: BTreeMap::new(),
             are_faults_stopped: false,
@@ -284,10 +286,10 @@ impl Simulation {
     }
 
     fn send_request(&mut self, client: usize, client_request: ClientRequest) -> RequestId {
-        self.requests += 1;
-        self.pending_requests.insert(self.requests, (client, client_request));
+        self.last_request_id += 1;
+        self.pending_requests.insert(self.last_request_id, (client, client_request));
         self.clients[client].awaits_response = true;
-        RequestId(self.requests)
+        RequestId(self.last_request_id)
     }
 
     fn produce(&mut self, client: usize, producer: ProducerKey, partition: usize) {
@@ -456,13 +458,13 @@ impl Simulation {
             _ => (true, Ok(())),
         };
         // Byte 16 of a value is its state: 4 is `CompleteCommit` and 5 is `CompleteAbort`.
-        let is_completion = records
+        let is_complete_record = records
             .iter()
             .any(|(_, value)| value.as_ref().is_some_and(|value| matches!(value[16], 4 | 5)));
         if is_written {
             self.log.extend(records);
         }
-        if self.bug == Bug::CompleteRecordResultIsLost && is_completion {
+        if self.bug == Bug::CompleteRecordResultIsLost && is_complete_record {
             return;
         }
         self.call(|coordinator, env| coordinator.appended(write, result, env));

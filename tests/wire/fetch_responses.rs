@@ -133,9 +133,9 @@ fn records_are_moved_and_null_is_sent_as_empty() {
 fn expected_size(response: &FetchResponse, v: i16) -> usize {
     let flexible = v >= 12;
     let varint_len = |value: usize| 1 + [7, 14, 21, 28].iter().filter(|s| value >> **s > 0).count();
-    let count = |n: usize| if flexible { varint_len(n + 1) } else { 4 };
+    let length_size = |n: usize| if flexible { varint_len(n + 1) } else { 4 };
     let since = |first: i16, size: usize| if v >= first { size } else { 0 };
-    let mut size = 4 + since(7, 6) + count(response.responses.len());
+    let mut size = 4 + since(7, 6) + length_size(response.responses.len());
     for topic in &response.responses {
         let name = topic.topic.len();
         size += match v {
@@ -143,7 +143,7 @@ fn expected_size(response: &FetchResponse, v: i16) -> usize {
             12 => varint_len(name + 1) + name,
             13.. => 16,
         };
-        size += count(topic.partitions.len()) + since(12, 1);
+        size += length_size(topic.partitions.len()) + since(12, 1);
         for partition in &topic.partitions {
             size += 14 + 8 + since(5, 8) + since(11, 4) + since(12, 1);
             size += match (&partition.aborted_transactions, flexible) {
@@ -153,7 +153,7 @@ fn expected_size(response: &FetchResponse, v: i16) -> usize {
                 (Some(list), false) => 4 + 16 * list.len(),
             };
             let records = partition.records.as_ref().map_or(0, Bytes::len);
-            size += count(records) + records;
+            size += length_size(records) + records;
             if partition.diverging_epoch != EpochEndOffset::default() {
                 size += 15;
             }

@@ -84,11 +84,11 @@ impl Broker {
         let mut reads = Vec::new();
         let mut data = Vec::new();
         for partition in self.cache.visit(&context) {
-            let records = u32::try_from(self.records.len()).unwrap();
+            let size_bytes = u32::try_from(self.records.len()).unwrap();
             let leader = LeaderIdAndEpoch::default().with_leader_id(1.into());
             reads.push(
                 PartitionRead::new(partition.slot, 10, 0)
-                    .with_records(records)
+                    .with_records(size_bytes)
                     .with_aborted_transactions(2)
                     .with_current_leader(),
             );
@@ -174,19 +174,19 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
         let mut broker = Broker::new();
         let mut fetcher = FetcherSession::new(1);
         let mut fetch_once = |partition_requests: &[(TopicId, &str, i32)]| {
-            let mut list = fetcher.wish();
+            let mut builder = fetcher.wish();
             for (id, name, partition) in partition_requests {
-                list.add(*id, name, &partition_request(*partition));
+                builder.add(*id, name, &partition_request(*partition));
             }
-            let plan = list.build();
+            let plan = builder.build();
             let version = plan.version(max_version);
             assert_eq!(version, max_version);
             let request = RequestBuilder::of(version, &plan, FetchRequest::default()).finish();
-            let topics = (request.topics.len(), request.forgotten_topics_data.len());
+            let topic_counts = (request.topics.len(), request.forgotten_topics_data.len());
             let (_, response) = broker.serve(&request, version);
             let head = response_head(&response, version);
             let verdict = fetcher.handle_response(head, answered_topics(&response));
-            (topics, verdict, partitions(&response))
+            (topic_counts, verdict, partitions(&response))
         };
         let all = [(FOO, "foo", 0), (FOO, "foo", 1), (BAR, "bar", 0)];
         let response_partitions = vec![vec![0, 1], vec![0]];
@@ -207,8 +207,8 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
         let fewer = [all[0]];
         assert_eq!(fetch_once(&fewer), ((0, 2), ResponseVerdict::Continued, vec![vec![0]]));
         let unknown = (TopicId::from_u128(99), "gone", 0);
-        let (topics, verdict, _) = fetch_once(&[all[0], unknown]);
-        assert_eq!((topics, verdict), ((1, 0), ResponseVerdict::Continued));
+        let (topic_counts, verdict, _) = fetch_once(&[all[0], unknown]);
+        assert_eq!((topic_counts, verdict), ((1, 0), ResponseVerdict::Continued));
     }
 }
 

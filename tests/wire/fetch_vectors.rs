@@ -75,7 +75,7 @@ fn session_error(version: i16) -> FetchResponse {
 }
 
 #[test]
-fn an_error_without_a_session() {
+fn a_session_not_found_error() {
     let hex = "0000000000460000000000000000";
     assert_response_bytes(7..=11, hex, 14, session_error);
     let hex = "000000000046000000000100";
@@ -105,7 +105,7 @@ fn a_partition_without_records() {
 }
 
 #[test]
-fn a_partition_that_diverges() {
+fn a_partition_with_a_diverging_epoch() {
     let hex = "0000000000000000007b0200112233445566778899aabbccddeeff020000000000000000000000000069\
                0000000000000069000000000000000000ffffffff0101000d00000003000000000000005a000000";
     assert_response_bytes(13..=18, hex, 82, |version| {
@@ -136,7 +136,7 @@ fn a_partition_with_a_current_leader_hint() {
 }
 
 /// A consumer's request with `max_wait_ms` 500, `min_bytes` 1 and `max_bytes` 1 MiB.
-fn consumer(version: i16, metadata: FetchMetadata) -> RequestBuilder {
+fn consumer_request(version: i16, metadata: FetchMetadata) -> RequestBuilder {
     let message =
         FetchRequest::default().with_max_wait_ms(500).with_min_bytes(1).with_max_bytes(1_048_576);
     RequestBuilder::new(version, metadata, message)
@@ -148,7 +148,7 @@ fn session(epoch: i32) -> FetchMetadata {
 
 #[test]
 fn an_empty_incremental_request() {
-    let make = |version| consumer(version, session(1)).finish();
+    let make = |version| consumer_request(version, session(1)).finish();
     let hex = "ffffffff000001f40000000100100000000000007b000000010000000000000000";
     assert_request_bytes(7..=7, hex, 33, make);
     let hex = "ffffffff000001f40000000100100000000000007b0000000101010100";
@@ -174,7 +174,7 @@ fn a_request_for_a_partition() {
     let hex = "ffffffff000001f400000001001000000000000000000000000200112233445566778899aabbccddeeff\
                020000000000000005000000000000000a000000040000000000000000000003e80000010100";
     assert_request_bytes(13..=14, hex, 80, |version| {
-        let mut builder = consumer(version, FetchMetadata::INITIAL);
+        let mut builder = consumer_request(version, FetchMetadata::INITIAL);
         fetch_foo(&mut builder);
         builder.finish()
     });
@@ -186,7 +186,7 @@ fn a_replicas_request_for_a_partition() {
                020000000000000005000000000000000a000000040000000000000000000003e8000001\
                0101010d00000001000000000000000700";
     assert_request_bytes(15..=18, hex, 91, |version| {
-        let mut builder = consumer(version, FetchMetadata::INITIAL).replica(1, 7);
+        let mut builder = consumer_request(version, FetchMetadata::INITIAL).replica(1, 7);
         fetch_foo(&mut builder);
         builder.finish()
     });
@@ -195,7 +195,7 @@ fn a_replicas_request_for_a_partition() {
 #[test]
 fn a_request_with_forgotten_topics() {
     let make = |version| {
-        let mut builder = consumer(version, session(2));
+        let mut builder = consumer_request(version, session(2));
         builder.forget(FOO, "foo", [0, 1]);
         builder.finish()
     };

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 /// Decodes a request body of this API and version, with a null client id.
-fn body(api_key: u8, version: u8, body: &[&[u8]]) -> RequestKind {
+fn request_of(api_key: u8, version: u8, body: &[&[u8]]) -> RequestKind {
     let header = [0, api_key, 0, version, 0, 0, 0, 7, 0xff, 0xff, 0];
     decode_request([&header, &body.concat()[..]].concat().into()).unwrap().1
 }
@@ -27,7 +27,7 @@ fn body(api_key: u8, version: u8, body: &[&[u8]]) -> RequestKind {
 fn topics_are_named_by_their_ids() {
     // Group "g", generation 1, member "m", no instance; one topic without partitions.
     let bytes: [&[u8]; 3] = [b"\x02g\0\0\0\x01\x02m\0\x02", SAMPLE_UUID.as_bytes(), b"\x01\0\0"];
-    let RequestKind::OffsetCommit(commit) = body(8, 10, &bytes) else { panic!() };
+    let RequestKind::OffsetCommit(commit) = request_of(8, 10, &bytes) else { panic!() };
     assert_eq!(commit.topics[0].topic_id, SAMPLE_UUID);
     assert!(commit.topics[0].unknown_tagged_fields.is_empty());
 
@@ -35,7 +35,7 @@ fn topics_are_named_by_their_ids() {
     // false.
     let bytes: [&[u8]; 3] =
         [b"\x02\x02g\0\xff\xff\xff\xff\x02", SAMPLE_UUID.as_bytes(), b"\x01\0\0\0\0"];
-    let RequestKind::OffsetFetch(fetch) = body(9, 10, &bytes) else { panic!() };
+    let RequestKind::OffsetFetch(fetch) = request_of(9, 10, &bytes) else { panic!() };
     assert_eq!(fetch.groups[0].topics.as_ref().unwrap()[0].topic_id, SAMPLE_UUID);
 
     // Transactional id "t", group "g", producer 1 and epoch 2; the rest as above.
@@ -45,7 +45,7 @@ fn topics_are_named_by_their_ids() {
         SAMPLE_UUID.as_bytes(),
         b"\x01\0\0",
     ];
-    let RequestKind::TxnOffsetCommit(commit) = body(28, 6, &bytes) else { panic!() };
+    let RequestKind::TxnOffsetCommit(commit) = request_of(28, 6, &bytes) else { panic!() };
     assert_eq!(commit.topics[0].topic_id(), SAMPLE_UUID);
 }
 
@@ -54,7 +54,7 @@ fn a_marker_has_the_version_of_its_transaction() {
     // A commit marker of producer 1, epoch 2, without topics; the coordinator epoch is 3.
     let marker = b"\x02\0\0\0\0\0\0\0\x01\0\x02\x01\x01\0\0\0\x03";
     let version_of = |version, rest: &[u8]| {
-        let RequestKind::WriteTxnMarkers(request) = body(27, version, &[marker, rest]) else {
+        let RequestKind::WriteTxnMarkers(request) = request_of(27, version, &[marker, rest]) else {
             panic!()
         };
         request.markers[0].transaction_version()
@@ -69,10 +69,10 @@ fn a_marker_has_the_version_of_its_transaction() {
 #[test]
 fn a_request_names_its_target_node() {
     let bytes: [&[u8]; 2] = [b"\x02c\x021", b"\x08cluster\0\0\0\x03\0"];
-    let RequestKind::ApiVersions(request) = body(18, 5, &bytes) else { panic!() };
+    let RequestKind::ApiVersions(request) = request_of(18, 5, &bytes) else { panic!() };
     assert_eq!((request.cluster_id().as_deref(), request.node_id()), (Some("cluster"), 3));
     let bytes: [&[u8]; 2] = [b"\x02c\x021", b"\0\xff\xff\xff\xff\0"];
-    let RequestKind::ApiVersions(request) = body(18, 5, &bytes) else { panic!() };
+    let RequestKind::ApiVersions(request) = request_of(18, 5, &bytes) else { panic!() };
     assert_eq!((request.cluster_id(), request.node_id()), (None, -1));
 }
 
@@ -81,13 +81,13 @@ fn add_voter_has_ack_when_committed() {
     let voter: [&[u8]; 3] = [b"\0\0\0\0\x01\0\0\0\x02", SAMPLE_UUID.as_bytes(), b"\x01"];
     for (rest, waits) in [(&b"\0\0"[..], false), (b"\x01\0", true)] {
         let bytes = [voter.concat(), rest.to_vec()].concat();
-        let RequestKind::AddRaftVoter(request) = body(80, 1, &[&bytes]) else { panic!() };
+        let RequestKind::AddRaftVoter(request) = request_of(80, 1, &[&bytes]) else { panic!() };
         assert_eq!(request.ack_when_committed(), waits);
     }
 }
 
 /// Returns the bytes of a response after its header.
-fn response(api_key: u8, version: u8, body: &ResponseKind) -> Bytes {
+fn response_bytes(api_key: u8, version: u8, body: &ResponseKind) -> Bytes {
     let request = Preamble::read(&[0, api_key, 0, version, 0, 0, 0, 7]).unwrap();
     let mut bytes = BytesMut::new();
     encode_response(request, body, &mut bytes).unwrap();
@@ -103,8 +103,8 @@ fn responses_have_a_field_only_at_versions_that_define_it() {
         .with_topic_id(SAMPLE_UUID);
     let result = TxnOffsetCommitResponse::default().with_topics(vec![topic]).into();
     let by_id = [b"\0\0\0\0\x02", &SAMPLE_UUID.as_bytes()[..], b"\x01\0\0"].concat();
-    assert_eq!(response(28, 6, &result), by_id);
-    assert_eq!(response(28, 5, &result), &b"\0\0\0\0\x02\x04foo\x01\0\0"[..]);
+    assert_eq!(response_bytes(28, 6, &result), by_id);
+    assert_eq!(response_bytes(28, 5, &result), &b"\0\0\0\0\x02\x04foo\x01\0\0"[..]);
 
     for (message, bytes) in [(None, &b"\0"[..]), (Some("\0"), b"\x02\0"), (Some("why"), b"\x04why")]
     {
@@ -115,8 +115,8 @@ fn responses_have_a_field_only_at_versions_that_define_it() {
         assert_eq!(group.error_message().as_deref(), message);
         let result = DeleteGroupsResponse::default().with_results(vec![group]).into();
         let expected = [b"\0\0\0\0\x02\x02g\0\x44", bytes, b"\0\0"].concat();
-        assert_eq!(response(42, 3, &result), expected);
-        assert_eq!(response(42, 2, &result), &b"\0\0\0\0\x02\x02g\0\x44\0\0"[..]);
+        assert_eq!(response_bytes(42, 3, &result), expected);
+        assert_eq!(response_bytes(42, 2, &result), &b"\0\0\0\0\x02\x02g\0\x44\0\0"[..]);
     }
 
     let directory = DescribeLogDirsResult::default()
@@ -126,6 +126,6 @@ fn responses_have_a_field_only_at_versions_that_define_it() {
     let result = DescribeLogDirsResponse::default().with_results(vec![directory]).into();
     // After the directory's name: no topics, then 8 bytes each for the total and usable size.
     let (before, size) = (b"\0\0\0\0\0\0\x02\0\0\x02d\x01", [0xff; 16]);
-    assert_eq!(response(35, 5, &result), [&before[..], &size, b"\x01\0\0"].concat());
-    assert_eq!(response(35, 4, &result), [&before[..], &size, b"\0\0"].concat());
+    assert_eq!(response_bytes(35, 5, &result), [&before[..], &size, b"\x01\0\0"].concat());
+    assert_eq!(response_bytes(35, 4, &result), [&before[..], &size, b"\0\0"].concat());
 }

@@ -31,9 +31,9 @@ fn librdkafkas_request_for_all_topics_is_accepted() {
 #[test]
 fn each_invalid_utf_8_byte_becomes_a_replacement_character() {
     // Heartbeat version 4 and 0: client and group are "café", the member is "ü".
-    let new = b"\0\x0c\0\x04\0\0\0\x07\0\x04caf\xe9\0\x05caf\xe9\0\0\0\x01\x02\xfc\0\0";
-    let old = b"\0\x0c\0\0\0\0\0\x07\0\x04caf\xe9\0\x04caf\xe9\0\0\0\x01\0\x01\xfc";
-    for bytes in [&new[..], old] {
+    let flexible = b"\0\x0c\0\x04\0\0\0\x07\0\x04caf\xe9\0\x05caf\xe9\0\0\0\x01\x02\xfc\0\0";
+    let legacy = b"\0\x0c\0\0\0\0\0\x07\0\x04caf\xe9\0\x04caf\xe9\0\0\0\x01\0\x01\xfc";
+    for bytes in [&flexible[..], legacy] {
         let (client_id, RequestKind::Heartbeat(request)) = decode(bytes) else { panic!() };
         assert_eq!(client_id.as_deref(), Some("caf\u{fffd}"));
         assert_eq!(request.group_id.as_str(), "caf\u{fffd}");
@@ -60,9 +60,9 @@ fn records_are_shared_with_a_request_whose_client_id_is_not_utf_8() {
 fn any_negative_length_is_null() {
     // Metadata version 1 and 9 for "all" topics, and Heartbeat version 3 with an instance id of
     // length -2.
-    let old = b"\0\x03\0\x01\0\0\0\x07\x80\0\x80\0\0\0";
-    let new = b"\0\x03\0\x09\0\0\0\x07\xff\xf0\0\x81\x80\x80\x80\x08\0\0\0\0";
-    for bytes in [&old[..], new] {
+    let legacy = b"\0\x03\0\x01\0\0\0\x07\x80\0\x80\0\0\0";
+    let flexible = b"\0\x03\0\x09\0\0\0\x07\xff\xf0\0\x81\x80\x80\x80\x08\0\0\0\0";
+    for bytes in [&legacy[..], flexible] {
         let (client_id, RequestKind::Metadata(request)) = decode(bytes) else { panic!() };
         assert_eq!((client_id, request.topics), (None, None));
     }

@@ -40,14 +40,14 @@ fn an_ordinary_request_allocates_no_more_than_kafka_protocol_does() {
         let (header, body) = sample_requests::request(key, version);
         let bytes = sample_requests::encode(&header, &body);
         let mut unread = bytes.clone();
-        let expected = allocation_counter::measure(|| {
+        let baseline = allocation_counter::measure(|| {
             RequestHeader::decode(&mut unread, key.request_header_version(version)).unwrap();
             drop(RequestKind::decode(key, &mut unread, version));
         });
         let memory = allocation_counter::measure(|| drop(decode_request(bytes.clone()).unwrap()));
         // Skips the requests that the `kafka-protocol` types cannot decode completely.
         if unread.is_empty() {
-            assert_eq!(memory.count_total, expected.count_total, "{key:?} v{version}");
+            assert_eq!(memory.count_total, baseline.count_total, "{key:?} v{version}");
         }
     }
 }

@@ -99,21 +99,21 @@ fn add_request_bytes(acknowledge: Acknowledge, version: i16) -> Bytes {
 // KIP-1186 added `AckWhenCommitted`.
 #[test]
 fn ack_when_committed_round_trips_from_version_1() {
-    for (version, acknowledge, decoded) in [
+    for (version, acknowledge, expected) in [
         (0, Acknowledge::Appended, Acknowledge::Committed),
         (1, Acknowledge::Appended, Acknowledge::Appended),
         (1, Acknowledge::Committed, Acknowledge::Committed),
     ] {
         let bytes = add_request_bytes(acknowledge, version);
-        let (header, request, expected) = kraft::decode_add_voter(bytes.clone()).unwrap();
-        assert_eq!((header.request_api_version, expected), (version, decoded));
+        let (header, request, actual) = kraft::decode_add_voter(bytes.clone()).unwrap();
+        assert_eq!((header.request_api_version, actual), (version, expected));
         assert_eq!(request, add_request());
         for end in 8..bytes.len() {
             let truncated = kraft::decode_add_voter(bytes.slice(..end));
             assert!(truncated.is_err(), "{version} {end} {truncated:?}");
         }
-        let more = [bytes.as_ref(), &[0]].concat();
-        assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, expected)));
+        let padded = [bytes.as_ref(), &[0]].concat();
+        assert_eq!(kraft::decode_add_voter(padded.into()), Ok((header, request, actual)));
     }
     // Version 0 equals the encoding of `kafka-protocol`, byte for byte.
     let mut reference = BytesMut::new();
@@ -180,11 +180,11 @@ fn describe_quorum_on_a_non_leader_returns_an_error_at_each_version() {
 
 #[test]
 fn partitions_other_than_the_metadata_partition_are_unknown() {
-    let mut more = describe_request();
-    more.topics[0].partitions.push(PartitionData::default().with_partition_index(1));
-    let mut other = describe_request();
-    other.topics[0].topic_name = StrBytes::from_static_str("foo").into();
-    for (request, partitions) in [(more, vec![0, 1]), (other, vec![0])] {
+    let mut two_partitions = describe_request();
+    two_partitions.topics[0].partitions.push(PartitionData::default().with_partition_index(1));
+    let mut other_topic = describe_request();
+    other_topic.topics[0].topic_name = StrBytes::from_static_str("foo").into();
+    for (request, partitions) in [(two_partitions, vec![0, 1]), (other_topic, vec![0])] {
         let response = kraft::describe_quorum_response(&request, None);
         let topic = &response.topics[0];
         assert_eq!(topic.topic_name, request.topics[0].topic_name);

@@ -17,9 +17,9 @@ use kafka_protocol::messages::{
 /// The config resource type of a topic.
 const TOPIC: i8 = 2;
 
-pub(crate) fn sample_request(key: ApiKey, v: i16) -> RequestKind {
+pub(crate) fn sample_request(key: ApiKey, version: i16) -> RequestKind {
     match key {
-        ApiKey::DescribeConfigs => RequestKind::DescribeConfigs(describe_configs(v)),
+        ApiKey::DescribeConfigs => RequestKind::DescribeConfigs(describe_configs(version)),
         ApiKey::AlterConfigs => RequestKind::AlterConfigs(alter_configs()),
         ApiKey::IncrementalAlterConfigs => {
             RequestKind::IncrementalAlterConfigs(incremental_alter_configs())
@@ -33,7 +33,7 @@ pub(crate) fn sample_request(key: ApiKey, v: i16) -> RequestKind {
     }
 }
 
-fn describe_configs(v: i16) -> DescribeConfigsRequest {
+fn describe_configs(version: i16) -> DescribeConfigsRequest {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
         .with_resource_name(str_bytes("foo"))
@@ -41,7 +41,7 @@ fn describe_configs(v: i16) -> DescribeConfigsRequest {
     DescribeConfigsRequest::default()
         .with_resources(vec![resource.clone(), resource.with_configuration_keys(None)])
         .with_include_synonyms(true)
-        .with_include_documentation(v >= 3)
+        .with_include_documentation(version >= 3)
 }
 
 fn alter_configs() -> AlterConfigsRequest {

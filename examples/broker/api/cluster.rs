@@ -62,7 +62,7 @@ impl ClusterHandler<'_> {
             }
         }
         for node in &mut response.brokers {
-            self.advertise(peer, &mut node.host, &mut node.port);
+            self.set_address(peer, &mut node.host, &mut node.port);
         }
         response
     }
@@ -75,7 +75,7 @@ impl ClusterHandler<'_> {
         let mut response =
             self.view(&self.metadata_source.cache().topics()).describe_cluster(request);
         for node in &mut response.brokers {
-            self.advertise(peer, &mut node.host, &mut node.port);
+            self.set_address(peer, &mut node.host, &mut node.port);
         }
         response
     }
@@ -96,17 +96,17 @@ impl ClusterHandler<'_> {
             // As in Kafka, these versions have an error message even for `NONE`.
             let error = ErrorCode::from_code(response.error_code);
             response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
-            self.advertise(peer, &mut response.host, &mut response.port);
+            self.set_address(peer, &mut response.host, &mut response.port);
         }
         for node in &mut response.coordinators {
-            self.advertise(peer, &mut node.host, &mut node.port);
+            self.set_address(peer, &mut node.host, &mut node.port);
         }
         response
     }
 
     /// Fills in the address of a single-node broker, which is registered with port 0. The address
     /// is `--advertised`, or else the local address of the client's connection.
-    fn advertise(&self, peer: &ConnectionState, host: &mut StrBytes, port: &mut i32) {
+    fn set_address(&self, peer: &ConnectionState, host: &mut StrBytes, port: &mut i32) {
         if *port == 0 {
             let (name, advertised_port) = match self.advertised {
                 Some(endpoint) => (endpoint.host.clone(), endpoint.port),

@@ -62,9 +62,9 @@ pub(super) fn context<'a>(
     peer: &ConnectionState,
     header: &'a RequestHeader,
 ) -> Context<'a> {
-    let groups = topics.coordinator_partition_count(CoordinatorType::Group);
-    let transactions = topics.coordinator_partition_count(CoordinatorType::Transaction);
-    Context::new(header, peer.remote_address.ip(), topics.image(), groups, transactions)
+    let group_shards = topics.coordinator_partition_count(CoordinatorType::Group);
+    let txn_shards = topics.coordinator_partition_count(CoordinatorType::Transaction);
+    Context::new(header, peer.remote_address.ip(), topics.image(), group_shards, txn_shards)
         .with_topic_regexes(&is_valid_regex)
         .with_id_patterns(&compile_id_pattern)
 }

@@ -37,7 +37,7 @@ pub(super) async fn handle(
         let mut topic = DeleteRecordsTopicResult::default().with_name(name);
         for (index, deleted) in partitions {
             let (error, low_watermark) = match deleted {
-                Ok(commit) => commit.outcome().await,
+                Ok(pending) => pending.outcome().await,
                 Err(error) => (error, -1),
             };
             let result = DeleteRecordsPartitionResult::default().with_partition_index(index);

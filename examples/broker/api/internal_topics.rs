@@ -46,7 +46,7 @@ impl InternalTopicCreator {
 
     /// Starts creating a group's missing internal topics, and adds earlier creation errors to the
     /// response.
-    pub(super) fn request(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
+    pub(super) fn create_missing(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
         let Ok(permit) = Arc::clone(&self.request_permits).try_acquire_owned() else { return };
         let missing = lock(&self.attempts).to_create(heartbeat, self.clock.monotonic());
         if !missing.is_empty() {

@@ -34,7 +34,7 @@ pub(super) fn handle(
     let isolation = IsolationLevel::from_id(request.isolation_level);
     let replica_id = request.replica_id.0;
     let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let listed = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
+    let results = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
         let partitions = partitions.map(|(requested, is_repeated)| {
             let current_leader_epoch =
                 Some(requested.current_leader_epoch).filter(|it| *it != UNKNOWN);
@@ -64,7 +64,7 @@ pub(super) fn handle(
         });
         ListOffsetsTopicResponse::default().with_partitions(partitions.collect()).with_name(name)
     });
-    ListOffsetsResponse::default().with_topics(listed.collect())
+    ListOffsetsResponse::default().with_topics(results.collect())
 }
 
 pub(super) fn for_leader_epoch(

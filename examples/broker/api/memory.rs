@@ -109,7 +109,7 @@ impl Handler for Broker {
         {
             return RequestOutcome::Close;
         }
-        peer.response = Some(network.responses.reserve(bytes).await);
+        peer.response_memory = Some(network.responses.reserve(bytes).await);
         outcome
     }
 }
@@ -144,7 +144,7 @@ async fn handle_query(
             return outcome;
         };
         drop((outcome, permit));
-        peer.response = Some(broker.network.responses.reserve_since(bytes, arrived).await);
+        peer.response_memory = Some(broker.network.responses.reserve_since(bytes, arrived).await);
     }
 }
 
@@ -156,11 +156,11 @@ fn try_reserve_response(
 ) -> Option<usize> {
     let RequestOutcome::Reply(frame) = outcome else { return None };
     let bytes = frame.remaining();
-    if peer.response.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
-        peer.response = None;
-        peer.response = network.responses.try_reserve(bytes);
+    if peer.response_memory.as_ref().is_none_or(|reserved| reserved.bytes() < bytes) {
+        peer.response_memory = None;
+        peer.response_memory = network.responses.try_reserve(bytes);
     }
-    peer.response.is_none().then_some(bytes)
+    peer.response_memory.is_none().then_some(bytes)
 }
 
 /// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
@@ -198,8 +198,9 @@ pub(super) fn needs_compression_codec(cache: &MetadataCache, request: &RequestKi
             let topic = topics.by_name(&data.name).or_else(|| topics.by_id(data.topic_id.into()));
             let records = data.partition_data.iter().filter_map(|it| it.records.as_ref());
             let batches = records.filter_map(|it| RecordBatch::read_first(it).ok());
-            let target = topic.and_then(|topic| topic.config.validator.compression);
-            let mut codecs = batches.map(|(batch, _)| batch.header().compression).chain(target);
+            let topic_codec = topic.and_then(|topic| topic.config.validator.compression);
+            let mut codecs =
+                batches.map(|(batch, _)| batch.header().compression).chain(topic_codec);
             codecs.any(|codec| codec != Compression::None)
         }),
         RequestKind::ListOffsets(request) => {

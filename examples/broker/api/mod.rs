@@ -124,7 +124,8 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
         peer.client.record_api_call(api_key, version);
-        return block_if_large(fetched.cost(), || codec::encode_fetch(header_prefix, fetched));
+        let encoding_cost = fetched.cost();
+        return block_if_large(encoding_cost, || codec::encode_fetch(header_prefix, fetched));
     }
     let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
@@ -134,7 +135,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
                 produce::append(handler, topics, peer, version, request, bytes, permit).await;
             if delayed.awaits_replication() {
                 // Follower fetches must not wait for memory that this request no longer needs.
-                peer.release_records();
+                peer.release_records_memory();
             }
             Some(delayed.into_response(&broker.cache, version).await.into())
         }
@@ -172,6 +173,7 @@ fn detach_header(mut header: RequestHeader) -> RequestHeader {
 
 fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
     let Broker { args, replicas, cache, network, stats, .. } = broker;
+    // Fault injection: each flag names the error code with which one fetch per client fails.
     let faults =
         SessionFaults { invalid_epoch: args.answer_71_once, id_not_found: args.answer_70_once };
     FetchHandler { replicas, metadata: cache, network, stats, faults }
@@ -186,7 +188,7 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
         coordinators,
         stats,
         decompression_permits,
-        codec: Codec(limits.codec),
+        codec: Codec(limits.decompression),
         has_data_dir,
     }
 }

@@ -1,6 +1,6 @@
 //! `CreatePartitions`: adds partitions to existing topics.
 
-use super::configs::string;
+use super::configs::str_bytes;
 use super::dedup::dedup;
 use crate::api_error::ApiError;
 use crate::metadata::LocalController;
@@ -24,7 +24,7 @@ pub(super) fn handle(
         match created {
             Ok(()) => result.with_error_message(None),
             Err(ApiError { code, message, .. }) => {
-                result.with_error_code(code.code()).with_error_message(Some(string(message)))
+                result.with_error_code(code.code()).with_error_message(Some(str_bytes(message)))
             }
         }
     });

@@ -3,7 +3,7 @@
 //! response then waits for the high watermark of each partition.
 
 use super::ResponseFaults;
-use super::configs::string;
+use super::configs::str_bytes;
 use super::dedup::dedup_partitions;
 use crate::api_error::ApiError;
 use crate::coordinator::Coordinators;
@@ -210,7 +210,7 @@ impl<'a> Appender<'a> {
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
     ) {
-        let AppendResult { appended, log_start_offset, commit } =
+        let AppendResult { appended, log_start_offset, replication_wait } =
             match partition.append(batch, admitted, self.timeout_ms) {
                 Ok(written) => written,
                 Err(error) => return self.reject_with_log_start(entry, partition, &error),
@@ -224,8 +224,8 @@ impl<'a> Appender<'a> {
             stats.records_appended.add(count);
             self.client.records_appended.add(count);
         }
-        if commit.is_pending() {
-            self.delayed_produce.replication_waits.push((entry.position, commit));
+        if replication_wait.is_pending() {
+            self.delayed_produce.replication_waits.push((entry.position, replication_wait));
         }
         let has_append_time = header.timestamp_type == TimestampType::LogAppendTime;
         let append_time = if has_append_time { appended.max_timestamp.as_millis() } else { -1 };
@@ -263,7 +263,7 @@ impl<'a> Appender<'a> {
             let errors = errors.iter().take(self.record_errors_left).map(|error| {
                 BatchIndexAndErrorMessage::default()
                     .with_batch_index(error.index)
-                    .with_batch_index_error_message(Some(string(error.reason)))
+                    .with_batch_index_error_message(Some(str_bytes(error.reason)))
             });
             response.record_errors = errors.collect();
             self.record_errors_left -= response.record_errors.len();
@@ -290,8 +290,8 @@ impl DelayedProduce {
         version: i16,
     ) -> ProduceResponse {
         let Self { mut response, replication_waits } = self;
-        for (position, commit) in replication_waits {
-            if let Err(error) = commit.wait().await
+        for (position, replication_wait) in replication_waits {
+            if let Err(error) = replication_wait.wait().await
                 && let Some(partition) = partition_at(&mut response, position)
             {
                 partition.error_code = error.code();
@@ -330,9 +330,9 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
     response.node_endpoints.extend(nodes.map(|node| {
         NodeEndpoint::default()
             .with_node_id(node.id.into())
-            .with_host(string(node.host.to_owned()))
+            .with_host(str_bytes(node.host.to_owned()))
             .with_port(node.port.into())
-            .with_rack(node.rack.map(|rack| string(rack.to_owned())))
+            .with_rack(node.rack.map(|rack| str_bytes(rack.to_owned())))
     }));
 }
 
@@ -414,6 +414,6 @@ fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
 fn error_response(error: ApiError) -> PartitionProduceResponse {
     PartitionProduceResponse::default()
         .with_error_code(error.code.code())
-        .with_error_message(Some(string(error.message)))
+        .with_error_message(Some(str_bytes(error.message)))
         .with_base_offset(-1)
 }

@@ -34,7 +34,7 @@ pub(super) async fn handle(
     let mut response =
         respond(metadata_source, coordinators, peer, &detach_header(header), request).await;
     if let Some(heartbeat) = response.heartbeat_mut() {
-        internal_topics.request(heartbeat);
+        internal_topics.create_missing(heartbeat);
     }
     peer.client.record_api_call(header_prefix.api_key, header_prefix.api_version);
     let mut bytes = BytesMut::new();

@@ -4,7 +4,7 @@
 //! group configs are validated and described, but have no effect: the broker has no share groups.
 
 use super::definitions::{ConfigDefinition, new, with_synonym};
-use super::value::ConfigType::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
+use super::value::ConfigType::{AnyString, Boolean, BoundedInt, Int, ListOf, OffsetReset, OneOf};
 use super::{BrokerDefaults, ConfigOverrides};
 use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
@@ -42,19 +42,19 @@ macro_rules! without_broker_synonym {
 pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     with_group_synonym!(
         "consumer.assignment.interval.ms",
-        Bounded(0, 15_000),
+        BoundedInt(0, 15_000),
         "1000",
         "The minimum time between two assignments of a consumer group."
     ),
     with_group_synonym!(
         "consumer.heartbeat.interval.ms",
-        Bounded(HEARTBEAT_BOUNDS.0, HEARTBEAT_BOUNDS.1),
+        BoundedInt(HEARTBEAT_BOUNDS.0, HEARTBEAT_BOUNDS.1),
         "5000",
         "How often the members of a consumer group send heartbeats."
     ),
     with_group_synonym!(
         "consumer.session.timeout.ms",
-        Bounded(45_000, 60_000),
+        BoundedInt(45_000, 60_000),
         "45000",
         "The time without a heartbeat after which a member of a consumer group is fenced."
     ),
@@ -62,41 +62,41 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     without_broker_synonym!(DEAD_LETTER_TOPIC, AnyString, ""),
     with_group_synonym!(
         "share.assignment.interval.ms",
-        Bounded(0, 15_000),
+        BoundedInt(0, 15_000),
         "1000",
         SHARE_GROUP_DOC
     ),
     without_broker_synonym!("share.auto.offset.reset", OffsetReset, "latest"),
-    with_group_synonym!("share.delivery.count.limit", Bounded(2, 10), "5", SHARE_GROUP_DOC),
+    with_group_synonym!("share.delivery.count.limit", BoundedInt(2, 10), "5", SHARE_GROUP_DOC),
     with_group_synonym!(
         "share.heartbeat.interval.ms",
-        Bounded(5_000, 15_000),
+        BoundedInt(5_000, 15_000),
         "5000",
         SHARE_GROUP_DOC
     ),
     without_broker_synonym!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
     with_group_synonym!(
         "share.partition.max.record.locks",
-        Bounded(100, 4_000),
+        BoundedInt(100, 4_000),
         "2000",
         SHARE_GROUP_DOC
     ),
     with_group_synonym!(
         "share.record.lock.duration.ms",
-        Bounded(15_000, 60_000),
+        BoundedInt(15_000, 60_000),
         "30000",
         SHARE_GROUP_DOC
     ),
     without_broker_synonym!("share.renew.acknowledge.enable", Boolean, "true"),
     with_group_synonym!(
         "share.session.timeout.ms",
-        Bounded(45_000, 60_000),
+        BoundedInt(45_000, 60_000),
         "45000",
         SHARE_GROUP_DOC
     ),
     with_group_synonym!(
         "streams.assignment.interval.ms",
-        Bounded(0, 15_000),
+        BoundedInt(0, 15_000),
         "1000",
         "The minimum time between two assignments of a streams group."
     ),
@@ -104,7 +104,7 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
         .documentation("The assignor of a streams group's tasks."),
     with_group_synonym!(
         "streams.heartbeat.interval.ms",
-        Bounded(5_000, 15_000),
+        BoundedInt(5_000, 15_000),
         "5000",
         "How often the members of a streams group send heartbeats."
     ),
@@ -128,7 +128,7 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     ),
     with_group_synonym!(
         "streams.session.timeout.ms",
-        Bounded(45_000, 60_000),
+        BoundedInt(45_000, 60_000),
         "45000",
         "The time without a heartbeat after which a member of a streams group is fenced."
     ),
@@ -150,7 +150,7 @@ pub(crate) fn validate(
         let definition = ConfigDefinition::find(DEFINITIONS, name)
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
         let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
-        let kind = if name == HEARTBEAT_INTERVAL { Bounded(min, max) } else { definition.kind };
+        let kind = if name == HEARTBEAT_INTERVAL { BoundedInt(min, max) } else { definition.kind };
         kind.check(name, value)?;
     }
     if overrides.get(DEAD_LETTER_TOPIC).is_some_and(|topic| topic.trim().starts_with("__")) {
@@ -164,7 +164,7 @@ fn int_override(overrides: &ConfigOverrides, name: &str) -> Option<i32> {
 }
 
 /// The configs of a consumer group that the coordinator applies.
-pub(crate) fn for_coordinator(overrides: &ConfigOverrides) -> GroupSettings {
+pub(crate) fn consumer_settings(overrides: &ConfigOverrides) -> GroupSettings {
     let mut configs = GroupSettings::default();
     configs.consumer_assignment_interval_ms = int_override(overrides, ASSIGNMENT_INTERVAL);
     configs.consumer_heartbeat_interval_ms = int_override(overrides, HEARTBEAT_INTERVAL);
@@ -173,7 +173,7 @@ pub(crate) fn for_coordinator(overrides: &ConfigOverrides) -> GroupSettings {
 }
 
 /// The configs of a streams group that the coordinator applies.
-pub(crate) fn for_streams(overrides: &ConfigOverrides) -> StreamsSettings {
+pub(crate) fn streams_settings(overrides: &ConfigOverrides) -> StreamsSettings {
     let tags = |list: &String| {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
     };

@@ -19,7 +19,7 @@ use definitions::{ConfigDefinition, find};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
-use static_config::{StaticConfig, TOPIC_CONFIGS};
+use static_config::{SUPPORTED_TOPIC_CONFIGS, StaticConfig};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use value::list_items;
@@ -35,7 +35,7 @@ pub(crate) struct BrokerDefaults {
     dynamic_configs: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
     /// -1.
-    expires_records: bool,
+    uses_default_retention: bool,
     retention_bytes: Option<usize>,
     segment_bytes: u64,
     heartbeat_ms: i32,
@@ -69,7 +69,7 @@ impl BrokerDefaults {
         Self {
             static_config: Arc::new(args.static_config()),
             dynamic_configs: None,
-            expires_records: args.is_clustered(),
+            uses_default_retention: args.is_clustered(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
             heartbeat_ms: args.heartbeat_ms,
@@ -106,7 +106,7 @@ impl BrokerDefaults {
         let static_value =
             self.static_synonym_value(definition).or_else(|| match definition.name {
                 "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
-                "retention.ms" if !self.expires_records => Some("-1".to_owned()),
+                "retention.ms" if !self.uses_default_retention => Some("-1".to_owned()),
                 "segment.bytes" => Some(self.segment_bytes.to_string()),
                 group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
                     Some(self.heartbeat_ms.to_string())
@@ -199,7 +199,7 @@ impl TopicConfig {
     /// accepted values that this release rejects.
     pub(crate) fn restore(defaults: &BrokerDefaults, overrides: ConfigOverrides) -> Self {
         let values = EffectiveValues { defaults, overrides: &overrides };
-        let (validator, log) = (values.validator(), values.log());
+        let (validator, log) = (values.validator(), values.log_config());
         Self { overrides, validator, log }
     }
 
@@ -214,7 +214,7 @@ impl TopicConfig {
             let is_default = find(name).is_some_and(|it| it.kind.canonical(value) == it.default);
             // The controller applies this config.
             let is_applied = *name == "unclean.leader.election.enable";
-            !(is_default || is_applied || TOPIC_CONFIGS.contains(&name.as_str()))
+            !(is_default || is_applied || SUPPORTED_TOPIC_CONFIGS.contains(&name.as_str()))
         });
         ignored.map(|(name, _)| name.as_str())
     }
@@ -271,7 +271,7 @@ impl EffectiveValues<'_> {
         validator
     }
 
-    fn log(&self) -> LogConfig {
+    fn log_config(&self) -> LogConfig {
         let deletes = self.has_policy("delete");
         let segment_bytes = self.long("segment.bytes").unsigned_abs();
         let compaction = self.has_policy("compact").then(|| CompactionConfig {
@@ -284,7 +284,7 @@ impl EffectiveValues<'_> {
         LogConfig {
             retention_bytes: self.retention_bytes(segment_bytes).filter(|_| deletes),
             retention_ms: Some(self.long("retention.ms")).filter(|ms| deletes && *ms >= 0),
-            may_delete: deletes || compaction.is_none(),
+            may_delete_records: deletes || compaction.is_none(),
             segment_bytes,
             // The active segment is not compacted, so it rolls within `max.compaction.lag.ms`.
             segment_ms: compaction.map_or(segment_ms, |it| segment_ms.min(it.max_lag_ms)),
@@ -295,12 +295,12 @@ impl EffectiveValues<'_> {
     /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
     /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        let is_from_flag = |it: &ConfigDefinition| {
+        let is_from_command_line = |it: &ConfigDefinition| {
             self.defaults.value(it).1 == ConfigSource::StaticBroker
                 && self.defaults.static_synonym_value(it).is_none()
         };
         if !self.overrides.contains_key("retention.bytes")
-            && find("retention.bytes").is_some_and(is_from_flag)
+            && find("retention.bytes").is_some_and(is_from_command_line)
         {
             return self.defaults.retention_bytes;
         }

@@ -79,7 +79,7 @@ const BROKER_CONFIGS: &[(&str, ConfigType)] = &[
 ];
 
 /// The supported topic configs. Their broker synonyms are supported too.
-pub(super) const TOPIC_CONFIGS: &[&str] = &[
+pub(super) const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
@@ -102,7 +102,8 @@ pub(super) const TOPIC_CONFIGS: &[&str] = &[
 fn config_type(name: &str) -> Option<ConfigType> {
     let broker_config_type =
         BROKER_CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
-    let mut topic_configs = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
+    let mut topic_configs =
+        DEFINITIONS.iter().filter(|it| SUPPORTED_TOPIC_CONFIGS.contains(&it.name));
     broker_config_type
         .or_else(|| Some(topic_configs.find(|it| it.broker_synonym == Some(name))?.kind))
 }

@@ -161,7 +161,7 @@ fn each_topic_config_has_its_source() {
 #[test]
 fn retention_follows_the_cleanup_policy() {
     let log = topic_config(&[]).log;
-    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && log.may_delete);
+    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && log.may_delete_records);
     assert!(log.compaction.is_none());
 
     let limits = [("retention.ms", "10"), ("retention.bytes", "100")];
@@ -170,7 +170,7 @@ fn retention_follows_the_cleanup_policy() {
 
     let compact = [limits[0], limits[1], ("cleanup.policy", "compact")];
     let log = topic_config(&compact).log;
-    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && !log.may_delete);
+    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && !log.may_delete_records);
     assert!(log.compaction.is_some());
 
     let both = [
@@ -185,7 +185,7 @@ fn retention_follows_the_cleanup_policy() {
     ];
     let log = topic_config(&both).log;
     let compaction = log.compaction.unwrap();
-    assert!(log.retention_ms == Some(10) && log.may_delete);
+    assert!(log.retention_ms == Some(10) && log.may_delete_records);
     assert_eq!((compaction.min_lag_ms, compaction.max_lag_ms), (3, 4));
     assert_eq!((compaction.delete_retention_ms, compaction.min_dirty_ratio), (5, 0.25));
     // The active segment is never compacted, so it rolls within `max.compaction.lag.ms`.
@@ -206,20 +206,20 @@ fn internal_topics_are_compacted_regardless_of_broker_retention() {
 fn a_batch_is_limited_by_max_message_bytes() {
     let batch = batch(&[0; 100], 0);
     let size = batch.len();
-    let limit = |bytes: usize| {
+    let append_with_limit = |bytes: usize| {
         validate_and_append(&[("max.message.bytes", &bytes.to_string())], batch.clone())
     };
-    assert!(limit(size).is_ok());
-    assert_eq!(limit(size - 1).unwrap_err(), ErrorCode::MessageTooLarge);
+    assert!(append_with_limit(size).is_ok());
+    assert_eq!(append_with_limit(size - 1).unwrap_err(), ErrorCode::MessageTooLarge);
 }
 
 #[test]
 fn compressed_records_are_limited_by_max_decompressed_message_bytes() {
     let large = batch(&[0; 10_000], 0);
-    let small = validate_and_append(&[("compression.type", "gzip")], large.clone()).unwrap();
-    assert!(small.len() < 1_000);
+    let compressed = validate_and_append(&[("compression.type", "gzip")], large.clone()).unwrap();
+    assert!(compressed.len() < 1_000);
     let limit = [("max.decompressed.message.bytes", "9999")];
-    assert_eq!(validate_and_append(&limit, small).unwrap_err(), ErrorCode::InvalidRecord);
+    assert_eq!(validate_and_append(&limit, compressed).unwrap_err(), ErrorCode::InvalidRecord);
     assert!(validate_and_append(&limit, large).is_ok());
 }
 
@@ -243,11 +243,11 @@ fn timestamps_are_create_time_or_log_append_time() {
 
 #[test]
 fn a_compacted_topic_rejects_records_without_a_key() {
-    let compacts = [("cleanup.policy", "compact")];
-    assert!(validate_and_append(&compacts, batch(b"v", 0)).is_ok());
+    let compacted = [("cleanup.policy", "compact")];
+    assert!(validate_and_append(&compacted, batch(b"v", 0)).is_ok());
     let without_key = client::batch(&[NOW.as_millis()], 1).unwrap();
     assert!(validate_and_append(&[], without_key.clone()).is_ok());
-    assert_eq!(validate_and_append(&compacts, without_key).unwrap_err(), ErrorCode::InvalidRecord);
+    assert_eq!(validate_and_append(&compacted, without_key).unwrap_err(), ErrorCode::InvalidRecord);
 }
 
 /// Lookups by timestamp rely on the max timestamp of a batch.

@@ -10,7 +10,7 @@ pub(crate) enum ConfigType {
     /// An `INT` with its minimum and maximum.
     Int(i32, i32),
     /// An `INT` whose bounds Kafka takes from broker configs, and reports with a different message.
-    Bounded(i32, i32),
+    BoundedInt(i32, i32),
     /// 1 to 9, or -1.
     GzipLevel,
     /// A `LONG` with its minimum.
@@ -35,7 +35,7 @@ impl ConfigType {
         match self {
             Self::Boolean => 1,
             Self::OneOf(_) | Self::AnyString | Self::OffsetReset => 2,
-            Self::Int(..) | Self::Bounded(..) | Self::GzipLevel => 3,
+            Self::Int(..) | Self::BoundedInt(..) | Self::GzipLevel => 3,
             Self::Long(_) => 5,
             Self::Ratio => 6,
             Self::ListOf(_) | Self::Replicas => 7,
@@ -68,7 +68,7 @@ impl ConfigType {
                 Ok(_) => Ok(()),
                 Err(_) => reject(input, "Not a number of type INT"),
             },
-            Self::Bounded(min, max) => match trimmed.parse::<i32>() {
+            Self::BoundedInt(min, max) => match trimmed.parse::<i32>() {
                 Ok(value) if (min..=max).contains(&value) => Ok(()),
                 Ok(_) => Err(format!("{name} must be in the range {min} to {max} inclusive.")),
                 Err(_) => reject(input, "Not a number of type INT"),
@@ -124,7 +124,7 @@ impl ConfigType {
         let input = input.trim();
         let canonical = match self {
             Self::Boolean => Some(input.to_ascii_lowercase()),
-            Self::Int(..) | Self::Bounded(..) | Self::GzipLevel | Self::Long(_) => {
+            Self::Int(..) | Self::BoundedInt(..) | Self::GzipLevel | Self::Long(_) => {
                 input.parse::<i64>().ok().map(|value| value.to_string())
             }
             Self::Ratio => input.parse::<f64>().ok().map(|value| format!("{value:?}")),

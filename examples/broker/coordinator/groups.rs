@@ -58,8 +58,8 @@ impl GroupShardState {
         for (kind, group_id) in resources.filter(|it| it.0 == ConfigResourceType::GROUP) {
             let (overrides, coordinator) =
                 (overrides_in(image, kind, group_id), self.shard.coordinator());
-            coordinator.configure(group_id, group::for_coordinator(&overrides));
-            coordinator.configure_streams(group_id, group::for_streams(&overrides));
+            coordinator.configure(group_id, group::consumer_settings(&overrides));
+            coordinator.configure_streams(group_id, group::streams_settings(&overrides));
         }
     }
 
@@ -84,16 +84,16 @@ impl Coordinator for GroupShardState {
         let config = shared.config.clone().with_hash_seed(random.next_u64());
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());
-        let mut groups = Self {
+        let mut state = Self {
             shard: GroupShard::with_topology(config, topology, epoch),
             image: image.clone(),
             random,
             clock,
         };
-        groups.configure(image, image.config_resources());
+        state.configure(image, image.config_resources());
         // With the first image, the shard decides whether to re-resolve regular expressions.
-        groups.set_image(image, &ImageChanges::default());
-        groups
+        state.set_image(image, &ImageChanges::default());
+        state
     }
 
     fn shard(&mut self) -> &mut GroupShard {
@@ -134,10 +134,10 @@ impl Coordinator for GroupShardState {
                 error!(?output, "the group coordinator's output is not executed");
                 continue;
             };
-            let Some(image) = context.inspect(|groups| groups.image.clone()) else { break };
+            let Some(image) = context.inspect(|state| state.image.clone()) else { break };
             regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
-                new_outputs.extend(context.poll_after(Priority::Normal, |groups| {
-                    groups.with_env(|it, env| {
+                new_outputs.extend(context.poll_after(Priority::Normal, |state| {
+                    state.with_env(|it, env| {
                         it.coordinator().resolved(&group_id, resolved, env);
                     });
                 }));

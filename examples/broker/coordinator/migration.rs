@@ -51,7 +51,7 @@ pub(super) fn import_transactions(
                 topics.image().transaction_version(),
                 &mut value,
             );
-            partition.append_unchecked(&[(&key, &value)]).map_err(to_io_error)?;
+            partition.import_records(&[(&key, &value)]).map_err(to_io_error)?;
         }
         // The running coordinator loaded an empty log, and has not seen these records.
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();

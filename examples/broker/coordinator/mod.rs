@@ -73,10 +73,10 @@ impl Coordinators {
         spawner: &Spawner,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let is_clustered = args.is_clustered();
-        let root = args.data_dir.as_ref().filter(|_| !is_clustered);
+        let data_dir = args.data_dir.as_ref().filter(|_| !is_clustered);
         let shared = groups::Shared {
             plugin: Plugin::open(
-                root.map(|root| root.join(TOPOLOGY_DESCRIPTIONS_DIR)),
+                data_dir.map(|data_dir| data_dir.join(TOPOLOGY_DESCRIPTIONS_DIR)),
                 args.stall_plugin,
             )?,
             config: configs::groups(args)?,
@@ -177,8 +177,7 @@ impl Coordinators {
     pub(crate) fn has_open_transaction(&self, topics: &Topics, transactional_id: &str) -> bool {
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
         let context = self.transactions.get(partition_of(transactional_id, partitions));
-        context
-            .is_ok_and(|context| context.inspect(|it| it.is_open(transactional_id)) == Some(true))
+        context.is_ok_and(|shard| shard.inspect(|it| it.is_ongoing(transactional_id)) == Some(true))
     }
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.
@@ -288,7 +287,7 @@ impl PendingReply {
             Self::Shard(mut receiver) if !receiver.is_empty() => {
                 Ok(receiver.try_recv().unwrap_or_else(|_| ErrorCode::NotCoordinator.into()))
             }
-            Self::Marker(commit) if !commit.is_pending() => Ok(ErrorCode::None.into()),
+            Self::Marker(acks) if !acks.is_pending() => Ok(ErrorCode::None.into()),
             pending => Err(pending),
         }
     }
@@ -297,7 +296,7 @@ impl PendingReply {
         match self {
             Self::Ready(reply) => reply,
             Self::Shard(receiver) => runtime::reply(receiver).await,
-            Self::Marker(commit) => commit.wait().await.err().unwrap_or(ErrorCode::None).into(),
+            Self::Marker(acks) => acks.wait().await.err().unwrap_or(ErrorCode::None).into(),
         }
     }
 }

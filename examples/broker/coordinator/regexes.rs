@@ -32,10 +32,10 @@ pub(super) fn resolve(
     let estimated_cost = names.len().saturating_mul(regexes.len());
     let matched = match block_if_large(estimated_cost, || match_names(regexes, &names)) {
         Ok(matched) => matched,
-        Err(matches) => {
+        Err(attempts) => {
             UNRESOLVED_REGEX_WARNING.warn(format_args!(
                 "group {group_id:?}: its {} regular expressions are not resolved, so their \
-                 subscribers get no new topics: that takes {matches} matches, and the limit is \
+                 subscribers get no new topics: that takes {attempts} matches, and the limit is \
                  {MAX_MATCH_ATTEMPTS}; subscribe by name, or start the expressions with a literal \
                  prefix",
                 regexes.len()
@@ -72,8 +72,8 @@ fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'
 mod tests {
     use super::match_names;
 
-    fn numbered_strings(count: usize, regex: fn(usize) -> String) -> Vec<Box<str>> {
-        (0..count).map(|number| regex(number).into()).collect()
+    fn numbered_strings(count: usize, to_string: fn(usize) -> String) -> Vec<Box<str>> {
+        (0..count).map(|number| to_string(number).into()).collect()
     }
 
     #[test]
@@ -96,11 +96,11 @@ mod tests {
     fn only_regexes_without_a_prefix_reach_the_limit() {
         let names = numbered_strings(10_000, |number| format!("topic-{number:05}"));
         let names: Vec<&str> = names.iter().map(|name| &**name).collect();
-        let one_each =
+        let with_prefix =
             match_names(&numbered_strings(1_100, |number| format!("topic-{number:05}")), &names);
-        assert!(one_each.unwrap().iter().eq(names[..1_100].chunks(1)));
-        let unanchored =
+        assert!(with_prefix.unwrap().iter().eq(names[..1_100].chunks(1)));
+        let without_prefix =
             match_names(&numbered_strings(1_100, |number| format!(".*{number}")), &names);
-        assert_eq!(unanchored, Err(11_000_000));
+        assert_eq!(without_prefix, Err(11_000_000));
     }
 }

@@ -42,7 +42,7 @@ impl TransactionShardState {
         self.shard.coordinator().stats()
     }
 
-    pub(super) fn is_open(&mut self, transactional_id: &str) -> bool {
+    pub(super) fn is_ongoing(&mut self, transactional_id: &str) -> bool {
         let entry = self.shard.coordinator().describe(transactional_id);
         entry.is_ok_and(|entry| entry.values.state == TransactionState::Ongoing)
     }

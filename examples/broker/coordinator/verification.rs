@@ -37,10 +37,10 @@ impl Coordinators {
         transactional_id: &str,
         admissions: &[&Admission],
     ) -> Vec<ErrorCode> {
-        let adds_partitions =
+        let is_add =
             |it: &&Admission| it.with_request(transactional_id, |_, verify_only| !verify_only);
         let (adds_partitions, deadline) =
-            (admissions.iter().any(adds_partitions), Instant::now() + RETRY_TIMEOUT);
+            (admissions.iter().any(is_add), Instant::now() + RETRY_TIMEOUT);
         loop {
             let codes = self.send_verifications(transactional_id, admissions).await;
             let is_concurrent = codes.contains(&ErrorCode::ConcurrentTransactions);

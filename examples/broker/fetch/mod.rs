@@ -110,7 +110,7 @@ impl FetchHandler<'_> {
         let (context, plan) = self.begin(version, sender, &request);
         drop(request);
         let (pass, reservation) = self.wait(&context, plan, &mut reader, deadline).await;
-        peer.response = Some(reservation);
+        peer.response_memory = Some(reservation);
         block_if_large(pass.results.len() * PARTITION_COST, || {
             self.finish(peer, version, context, pass)
         })
@@ -175,14 +175,14 @@ impl FetchHandler<'_> {
                 || pass.should_respond(context.partition_count());
             must_respond |= should_respond || is_interrupted || Instant::now() >= deadline;
             if must_respond {
-                let (bytes, responses) = (pass.max_response_bytes(), &self.network.responses);
+                let (bytes, pool) = (pass.max_response_bytes(), &self.network.responses);
                 let sufficient = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
-                if let Some(reservation) = sufficient.or_else(|| responses.try_reserve(bytes)) {
+                if let Some(reservation) = sufficient.or_else(|| pool.try_reserve(bytes)) {
                     return (pass, reservation);
                 }
                 // The records are re-read once memory is reserved for them.
                 drop((pass, plan));
-                reserved = Some(responses.reserve(bytes).await);
+                reserved = Some(pool.reserve(bytes).await);
                 plan = self.next_read_plan(context);
                 continue;
             }

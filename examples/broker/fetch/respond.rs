@@ -18,9 +18,9 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 impl FetchHandler<'_> {
     /// Builds the error response for a request that is rejected before it reaches the cache.
-    pub(super) fn reject(&self, peer: &ConnectionState, error: ErrorCode) -> FetchResponseParts {
+    pub(super) fn reject(&self, conn: &ConnectionState, error: ErrorCode) -> FetchResponseParts {
         self.stats.fetches.error.add(1);
-        peer.client.fetches.error.add(1);
+        conn.client.fetches.error.add(1);
         let response = FetchResponse::default().with_error_code(error.code());
         FetchResponseParts { response, records: Vec::new() }
     }
@@ -28,7 +28,7 @@ impl FetchHandler<'_> {
     /// Commits the results to the session, and builds the response.
     pub(super) fn finish(
         &self,
-        peer: &ConnectionState,
+        conn: &ConnectionState,
         version: i16,
         context: FetchContext,
         mut pass: ReadPass,
@@ -60,13 +60,13 @@ impl FetchHandler<'_> {
             }
         }
         let is_error = finished.error != ErrorCode::None;
-        for fetches in [&self.stats.fetches, &peer.client.fetches] {
+        for fetches in [&self.stats.fetches, &conn.client.fetches] {
             count_fetch(fetches, kind, is_error);
         }
         self.stats.partitions_returned.add(records.len());
-        peer.client.partitions_returned.add(records.len());
+        conn.client.partitions_returned.add(records.len());
         if kind == ContextKind::Full && finished.session_id != 0 {
-            count_new_session(&peer.client, version);
+            count_new_session(&conn.client, version);
         }
         FetchResponseParts { response: response.finish(), records }
     }

@@ -285,7 +285,7 @@ impl Batches {
         min_one_batch: bool,
     ) -> LogSlice {
         let first = self.index_of(offset);
-        let readable = self.index_of(until).max(first);
+        let readable_end = self.index_of(until).max(first);
         let limit = self.position(first).saturating_add(max_bytes);
         let within_limit = if self.end_position <= limit {
             self.len()
@@ -293,7 +293,7 @@ impl Batches {
             self.index.partition_point(|batch| batch.position <= limit).saturating_sub(1)
         };
         let minimum = if min_one_batch { first + 1 } else { first };
-        let last = within_limit.max(minimum).min(readable);
+        let end = within_limit.max(minimum).min(readable_end);
         // A reader keeps a chunk alive after the log has dropped it, so a slice that is less than
         // half of its chunk is copied.
         let copy_if_small = |(chunk, part): (&Chunk, Bytes)| {
@@ -301,11 +301,11 @@ impl Batches {
         };
         LogSlice {
             chunks: self
-                .chunks(self.position(first), self.position(last))
+                .chunks(self.position(first), self.position(end))
                 .map(copy_if_small)
                 .collect(),
-            size: self.position(last) - self.position(first),
-            end: if last > first { self.end_of(last - 1) } else { offset },
+            size: self.position(end) - self.position(first),
+            end: if end > first { self.end_of(end - 1) } else { offset },
         }
     }
 
@@ -372,8 +372,8 @@ impl Batches {
         let first = self.chunks.partition_point(|chunk| chunk.position + chunk.bytes.len() <= from);
         let chunks = self.chunks.range(first..).take_while(move |it| it.position.max(from) < until);
         chunks.map(move |chunk| {
-            let last = chunk.bytes.len().min(until - chunk.position);
-            (chunk, chunk.bytes.slice(from.saturating_sub(chunk.position)..last))
+            let end = chunk.bytes.len().min(until - chunk.position);
+            (chunk, chunk.bytes.slice(from.saturating_sub(chunk.position)..end))
         })
     }
 }

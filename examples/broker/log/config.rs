@@ -12,7 +12,7 @@ pub(crate) struct LogConfig {
     /// `retention.ms`, if there is a limit.
     pub(crate) retention_ms: Option<i64>,
     /// Whether `cleanup.policy` allows `DeleteRecords`.
-    pub(crate) may_delete: bool,
+    pub(crate) may_delete_records: bool,
     /// `segment.bytes`.
     pub(crate) segment_bytes: u64,
     /// `segment.ms`.
@@ -51,7 +51,7 @@ impl Default for LogConfig {
         Self {
             retention_bytes: None,
             retention_ms: None,
-            may_delete: true,
+            may_delete_records: true,
             segment_bytes: 1 << 20,
             segment_ms: i64::MAX,
             compaction: None,

@@ -39,7 +39,8 @@ impl EpochCheckpoint {
     /// Adds the epoch of a batch read during recovery, if the file lacks it.
     pub(super) fn recover(&mut self, header: &BatchHeader) {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
-            let _negative = self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+            let _negative_epoch_or_offset =
+                self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         }
     }
 

@@ -68,15 +68,15 @@ impl Files {
 
     /// Repairs the files `start` and `cleaned`, if a power failure has left them empty or zeroed.
     pub(super) fn repair_unflushed(&self) -> io::Result<()> {
-        let is_lost = |name| -> io::Result<_> {
+        let is_zeroed = |name| -> io::Result<_> {
             Ok(disk::read(&self.path_of(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
         };
-        if is_lost(START)? {
+        if is_zeroed(START)? {
             // Two `.start` markers mean that `DeleteRecords` did not complete, so use the lower.
             let start = offsets(&self.names()?, START).min().unwrap_or(0);
             disk::replace(&self.path_of(START), start.to_string().as_bytes())?;
         }
-        if is_lost(CLEANED)? {
+        if is_zeroed(CLEANED)? {
             // If the replacement has already deleted a segment, the log ends there.
             disk::remove(&self.path_of(CLEANED))?;
         }
@@ -136,7 +136,7 @@ impl Files {
     pub(super) fn delete(&self, segment: i64) -> io::Result<()> {
         [EXISTS_EXTENSION, TXN_INDEX_EXTENSION, LOG_EXTENSION]
             .into_iter()
-            .try_for_each(|kind| disk::remove(&self.path(segment, kind)))
+            .try_for_each(|extension| disk::remove(&self.path(segment, extension)))
     }
 
     pub(super) fn snapshot(&self, offset: i64) -> PathBuf {
@@ -151,7 +151,7 @@ impl Files {
     }
 
     /// Stores the log start offset. At every step a `.start` marker matches the file `start`.
-    pub(super) fn write_start(&self, start: i64) -> io::Result<()> {
+    pub(super) fn write_start_offset(&self, start: i64) -> io::Result<()> {
         let names = self.names()?;
         let old = self.read_start(&names)?.unwrap_or(0);
         self.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {

@@ -36,7 +36,7 @@ impl Log {
         leader_high_watermark: i64,
         now: Timestamp,
     ) -> UpdatedLog {
-        self.limit_producers();
+        self.update_producer_limit();
         let Self { state, local } = self;
         let is_truncation = matches!(update.operation(), LogOperation::Truncate { .. });
         let mut storage = LocalLogStorage {
@@ -70,7 +70,7 @@ impl<'a> LocalLogStorage<'a> {
     }
 
     /// Returns the counts of loaded snapshots and replayed batches.
-    pub(super) fn recovered(&self) -> RecoveryStats {
+    pub(super) fn recovery_stats(&self) -> RecoveryStats {
         let snapshots_loaded = usize::from(self.loaded_snapshot_offset.is_some());
         RecoveryStats {
             batches_replayed: self.batches_replayed,
@@ -143,7 +143,7 @@ impl LocalLog {
             return self.truncate_fully(end_offset, now);
         }
         self.begin_truncation(end)?;
-        while let Some(last) = self.segments.last().filter(|last| *last > segment) {
+        while let Some(last) = self.segments.active_base().filter(|last| *last > segment) {
             self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
             self.batches.truncate(last);
             self.segments.remove_last();
@@ -156,7 +156,7 @@ impl LocalLog {
         }
         self.batches.truncate(end);
         self.segments.set_active_bytes(len);
-        (self.first_dirty_offset, self.is_truncating) =
+        (self.first_dirty_offset, self.is_half_truncated) =
             (self.first_dirty_offset.min(segment), false);
         self.epochs.trim(self.start(), end);
         // On failure the checkpoint is written before the next batch.
@@ -167,19 +167,19 @@ impl LocalLog {
     /// Removes all batches. The log then starts at this offset.
     pub(super) fn truncate_fully(&mut self, start_offset: i64, now: Timestamp) -> io::Result<()> {
         self.begin_truncation(-1)?;
-        while let Some(last) = self.segments.last() {
+        while let Some(last) = self.segments.active_base() {
             self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
             self.segments.remove_last();
         }
         self.batches.reset(start_offset);
-        (self.first_dirty_offset, self.stored_start) = (start_offset, start_offset);
+        (self.first_dirty_offset, self.stored_start_offset) = (start_offset, start_offset);
         self.epochs.clear();
         if let Some(files) = &self.files {
             files.create(start_offset, Priority::Cleanup)?;
-            files.write_start(start_offset)?;
+            files.write_start_offset(start_offset)?;
         }
         self.begin_segment(start_offset, now);
-        self.is_truncating = false;
+        self.is_half_truncated = false;
         // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Cleanup);
         Ok(())
@@ -194,7 +194,7 @@ impl LocalLog {
             replacement::finish(files)?;
         }
         self.delete_snapshots(|offset| offset > end)?;
-        (self.unindexed_marker, self.is_truncating) = (None, true);
+        (self.unindexed_marker, self.is_half_truncated) = (None, true);
         Ok(())
     }
 }

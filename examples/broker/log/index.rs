@@ -27,14 +27,14 @@ pub(super) fn encode<'a>(entries: impl IntoIterator<Item = &'a AbortedTransactio
 impl LocalLog {
     /// Adds the transaction that the last batch has aborted, if any, to the active segment's index.
     pub(super) fn index_last_batch(&mut self, state: &PartitionLog) {
-        let Some(marker) = self.unindexed_marker.take() else { return };
-        let Some(aborted) = state.transaction_index(marker..marker + 1).next() else { return };
-        let len = self.segments.increment_aborted() * ENTRY_BYTES;
-        if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
+        let Some(offset) = self.unindexed_marker.take() else { return };
+        let Some(aborted) = state.transaction_index(offset..offset + 1).next() else { return };
+        let position = self.segments.count_txn_index_entry() * ENTRY_BYTES;
+        if let (Some(files), Some(segment)) = (&self.files, self.segments.active_base()) {
             // After a failure the file stays incomplete until recovery rebuilds it.
             let _ = disk::append(
                 &files.path(segment, TXN_INDEX_EXTENSION),
-                len as u64,
+                position as u64,
                 &encode([aborted]),
             );
         }
@@ -42,9 +42,9 @@ impl LocalLog {
 
     /// Rewrites the active segment's transaction index after a truncation.
     pub(super) fn rewrite_active_index(&mut self, state: &PartitionLog) {
-        let Some(segment) = self.segments.last() else { return };
+        let Some(segment) = self.segments.active_base() else { return };
         let entries = state.transaction_index(segment..i64::MAX);
-        self.segments.set_aborted(entries.len());
+        self.segments.set_txn_index_entries(entries.len());
         if let Some(path) =
             self.files.as_ref().map(|files| files.path(segment, TXN_INDEX_EXTENSION))
         {

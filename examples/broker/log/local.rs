@@ -27,7 +27,7 @@ pub(super) struct LocalLog {
     pub(super) files: Option<Files>,
     pub(super) epochs: EpochCheckpoint,
     /// The persisted log start offset: records below it are deleted or skipped by recovery.
-    pub(super) stored_start: i64,
+    pub(super) stored_start_offset: i64,
     /// The offsets of the producer snapshots.
     pub(super) snapshots: BTreeSet<i64>,
     pub(super) batches_since_snapshot: usize,
@@ -38,7 +38,7 @@ pub(super) struct LocalLog {
     /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
     /// Whether a truncation has failed halfway. Nothing is appended until a truncation succeeds.
-    pub(super) is_truncating: bool,
+    pub(super) is_half_truncated: bool,
     pub(super) is_closed: bool,
 }
 
@@ -54,13 +54,13 @@ impl LocalLog {
             dirty_appends: DirtyAppends::default(),
             files: None,
             epochs: EpochCheckpoint::default(),
-            stored_start: start_offset,
+            stored_start_offset: start_offset,
             snapshots: BTreeSet::new(),
             batches_since_snapshot: 0,
             unindexed_marker: None,
             first_dirty_offset: start_offset,
             compacting_until: None,
-            is_truncating: false,
+            is_half_truncated: false,
             is_closed: false,
         }
     }
@@ -87,11 +87,11 @@ impl LocalLog {
         if self.is_closed {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if self.is_truncating {
+        if self.is_half_truncated {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.index_last_batch(state);
-        let priority = self.priority(&bytes, header, state).unwrap_or(priority);
+        let priority = self.reserved_space_priority(&bytes, header, state).unwrap_or(priority);
         self.check_space(bytes.len(), priority, state)?;
         self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
         self.segments.record_append(bytes.len(), now);
@@ -104,7 +104,7 @@ impl LocalLog {
 
     /// Returns the priority with which a marker or a coordinator's tombstones may use reserved
     /// space when storage is full; `None` for other batches.
-    fn priority(
+    fn reserved_space_priority(
         &self,
         bytes: &[u8],
         header: &BatchHeader,
@@ -112,8 +112,8 @@ impl LocalLog {
     ) -> Option<Priority> {
         if header.is_control {
             let producer = state.producers().producer(header.producer_id);
-            let is_open = producer.and_then(ProducerEntry::current_transaction).is_some();
-            return Some(if is_open { Priority::Cleanup } else { Priority::FencingMarker });
+            let is_in_txn = producer.and_then(ProducerEntry::current_transaction).is_some();
+            return Some(if is_in_txn { Priority::Cleanup } else { Priority::FencingMarker });
         }
         if !self.resources.is_internal {
             return None;
@@ -137,7 +137,7 @@ impl LocalLog {
         }
         self.take_periodic_snapshot(state);
         self.store_epoch(header, priority)?;
-        match (&self.files, self.segments.last()) {
+        match (&self.files, self.segments.active_base()) {
             (Some(files), Some(segment)) => {
                 files.append(segment, self.segments.active_bytes(), bytes, priority)
             }
@@ -147,11 +147,11 @@ impl LocalLog {
 
     /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`.
     fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
-        let Some(segment) = self.segments.last() else { return true };
-        let is_large = self.segments.active_bytes() + bytes as u64 > self.segment_bytes() as u64;
+        let Some(segment) = self.segments.active_base() else { return true };
+        let is_full = self.segments.active_bytes() + bytes as u64 > self.segment_bytes() as u64;
         let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
-        let span = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
-        is_large || span > self.config.segment_ms
+        let age = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
+        is_full || age > self.config.segment_ms
     }
 
     /// Rolls a new segment and takes a producer snapshot, unless the active segment is empty.
@@ -162,7 +162,7 @@ impl LocalLog {
         now: Timestamp,
     ) -> io::Result<()> {
         let end = self.end();
-        if self.segments.last() == Some(end) {
+        if self.segments.active_base() == Some(end) {
             return Ok(());
         }
         if let Some(files) = &self.files {

@@ -23,9 +23,9 @@ const PRODUCER_BYTES: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct LogManager {
-    producers: ProducerConfig,
-    /// The resources that the logs of client topics share. Each internal topic has its own.
-    pub(crate) client_resources: Arc<LogResources>,
+    producer_config: ProducerConfig,
+    /// The resources that the logs of user topics share. Each internal topic has its own.
+    pub(crate) user_topic_resources: Arc<LogResources>,
     group_resources: Arc<LogResources>,
     transaction_resources: Arc<LogResources>,
     store: Option<Arc<Store>>,
@@ -37,14 +37,14 @@ pub(crate) struct LogManager {
 #[derive(Debug)]
 pub(crate) enum UnopenedLog {
     /// Boxed, so that its memory is freed as soon as the log is opened.
-    InFiles(Box<VerifiedLog>),
+    OnDisk(Box<VerifiedLog>),
     InMemory(TopicPartition, LogContext),
 }
 
 impl UnopenedLog {
     pub(crate) fn open(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
         match self {
-            Self::InFiles(verified) => verified.recover(now),
+            Self::OnDisk(verified) => verified.recover(now),
             Self::InMemory(partition, context) => {
                 Ok((Log::new(partition, &context), RecoveryStats::default()))
             }
@@ -58,17 +58,17 @@ impl LogManager {
         limits: &Limits,
         store: Option<Arc<Store>>,
         is_replicated: bool,
-        producers: ProducerConfig,
+        producer_config: ProducerConfig,
     ) -> Self {
         // One partition takes at most half of the memory for producers.
         let producers_max =
             u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
-        let client_resources = Arc::new(LogResources {
+        let user_topic_resources = Arc::new(LogResources {
             records: Arc::new(Budget::new(limits.records)),
             producers: Arc::new(Budget::new(limits.producers)),
             producers_max: producers_max.min(MAX_PRODUCERS),
             compaction_bytes: limits.compaction,
-            codec_bytes: limits.codec,
+            decompression_bytes: limits.decompression,
             reserve: store.as_ref().map(|store| Arc::clone(&store.reserve)).unwrap_or_default(),
             _store: store.clone(),
             is_internal: false,
@@ -79,17 +79,17 @@ impl LogManager {
             Arc::new(LogResources {
                 records,
                 is_internal: true,
-                ..LogResources::clone(&client_resources)
+                ..LogResources::clone(&user_topic_resources)
             })
         };
         // Producers expire by append time, not by record timestamp, which the client chooses. With
         // old timestamps a producer would expire early, and its retries would be stored as new
         // batches.
         Self {
-            producers: producers.with_expiry_time(ExpiryTime::Append),
+            producer_config: producer_config.with_expiry_time(ExpiryTime::Append),
             group_resources: internal(limits.group_log),
             transaction_resources: internal(limits.transaction_log),
-            client_resources,
+            user_topic_resources,
             store,
             checkpoint_failed: Mutex::new(false),
         }
@@ -108,25 +108,26 @@ impl LogManager {
         let resources = Arc::clone(match topic.as_str() {
             OFFSETS_TOPIC => &self.group_resources,
             TRANSACTION_STATE_TOPIC => &self.transaction_resources,
-            _ => &self.client_resources,
+            _ => &self.user_topic_resources,
         });
         let context = LogContext {
             config: config.clone(),
             resources,
-            producers: self.producers.clone(),
+            producers: self.producer_config.clone(),
             had_unclean_shutdown,
         };
         let partition = TopicPartition::new(topic.clone(), id.partition);
         let Some(store) = &self.store else { return Ok(UnopenedLog::InMemory(partition, context)) };
         // On a single node every stored record is committed.
-        let default_high_watermark = if self.client_resources.is_replicated { 0 } else { i64::MAX };
+        let default_high_watermark =
+            if self.user_topic_resources.is_replicated { 0 } else { i64::MAX };
         let high_watermark =
             high_watermarks.get(&partition).copied().unwrap_or(default_high_watermark);
         let directory = store.log_directory(id);
         match Log::verify(partition, &context, directory.clone(), high_watermark) {
-            Ok(verified) => Ok(UnopenedLog::InFiles(Box::new(verified))),
+            Ok(verified) => Ok(UnopenedLog::OnDisk(Box::new(verified))),
             Err(error)
-                if self.client_resources.is_replicated
+                if self.user_topic_resources.is_replicated
                     && error.kind() == ErrorKind::InvalidData =>
             {
                 let message = format!(
@@ -142,7 +143,7 @@ impl LogManager {
 
     /// The store, if this broker checkpoints high watermarks, which it does only in a cluster.
     fn checkpoint_store(&self) -> Option<&Store> {
-        self.store.as_deref().filter(|_| self.client_resources.is_replicated)
+        self.store.as_deref().filter(|_| self.user_topic_resources.is_replicated)
     }
 
     /// The high watermarks as of the last [checkpoint](Self::checkpoint).

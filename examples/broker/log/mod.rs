@@ -56,7 +56,7 @@ impl Log {
     pub(crate) fn new(partition: TopicPartition, context: &LogContext) -> Self {
         let state = PartitionLog::new(partition, context.producers.clone());
         let mut log = Self { state, local: LocalLog::new(context, 0) };
-        log.limit_producers();
+        log.update_producer_limit();
         log
     }
 
@@ -68,7 +68,7 @@ impl Log {
         now: Timestamp,
         write: impl FnOnce(&mut PartitionLog, StoreBatch<'_>) -> T,
     ) -> T {
-        self.limit_producers();
+        self.update_producer_limit();
         let Self { state, local } = self;
         let written = write(state, &mut |batch| {
             let bytes = batch.parts().concat().into();

@@ -143,7 +143,7 @@ impl VerifiedLog {
         let local = &mut self.log.local;
         local.begin_segment(base, modified);
         let mut file = BufReader::new(file.take(metadata.len()));
-        let (mut first_gap, mut first_other_epoch) = (None, None);
+        let (mut first_gap, mut first_unknown_epoch) = (None, None);
         loop {
             let (position, end) = (local.segments.active_bytes(), local.end());
             let mut bytes = read_batch(&mut file)?;
@@ -182,7 +182,7 @@ impl VerifiedLog {
             }
             if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH
             {
-                first_other_epoch.get_or_insert(position);
+                first_unknown_epoch.get_or_insert(position);
                 header.partition_leader_epoch = SINGLE_NODE_EPOCH;
                 batch_fields::LEADER_EPOCH.set(&mut bytes, SINGLE_NODE_EPOCH.to_be_bytes());
             }
@@ -194,7 +194,7 @@ impl VerifiedLog {
             let start = self.start.max(retained.unwrap_or(0).min(self.high_watermark));
             local.batches.advance_start_offset(start.min(local.end()));
         }
-        if let Some(position) = first_other_epoch {
+        if let Some(position) = first_unknown_epoch {
             let path = path.display();
             warn!("{path}: byte {position}: an unknown leader epoch is ignored");
         }
@@ -223,7 +223,7 @@ impl VerifiedLog {
         if self.start > local.end() {
             return Err(self.files.start_beyond_end_error(local.end()));
         }
-        if let (None, Some(offset)) = (local.segments.last(), self.snapshots.first()) {
+        if let (None, Some(offset)) = (local.segments.active_base(), self.snapshots.first()) {
             return Err(corrupt_file_error(
                 &self.files.snapshot(*offset),
                 "all segments are missing",
@@ -239,9 +239,10 @@ impl VerifiedLog {
         let Self { mut log, files, start, high_watermark, snapshots, aborted, .. } = self;
         let local = &mut log.local;
         local.snapshots.extend(usable_snapshots(&files, snapshots, local)?);
-        (local.files, local.stored_start) = (Some(files), start);
-        let active = local.segments.last().unwrap_or(0);
-        local.segments.set_aborted(aborted.iter().filter(|it| it.last_offset >= active).count());
+        (local.files, local.stored_start_offset) = (Some(files), start);
+        let active = local.segments.active_base().unwrap_or(0);
+        let index_entries = aborted.iter().filter(|it| it.last_offset >= active).count();
+        local.segments.set_txn_index_entries(index_entries);
         if start > local.end() {
             local.truncate_fully(start, now)?;
         }
@@ -256,20 +257,20 @@ impl VerifiedLog {
 
         let mut storage = LocalLogStorage::new(local, aborted, now);
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
-        let recovered = RecoveryStats { truncated_bytes, ..storage.recovered() };
+        let stats = RecoveryStats { truncated_bytes, ..storage.recovery_stats() };
         replayed.map_err(|error| log.corruption_error_at(start, error))?;
         // Stray snapshots are deleted only now: after a crash during a roll, a stray snapshot may
         // hold the only state of a producer whose records were deleted.
         log.local.snapshot_and_prune(&log.state);
         log.update_usage();
-        Ok((log, recovered))
+        Ok((log, stats))
     }
 
     /// Truncates segments, and quarantines those after a lost record. Returns the bytes truncated.
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
-        if local.segments.last().is_some() || local.resources.is_replicated {
-            files.clean_up(local.segments.bases())?;
+        if local.segments.active_base().is_some() || local.resources.is_replicated {
+            files.clean_up(local.segments.base_offsets())?;
         }
         for segment in &self.segments_after_loss {
             let (path, end) = (files.path(*segment, LOG_EXTENSION), local.end());
@@ -293,9 +294,9 @@ impl VerifiedLog {
     /// Makes each transaction index match its segment.
     fn rebuild_indexes(&self) -> io::Result<()> {
         let local = &self.log.local;
-        let ends = local.segments.bases().iter().skip(1).copied().chain([i64::MAX]);
+        let ends = local.segments.base_offsets().iter().skip(1).copied().chain([i64::MAX]);
         let mut aborted = self.aborted.as_slice();
-        for (&base, end) in local.segments.bases().iter().zip(ends) {
+        for (&base, end) in local.segments.base_offsets().iter().zip(ends) {
             let (entries, later) =
                 aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;
@@ -307,8 +308,8 @@ impl VerifiedLog {
             }
             // After a crash the file lacks trailing entries, and after a lost tail it has extra
             // entries. If records were deleted, the entries may differ.
-            let is_of_lost_tail = local.resources.is_replicated && found.starts_with(&expected);
-            if self.has_all_records && !expected.starts_with(&found) && !is_of_lost_tail {
+            let has_lost_tail = local.resources.is_replicated && found.starts_with(&expected);
+            if self.has_all_records && !expected.starts_with(&found) && !has_lost_tail {
                 quarantine(&path, "it does not match its segment")?;
             }
             // On a full disk the index file stays unchanged until the next startup.

@@ -31,17 +31,17 @@ pub(super) fn replace(
     let index = index::encode(aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * DISK_BLOCK_BYTES;
-    let listed = files.reserve.write(Priority::Cleanup, bytes, || {
-        disk::write(&cleaned(files, first, LOG_EXTENSION), batches)?;
-        disk::write(&cleaned(files, first, TXN_INDEX_EXTENSION), &[&index])?;
+    let committed = files.reserve.write(Priority::Cleanup, bytes, || {
+        disk::write(&cleaned_path(files, first, LOG_EXTENSION), batches)?;
+        disk::write(&cleaned_path(files, first, TXN_INDEX_EXTENSION), &[&index])?;
         disk::replace(&files.path_of(CLEANED), list.as_bytes())
     });
     // A failure of the remaining renames and deletions does not change the result.
     let _ = finish(files);
-    listed
+    committed
 }
 
-fn cleaned(files: &Files, segment: i64, extension: &str) -> PathBuf {
+fn cleaned_path(files: &Files, segment: i64, extension: &str) -> PathBuf {
     with_suffix(&files.path(segment, extension), CLEANED)
 }
 
@@ -79,7 +79,7 @@ pub(super) fn apply_to_listing(
             ));
         }
         segments.retain(|base, _| !others.contains(base));
-        let new = cleaned(files, first, LOG_EXTENSION);
+        let new = cleaned_path(files, first, LOG_EXTENSION);
         if new.try_exists()? {
             segments.insert(first, new);
         }
@@ -94,12 +94,12 @@ pub(super) fn finish(files: &Files) -> io::Result<()> {
         for (first, others) in list {
             others.into_iter().try_for_each(|segment| files.delete(segment))?;
             for extension in [TXN_INDEX_EXTENSION, LOG_EXTENSION] {
-                let new = cleaned(files, first, extension);
+                let new = cleaned_path(files, first, extension);
                 disk::if_found(disk::rename(&new, &files.path(first, extension)))?;
             }
         }
         disk::remove(&files.path_of(CLEANED))?;
     }
-    let mut left = files.names()?.into_iter().filter(|name| name.ends_with(CLEANED));
-    left.try_for_each(|name| disk::remove(&files.path_of(&name)))
+    let mut leftovers = files.names()?.into_iter().filter(|name| name.ends_with(CLEANED));
+    leftovers.try_for_each(|name| disk::remove(&files.path_of(&name)))
 }

@@ -14,17 +14,17 @@ const NO_TIMESTAMP: i64 = -1;
 
 impl Log {
     /// The log start offset that `retention.bytes` requires, if the offset has to advance.
-    pub(crate) fn start_by_size(&self) -> Option<i64> {
+    pub(crate) fn start_offset_by_size(&self) -> Option<i64> {
         let start = self.local.batches.start_for_size(self.local.config.retention_bytes?);
         Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
     /// The log start offset that `retention.bytes` and `retention.ms` require, if the offset has to
     /// advance.
-    pub(crate) fn start_by_retention(&mut self, now: Timestamp) -> Option<i64> {
-        let by_size = self.start_by_size();
+    pub(crate) fn start_offset_by_retention(&mut self, now: Timestamp) -> Option<i64> {
+        let by_size = self.start_offset_by_size();
         let from = by_size.unwrap_or_else(|| self.local.start());
-        let by_age = self.expired_until(from, now);
+        let by_age = self.end_of_expired_segments(from, now);
         if by_age == from {
             return by_size;
         }
@@ -34,18 +34,18 @@ impl Log {
     }
 
     /// The end of the committed segments, from `start` on, whose records have all expired.
-    fn expired_until(&self, mut start: i64, now: Timestamp) -> i64 {
+    fn end_of_expired_segments(&self, mut start: i64, now: Timestamp) -> i64 {
         let local = &self.local;
         let Some(retention_ms) = local.config.retention_ms else { return start };
-        let oldest = now.as_millis().saturating_sub(retention_ms);
-        let ends = local.segments.bases().iter().skip(1).copied().chain([local.end()]);
-        for (end, modified) in ends.zip(local.segments.modified()) {
-            let largest = match local.batches.max_timestamp_within(start..end) {
+        let cutoff_ms = now.as_millis().saturating_sub(retention_ms);
+        let ends = local.segments.base_offsets().iter().skip(1).copied().chain([local.end()]);
+        for (end, last_modified) in ends.zip(local.segments.modified()) {
+            let max_timestamp = match local.batches.max_timestamp_within(start..end) {
                 // As in Kafka, records without timestamps are as old as their file.
-                NO_TIMESTAMP => modified.as_millis(),
-                largest => largest,
+                NO_TIMESTAMP => last_modified.as_millis(),
+                max_timestamp => max_timestamp,
             };
-            if largest >= oldest || end > self.state.high_watermark() {
+            if max_timestamp >= cutoff_ms || end > self.state.high_watermark() {
                 break;
             }
             start = start.max(end);
@@ -55,22 +55,22 @@ impl Log {
 
     /// Whether `cleanup.policy` allows `DeleteRecords`.
     pub(crate) const fn may_delete_records(&self) -> bool {
-        self.local.config.may_delete
+        self.local.config.may_delete_records
     }
 
     /// Persists a log start offset that retention would not recompute after a restart.
-    pub(crate) fn store_start(&mut self, offset: i64) -> Result<(), ErrorCode> {
+    pub(crate) fn persist_start_offset(&mut self, offset: i64) -> Result<(), ErrorCode> {
         let local = &mut self.local;
         let offset = offset.min(local.end());
         // Retention may have advanced the in-memory start offset past `offset` but failed to delete
         // the files.
-        if offset <= local.stored_start {
+        if offset <= local.stored_start_offset {
             return Ok(());
         }
         local.snapshot_and_prune(&self.state);
-        let stored = local.files.as_ref().map_or(Ok(()), |files| files.write_start(offset));
+        let stored = local.files.as_ref().map_or(Ok(()), |files| files.write_start_offset(offset));
         stored.map_err(|error| storage_error(&error))?;
-        local.stored_start = offset;
+        local.stored_start_offset = offset;
         Ok(())
     }
 

@@ -12,7 +12,8 @@ pub(crate) struct TimestampSearch {
     batches: Vec<Bytes>,
     log_start_offset: i64,
     timestamp: i64,
-    codec_bytes: usize,
+    /// The memory limit for decompressing a batch.
+    decompression_bytes: usize,
 }
 
 impl Log {
@@ -26,7 +27,7 @@ impl Log {
             batches: indexes.filter_map(|index| batches.get(index)).collect(),
             log_start_offset: self.state.start_offset(),
             timestamp,
-            codec_bytes: self.local.resources.codec_bytes,
+            decompression_bytes: self.local.resources.decompression_bytes,
         }
     }
 
@@ -41,7 +42,8 @@ impl TimestampSearch {
     pub(crate) fn run(&self) -> Option<(i64, OffsetAndEpoch)> {
         self.batches.iter().find_map(|batch| {
             let batch = RecordBatch::read(batch).ok()?;
-            let (header, mut records) = (batch.header(), Records::of(&batch, self.codec_bytes));
+            let (header, mut records) =
+                (batch.header(), Records::of(&batch, self.decompression_bytes));
             loop {
                 let record = records.next_summary().ok()??;
                 let offset = header.base_offset.saturating_add(record.offset_delta.into());

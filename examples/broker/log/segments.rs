@@ -14,16 +14,16 @@ pub(super) struct Segments {
     /// The valid size of each segment, in bytes.
     bytes: Vec<u64>,
     /// The number of entries in the active segment's transaction index.
-    active_aborted: usize,
+    txn_index_entries: usize,
 }
 
 impl Segments {
-    pub(super) fn bases(&self) -> &[i64] {
+    pub(super) fn base_offsets(&self) -> &[i64] {
         &self.bases
     }
 
     /// The base offset of the active segment.
-    pub(super) fn last(&self) -> Option<i64> {
+    pub(super) fn active_base(&self) -> Option<i64> {
         self.bases.last().copied()
     }
 
@@ -46,7 +46,7 @@ impl Segments {
         self.bases.push(base);
         self.modified.push(now);
         self.bytes.push(0);
-        self.active_aborted = 0;
+        self.txn_index_entries = 0;
     }
 
     /// Records an append to the active segment.
@@ -58,13 +58,13 @@ impl Segments {
     }
 
     /// Counts an aborted transaction in the active segment. Returns the previous count.
-    pub(super) const fn increment_aborted(&mut self) -> usize {
-        self.active_aborted += 1;
-        self.active_aborted - 1
+    pub(super) const fn count_txn_index_entry(&mut self) -> usize {
+        self.txn_index_entries += 1;
+        self.txn_index_entries - 1
     }
 
-    pub(super) const fn set_aborted(&mut self, entries: usize) {
-        self.active_aborted = entries;
+    pub(super) const fn set_txn_index_entries(&mut self, entries: usize) {
+        self.txn_index_entries = entries;
     }
 
     /// The base offset of the first segment, if it is inactive and entirely below `offset`.

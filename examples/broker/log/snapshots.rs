@@ -39,13 +39,13 @@ impl LocalLog {
         self.take_snapshot(state);
         let latest = self.snapshots.last().copied();
         let committed = self.snapshots.range(..=state.high_watermark()).next_back().copied();
-        let is_stray = |offset: &i64| {
-            self.segments.bases().binary_search(offset).is_err()
+        let is_obsolete = |offset: &i64| {
+            self.segments.base_offsets().binary_search(offset).is_err()
                 && ![latest, committed].contains(&Some(*offset))
         };
-        let stray: Vec<_> = self.snapshots.iter().copied().filter(is_stray).collect();
+        let obsolete: Vec<_> = self.snapshots.iter().copied().filter(is_obsolete).collect();
         // A failed deletion is retried with the next snapshot.
-        let _ = self.delete_snapshots(|offset| stray.contains(&offset));
+        let _ = self.delete_snapshots(|offset| obsolete.contains(&offset));
     }
 
     pub(super) fn delete_snapshots(&mut self, is_deleted: impl Fn(i64) -> bool) -> io::Result<()> {
@@ -73,23 +73,23 @@ impl LocalLog {
     }
 
     /// The offset from which the log has the last five batches of every producer that has written
-    /// at or after `tail`.
-    fn retry_window_start(&self, tail: i64) -> i64 {
+    /// at or after `recent_offset`.
+    fn retry_window_start(&self, recent_offset: i64) -> i64 {
         let mut batches_missing: HashMap<i64, usize> = HashMap::new();
         let mut incomplete_windows = 0;
-        let mut start = tail;
+        let mut start = recent_offset;
         for index in (0..self.batches.len()).rev() {
             let Some(bytes) = self.batches.get(index) else { break };
             let Ok(batch) = RecordBatch::read(&bytes) else { break };
             let header = batch.header();
             let base = header.base_offset;
-            if base < tail && incomplete_windows == 0 {
+            if base < recent_offset && incomplete_windows == 0 {
                 break;
             }
             if header.producer_id < 0 || header.is_control {
                 continue;
             }
-            if base >= tail {
+            if base >= recent_offset {
                 batches_missing.entry(header.producer_id).or_insert_with(|| {
                     incomplete_windows += 1;
                     WINDOW

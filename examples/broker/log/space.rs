@@ -39,7 +39,7 @@ pub(crate) struct LogResources {
     /// The memory for a compaction's offset map. No segment of a compacted log is larger.
     pub(crate) compaction_bytes: usize,
     /// The memory limit of [`crate::records::compression`].
-    pub(crate) codec_bytes: usize,
+    pub(crate) decompression_bytes: usize,
     pub(crate) reserve: Arc<Reserve>,
     /// Keeps the data directory locked as long as a log can write to it.
     pub(crate) _store: Option<Arc<Store>>,
@@ -57,7 +57,7 @@ impl Default for LogResources {
             producers: Arc::new(Budget::new(usize::MAX)),
             producers_max: u32::MAX,
             compaction_bytes: usize::MAX,
-            codec_bytes: usize::MAX,
+            decompression_bytes: usize::MAX,
             reserve: Arc::default(),
             _store: None,
             is_internal: false,
@@ -69,6 +69,7 @@ impl Default for LogResources {
 /// A log's memory use in addition to its batches, and its share of the disk reserve.
 #[derive(Debug)]
 pub(super) struct ResourceUsage {
+    /// The memory of the aborted transaction index.
     aborted: Allocation,
     producers: Allocation,
     reserve: Allocation,
@@ -92,7 +93,7 @@ pub(super) struct DirtyAppends {
     has_cleanup: bool,
     /// The size of the largest batch that was stored or rejected, capped at a quarter of the memory
     /// budget for records.
-    batch_bytes: usize,
+    largest_batch_bytes: usize,
 }
 
 impl DirtyAppends {
@@ -107,8 +108,8 @@ impl Log {
     pub(super) fn update_usage(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         // The transaction index's capacity may be twice its length.
-        let aborted = 2 * self.state.transaction_index(0..i64::MAX).len();
-        local.usage.aborted.set(aborted * size_of::<AbortedTransaction>());
+        let index_capacity = 2 * self.state.transaction_index(0..i64::MAX).len();
+        local.usage.aborted.set(index_capacity * size_of::<AbortedTransaction>());
         local.usage.producers.set(producers.stats().bytes);
         if local.files.is_none() {
             return local.usage.reserve.set(0);
@@ -119,21 +120,25 @@ impl Log {
             Some(_) => size.min(local.segment_bytes()),
             None => 0,
         };
-        let open = producers.first_undecided_offset();
-        let for_markers =
-            open.map_or(0, |_| DISK_BLOCK_BYTES + producers.producer_count() * MARKER_BYTES);
-        let for_deletion = if local.config.may_delete && size > 0 { DELETION_BYTES } else { 0 };
+        let first_undecided = producers.first_undecided_offset();
+        let for_markers = first_undecided
+            .map_or(0, |_| DISK_BLOCK_BYTES + producers.producer_count() * MARKER_BYTES);
+        let for_deletion =
+            if local.config.may_delete_records && size > 0 { DELETION_BYTES } else { 0 };
         local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
 
     /// Updates the limit on the producer count. While the producer memory is used up, a new
     /// producer evicts the producer that has been idle longest.
-    pub(super) fn limit_producers(&mut self) {
+    pub(super) fn update_producer_limit(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         let is_full = local.resources.producers.available() == 0;
-        let kept = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
-        let max =
-            kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.resources.producers_max);
+        let max_when_full = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
+        let max = max_when_full
+            .ok()
+            .filter(|_| is_full)
+            .unwrap_or(u32::MAX)
+            .min(local.resources.producers_max);
         if max != local.usage.producers_max
             && let Ok(config) = producers.config().clone().with_producers_max(max)
         {
@@ -144,7 +149,7 @@ impl Log {
 
     /// Whether a coordinator's log has space for its largest batch so far plus `margin` bytes.
     pub(crate) fn has_capacity(&self, margin: usize) -> bool {
-        let bytes = self.local.dirty_appends.batch_bytes + margin;
+        let bytes = self.local.dirty_appends.largest_batch_bytes + margin;
         self.local.has_memory(bytes, Priority::Normal) && self.local.ensure_reserve(bytes).is_ok()
     }
 
@@ -179,8 +184,8 @@ impl LocalLog {
         priority: Priority,
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
-        self.dirty_appends.batch_bytes =
-            self.dirty_appends.batch_bytes.max(bytes.min(self.resources.records.max() / 4));
+        self.dirty_appends.largest_batch_bytes =
+            self.dirty_appends.largest_batch_bytes.max(bytes.min(self.resources.records.max() / 4));
         if !self.has_memory(bytes, priority) {
             self.warn_of_full_memory(state);
             return Err(ErrorCode::KafkaStorageError);
@@ -210,8 +215,8 @@ impl LocalLog {
         if is_exempt || used <= max - max / 4 {
             return Ok(());
         }
-        let missing = self.estimate_lag_bytes(bytes, header, leader_high_watermark);
-        if used.saturating_add(missing) <= max - max / 16 {
+        let lag_bytes = self.estimate_lag_bytes(bytes, header, leader_high_watermark);
+        if used.saturating_add(lag_bytes) <= max - max / 16 {
             return Ok(());
         }
         self.warn_of_full_memory(state);
@@ -225,8 +230,8 @@ impl LocalLog {
         let lag = until.saturating_sub(end).max(0);
         let from = (end - lag).max(self.start()).min(header.base_offset);
         let recent = (self.batches.size_within(from..end) + bytes) as u64;
-        let missing = recent.saturating_mul(lag.unsigned_abs()) / end.abs_diff(from).max(1);
-        usize::try_from(missing).unwrap_or(usize::MAX)
+        let lag_bytes = recent.saturating_mul(lag.unsigned_abs()) / end.abs_diff(from).max(1);
+        usize::try_from(lag_bytes).unwrap_or(usize::MAX)
     }
 
     fn warn_of_full_memory(&self, state: &PartitionLog) {
@@ -260,7 +265,7 @@ impl LocalLog {
             (Priority::FencingMarker, _) => with_margin,
             (Priority::Normal, 0) => memory.max(),
             // A log at `retention.bytes` deletes about as much as it appends.
-            (Priority::Normal, dropped) => with_margin.saturating_add(dropped),
+            (Priority::Normal, deleted_bytes) => with_margin.saturating_add(deleted_bytes),
         };
         memory.used().saturating_add(bytes) <= max
     }

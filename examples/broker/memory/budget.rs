@@ -42,7 +42,7 @@ impl Allocation {
     }
 
     /// Adds bytes. The caller checks the limit.
-    pub(crate) fn take(&mut self, bytes: usize) {
+    pub(crate) fn grow(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.budget.used.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -50,7 +50,7 @@ impl Allocation {
     /// Grows or shrinks the allocation to `bytes`.
     pub(crate) fn set(&mut self, bytes: usize) {
         if bytes > self.bytes {
-            self.take(bytes - self.bytes);
+            self.grow(bytes - self.bytes);
         } else if bytes < self.bytes {
             self.budget.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
             self.bytes = bytes;

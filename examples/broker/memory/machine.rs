@@ -8,13 +8,13 @@ const FALLBACK_MEMORY_BYTES: usize = 1 << 30;
 const MAX_OPEN_FILES: usize = 1 << 20;
 
 /// Half of the machine's memory, or half of the cgroup memory limit if that is lower.
-pub(crate) fn memory() -> usize {
+pub(crate) fn default_memory_bytes() -> usize {
     let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
     let limits =
         limits.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    let all =
+    let total =
         fs::read_to_string("/proc/meminfo").ok().and_then(|content| parse_mem_total(&content));
-    all.into_iter().chain(limits).min().map_or(FALLBACK_MEMORY_BYTES, |bytes: usize| bytes / 2)
+    total.into_iter().chain(limits).min().map_or(FALLBACK_MEMORY_BYTES, |bytes: usize| bytes / 2)
 }
 
 /// Parses the line `MemTotal:  16318440 kB` into bytes.
@@ -24,7 +24,7 @@ fn parse_mem_total(meminfo: &str) -> Option<usize> {
 }
 
 /// Raises the soft limit on file descriptors, and returns the resulting limit.
-pub(crate) fn open_files() -> usize {
+pub(crate) fn raise_open_files_limit() -> usize {
     let limit = rlimit::increase_nofile_limit(MAX_OPEN_FILES as u64).ok();
     limit.and_then(|limit| limit.try_into().ok()).unwrap_or(MAX_OPEN_FILES)
 }

@@ -27,7 +27,7 @@ pub(crate) struct Limits {
     /// A compaction's offset map, and the segment that it rewrites.
     pub(crate) compaction: usize,
     /// The window of one decompressor, and a recompressed batch.
-    pub(crate) codec: usize,
+    pub(crate) decompression: usize,
     /// The overhead of topics. Any excess counts against `records`.
     pub(crate) topics: usize,
     /// The state of the group coordinators, of the transaction coordinators, and of fetch sessions.
@@ -46,7 +46,7 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(crate) fn of(args: &Args) -> Self {
-        let memory = args.memory_bytes.unwrap_or_else(machine::memory);
+        let memory = args.memory_bytes.unwrap_or_else(machine::default_memory_bytes);
         let share = |divisor: usize, mebibytes: usize| memory / divisor + mebibytes * MIB;
         Self {
             records: memory,
@@ -55,7 +55,7 @@ impl Limits {
             producers: share(32, 2),
             compaction: share(64, 1),
             // No Java consumer reads a larger window.
-            codec: share(64, 4).min(128 * MIB),
+            decompression: share(64, 4).min(128 * MIB),
             topics: 4 * MIB,
             groups: share(8, 3),
             transactions: share(32, 1),
@@ -69,7 +69,7 @@ impl Limits {
 
     /// The maximum number of requests that decompress concurrently.
     pub(crate) const fn decompression_permits(&self) -> usize {
-        1 + self.records / 32 / self.codec
+        1 + self.records / 32 / self.decompression
     }
 }
 

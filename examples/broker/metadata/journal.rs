@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// Persists metadata changes, and allocates blocks of producer ids.
 #[derive(Debug)]
 pub(crate) enum Journal {
-    InFiles(Mutex<Metadata>, Arc<Store>),
+    OnDisk(Mutex<Metadata>, Arc<Store>),
     /// Keeps only the start of the next block of producer ids.
     InMemory(AtomicI64),
 }
@@ -22,13 +22,13 @@ impl Journal {
     pub(super) fn open(store: Option<&Arc<Store>>, cluster_id: &str) -> io::Result<Self> {
         let Some(store) = store else { return Ok(Self::InMemory(AtomicI64::new(0))) };
         let metadata = Metadata::open(store, cluster_id.to_owned())?;
-        Ok(Self::InFiles(Mutex::new(metadata), Arc::clone(store)))
+        Ok(Self::OnDisk(Mutex::new(metadata), Arc::clone(store)))
     }
 
     /// Locks the stored metadata, if there is a data directory.
-    pub(super) fn stored(&self) -> Option<(MutexGuard<'_, Metadata>, &Store)> {
+    pub(super) fn lock_metadata(&self) -> Option<(MutexGuard<'_, Metadata>, &Store)> {
         match self {
-            Self::InFiles(metadata, store) => Some((lock(metadata), store)),
+            Self::OnDisk(metadata, store) => Some((lock(metadata), store)),
             Self::InMemory(_) => None,
         }
     }
@@ -38,7 +38,7 @@ impl Journal {
         &self,
         write: impl FnOnce(&mut Metadata, &Store) -> io::Result<()>,
     ) -> Result<(), ErrorCode> {
-        let written = self.stored().map_or(Ok(()), |(mut it, store)| write(&mut it, store));
+        let written = self.lock_metadata().map_or(Ok(()), |(mut it, store)| write(&mut it, store));
         written.map_err(|_| ErrorCode::KafkaStorageError)
     }
 
@@ -47,7 +47,7 @@ impl Journal {
     pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
         let length = ProducerIdBlock::LENGTH;
         let first = match self {
-            Self::InFiles(metadata, _) => lock(metadata).allocate_producer_id_block().ok()?.start,
+            Self::OnDisk(metadata, _) => lock(metadata).allocate_producer_id_block().ok()?.start,
             Self::InMemory(next) => next.fetch_add(length.into(), Ordering::Relaxed),
         };
         ProducerIdBlock::new(first, length).ok()

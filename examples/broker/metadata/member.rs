@@ -48,7 +48,7 @@ struct LifecycleManager<'a> {
     quorum: &'a Quorum,
     registration: Registration,
     lifecycle: Mutex<BrokerLifecycle>,
-    /// Notified after each input to the lifecycle.
+    /// Notified after each `update_lifecycle`.
     changed: Notify,
     state: watch::Sender<BrokerState>,
     /// The broker epoch. Set once the logs are open.
@@ -168,9 +168,9 @@ pub(super) async fn wait_until<T>(value: &watch::Sender<T>, predicate: impl FnMu
 }
 
 impl LifecycleManager<'_> {
-    fn input(&self, input: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
+    fn update_lifecycle(&self, update: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
         let mut lifecycle = lock(&self.lifecycle);
-        input(&mut lifecycle, self.quorum.now());
+        update(&mut lifecycle, self.quorum.now());
         let state = lifecycle.state();
         self.state.send_if_modified(|current| std::mem::replace(current, state) != state);
         self.changed.notify_one();
@@ -203,11 +203,15 @@ impl LifecycleManager<'_> {
                     let controller_error =
                         result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
                     failure = controller_error.or(failure);
-                    self.input(|it, now| it.handle_registration_response(request, result, now));
+                    self.update_lifecycle(|it, now| {
+                        it.handle_registration_response(request, result, now);
+                    });
                 }
                 Some(LifecycleEffect::Heartbeat { request, heartbeat }) => {
                     let result = controller.heartbeat(&heartbeat, interval).await;
-                    self.input(|it, now| it.handle_heartbeat_response(request, result, now));
+                    self.update_lifecycle(|it, now| {
+                        it.handle_heartbeat_response(request, result, now);
+                    });
                 }
                 Some(_) => {}
                 None => {
@@ -224,7 +228,7 @@ impl LifecycleManager<'_> {
 
     /// Handles a lifecycle deadline, which is fatal only if the registration has not succeeded.
     fn handle_timeout(&self, failure: Option<ErrorCode>) {
-        self.input(|lifecycle, now| {
+        self.update_lifecycle(|lifecycle, now| {
             let before = lifecycle.state();
             lifecycle.handle_timeout(now);
             if lifecycle.state() != before {
@@ -254,7 +258,7 @@ impl LifecycleManager<'_> {
     }
 
     async fn apply(&self, update: ImageUpdate) -> Result<(), MembershipError> {
-        let (id, is_open) = (self.quorum.node().id, self.epoch.borrow().is_some());
+        let (id, are_logs_open) = (self.quorum.node().id, self.epoch.borrow().is_some());
         let registration = update.image().broker(id);
         let registration =
             registration.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
@@ -266,14 +270,14 @@ impl LifecycleManager<'_> {
             self.fail(fatal, Shutdown::Controlled);
         }
         let Some(epoch) = epoch else {
-            if is_open {
+            if are_logs_open {
                 self.fail(MembershipError::Unregistered { id }, Shutdown::Immediate);
             }
-            self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
+            self.update_lifecycle(|lifecycle, now| lifecycle.handle_update(&update, now));
             return Ok(());
         };
         let publisher = Arc::clone(&self.quorum.publisher);
-        let update = if is_open {
+        let update = if are_logs_open {
             run_blocking(move || {
                 publisher.apply(&update);
                 Ok(update)
@@ -296,7 +300,7 @@ impl LifecycleManager<'_> {
         self.epoch.send_if_modified(|current| current.replace(epoch).is_none());
         self.is_unfenced
             .send_if_modified(|current| is_unfenced && !std::mem::replace(current, true));
-        self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
+        self.update_lifecycle(|lifecycle, now| lifecycle.handle_update(&update, now));
         Ok(())
     }
 
@@ -309,7 +313,7 @@ impl LifecycleManager<'_> {
             // Unfencing triggers leader elections and a directory assignment does not, so assign
             // the directories first.
             wait_until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
-            self.input(BrokerLifecycle::ready);
+            self.update_lifecycle(BrokerLifecycle::ready);
             wait_until(&self.state, |state| *state == BrokerState::Running).await;
             wait_until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
             serve();
@@ -327,13 +331,13 @@ impl LifecycleManager<'_> {
                 .publisher
                 .replicas
                 .update(|replication, _| replication.begin_controlled_shutdown());
-            self.input(BrokerLifecycle::shut_down);
+            self.update_lifecycle(BrokerLifecycle::shut_down);
             tokio::select! {
                 () = wait_until(self.stop, |stop| *stop == Shutdown::Immediate) => {}
                 () = sleep(SHUTDOWN_TIMEOUT) => warn!("the controlled shutdown has timed out"),
             }
         }
-        self.input(|lifecycle, _| lifecycle.close());
+        self.update_lifecycle(|lifecycle, _| lifecycle.close());
     }
 
     /// Flushes the logs, if they are open, and then records a clean shutdown.

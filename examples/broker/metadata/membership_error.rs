@@ -122,16 +122,16 @@ fn check_listener(
     let plaintext = SecurityProtocol::Plaintext.id();
     let others = || image.broker_registrations().filter(|(id, _)| *id != own_id);
     let are_all_fenced = others().all(|(_, it)| it.is_fenced());
-    let lacking =
+    let without_listener =
         others().filter(|(_, it)| are_all_fenced || !it.is_fenced()).find(|(_, broker)| {
             broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
         });
-    lacking.map_or(Ok(()), |(id, broker)| {
-        let others = broker.listeners().iter().map(|it| {
+    without_listener.map_or(Ok(()), |(id, broker)| {
+        let listeners = broker.listeners().iter().map(|it| {
             let kind = if it.security_protocol == plaintext { "" } else { " (TLS or SASL)" };
             format!("{}{kind}", it.name)
         });
-        let others = others.collect::<Vec<_>>().join(", ");
+        let others = listeners.collect::<Vec<_>>().join(", ");
         Err(MembershipError::Listener { id, name: args.listener.clone(), others })
     })
 }

@@ -48,8 +48,8 @@ pub(crate) enum StoredMetadata {
     Clustered(Identity),
 }
 
-/// The metadata source of a broker in a cluster: the controller quorum, and the broker's
-/// state for it.
+/// The metadata source of a broker in a cluster: the channel to the controller quorum, the
+/// metadata loader, and the pending requests to the controller.
 #[derive(Debug)]
 pub(crate) struct Quorum {
     pub(crate) controller: Arc<Controller>,
@@ -63,9 +63,9 @@ pub(crate) struct Quorum {
     loader: Mutex<MetadataLoader>,
     /// Notified when the loader has something to publish, or a chunk of a snapshot has arrived.
     metadata_loaded: Notify,
-    /// The directory assignments and topic creations that are queued or in flight to the
-    /// controller.
+    /// The log directory assignments that are queued or in flight to the controller.
     assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
+    /// The topics whose auto-creation is queued or in flight to the controller.
     missing_topics: watch::Sender<BTreeSet<String>>,
 }
 
@@ -77,7 +77,8 @@ impl StoredMetadata {
         let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
             let new_id = format!("{:032x}", random.next_u128());
             let journal = Journal::open(store, &new_id)?;
-            let cluster_id = journal.stored().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
+            let cluster_id =
+                journal.lock_metadata().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
             return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id)));
         };
         let identity = Identity::open(root, cluster_id, id, &mut random)?;

@@ -161,8 +161,8 @@ impl Observer<'_> {
     async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, MembershipError> {
         self.publish_state();
         let address = || format!("{}:{}", to.host, to.port);
-        let sent = self.connection.call(to, request, self.replica.config()).await;
-        let failure = match &sent {
+        let result = self.connection.call(to, request, self.replica.config()).await;
+        let failure = match &result {
             Ok(Response::Fetch(fetched)) if fetched.error == ErrorCode::InconsistentClusterId => {
                 // A wrong cluster id is fatal only until the first high watermark is known. After
                 // that, the responding controller is the misconfigured node.
@@ -186,15 +186,15 @@ impl Observer<'_> {
         if let Some(failure) = &self.state.failure {
             UNREACHABLE_WARNING.warn(format_args!("cannot fetch the metadata log from {failure}"));
         }
-        Ok(sent.unwrap_or(Response::Failed(ErrorCode::BrokerNotAvailable)))
+        Ok(result.unwrap_or(Response::Failed(ErrorCode::BrokerNotAvailable)))
     }
 
     /// Publishes the replica's view of the quorum. Called before each wait.
     fn publish_state(&mut self) {
         self.state.leader = self.replica.leader_node();
         self.state.kraft_version = self.replica.kraft_version().level();
-        let is_new =
+        let replace_state =
             |current: &mut QuorumState| mem::replace(current, self.state.clone()) != self.state;
-        self.quorum.controller.quorum.send_if_modified(is_new);
+        self.quorum.controller.quorum.send_if_modified(replace_state);
     }
 }

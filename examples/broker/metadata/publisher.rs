@@ -127,7 +127,7 @@ impl Publisher {
     /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
     /// topics may use up to half of the memory for records.
     pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
-        let records = &self.logs.client_resources.records;
+        let records = &self.logs.user_topic_resources.records;
         let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
         let is_within_limit =
             excess <= records.max() / 2 && excess.min(additional) <= records.available();
@@ -250,19 +250,19 @@ impl Publisher {
         }
         for view in ids.into_iter().filter_map(|id| image.topic_by_id(id)) {
             let (id, config) = (view.id(), self.topic_config(image, view.name()));
-            let mut entries = topics.by_id(id).map(|it| it.replicas.clone()).unwrap_or_default();
-            for partition in entries.iter().flatten() {
+            let mut by_index = topics.by_id(id).map(|it| it.replicas.clone()).unwrap_or_default();
+            for partition in by_index.iter().flatten() {
                 partition.log().update_config(config.log.clone());
             }
-            entries.resize(usize::try_from(view.partition_count()).unwrap_or(0), None);
+            by_index.resize(usize::try_from(view.partition_count()).unwrap_or(0), None);
             for (index, replica) in replicas.remove(&id).into_iter().flatten() {
-                if let Some(entry) = usize::try_from(index).ok().and_then(|it| entries.get_mut(it))
+                if let Some(entry) = usize::try_from(index).ok().and_then(|it| by_index.get_mut(it))
                 {
                     *entry = replica;
                 }
             }
-            let topic = Topic { id, name: view.name().into(), config, replicas: entries };
-            if self.logs.client_resources.is_replicated {
+            let topic = Topic { id, name: view.name().into(), config, replicas: by_index };
+            if self.logs.user_topic_resources.is_replicated {
                 warn_of_ignored_configs(&topic, before.by_id(id).map(AsRef::as_ref));
             }
             topics.put(topic);

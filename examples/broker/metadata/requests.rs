@@ -109,6 +109,7 @@ fn internal_topic_config_prefix(name: &str) -> Option<(CoordinatorType, &'static
     .find(|(kind, _)| kind.topic() == name)
 }
 
+/// Advice for the operator if an internal topic needs more brokers than there are; else empty.
 fn hint(topic: &str, error: ErrorCode) -> String {
     let prefix = internal_topic_config_prefix(topic)
         .filter(|_| error == ErrorCode::InvalidReplicationFactor);

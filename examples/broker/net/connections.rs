@@ -49,24 +49,24 @@ pub(crate) struct Connection {
 impl Connections {
     /// Allows `max` connections, or fewer if the limit on open files is lower.
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        let files = machine::open_files();
-        let slot_count = max.min(files - (files / 4).min(1_000)).max(1);
+        let max_files = machine::raise_open_files_limit();
+        let slot_count = max.min(max_files - (max_files / 4).min(1_000)).max(1);
         let slots = Arc::new(Semaphore::new(slot_count.min(Semaphore::MAX_PERMITS)));
         Arc::new(Self { slot_count, slots, open: Mutex::default() })
     }
 
     /// Waits for a free slot, and assigns it to the connection with this id.
     pub(crate) async fn admit(self: &Arc<Self>, id: u64) -> Option<Connection> {
-        let waits_since = Instant::now();
+        let wait_start = Instant::now();
         let slot = loop {
             if self.slots.available_permits() == 0 {
                 self.close_longest_idle();
             }
-            let free = Arc::clone(&self.slots).acquire_owned();
-            if let Ok(slot) = timeout(RETRY_INTERVAL, free).await {
+            let acquire = Arc::clone(&self.slots).acquire_owned();
+            if let Ok(slot) = timeout(RETRY_INTERVAL, acquire).await {
                 break slot.ok()?;
             }
-            if waits_since.elapsed() >= WARN_AFTER {
+            if wait_start.elapsed() >= WARN_AFTER {
                 CONNECTION_LIMIT_WARNING.warn(format_args!(
                     "clients have to wait, for {} are connected and busy (--connections, ulimit -n)",
                     self.slot_count

@@ -77,7 +77,7 @@ impl MemoryPool {
             return None;
         };
         let mut allocation = Allocation::of(budget);
-        allocation.take(bytes);
+        allocation.grow(bytes);
         Some(Reservation { pool: Arc::clone(self), allocation, bytes })
     }
 

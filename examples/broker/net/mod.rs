@@ -44,7 +44,7 @@ static REQUEST_TOO_LARGE_WARNING: RateLimitedWarning = RateLimitedWarning::new()
 /// The memory of all requests and responses in flight.
 #[derive(Debug)]
 pub(crate) struct Network {
-    max_request: usize,
+    max_request_bytes: usize,
     requests: Arc<MemoryPool>,
     /// The working memory of requests that are being handled or wait for records.
     pub(crate) working_memory: Arc<MemoryPool>,
@@ -60,7 +60,7 @@ pub(crate) struct Network {
 #[derive(Debug)]
 struct Transfer {
     reservation: Reservation,
-    begun: Instant,
+    started_at: Instant,
     /// The bytes transferred so far.
     transferred: u64,
 }
@@ -69,7 +69,7 @@ impl Network {
     pub(crate) fn new(limits: &Limits) -> Self {
         let pool = || MemoryPool::new(limits.pool_bytes, limits.small_reservations);
         Self {
-            max_request: MAX_REQUEST_BYTES.min(limits.pool_bytes),
+            max_request_bytes: MAX_REQUEST_BYTES.min(limits.pool_bytes),
             requests: pool(),
             working_memory: pool(),
             responses: pool(),
@@ -85,10 +85,10 @@ impl Network {
 
     /// Reads the next request; `None` when the peer has closed the connection.
     async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<(Bytes, Reservation)>> {
-        let begun =
+        let incoming =
             timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST_BYTES)).await??;
-        let Some(mut frame) = begun else { return Ok(None) };
-        let (len, max) = (frame.len, self.max_request);
+        let Some(mut frame) = incoming else { return Ok(None) };
+        let (len, max) = (frame.len, self.max_request_bytes);
         if len > max {
             REQUEST_TOO_LARGE_WARNING.warn(format_args!(
                 "a connection is closed: its request has {len} bytes, and --memory-bytes leaves {max}"
@@ -121,14 +121,15 @@ async fn write(
 
 impl Transfer {
     fn begin(reservation: Reservation) -> Self {
-        Self { reservation, begun: Instant::now(), transferred: 0 }
+        Self { reservation, started_at: Instant::now(), transferred: 0 }
     }
 
     /// Waits until some bytes are transferred, and returns the byte count. Fails on a timeout.
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
-        let waits_since = Instant::now();
-        while waits_since.elapsed() < IDLE_TIMEOUT && !self.should_close(waits_since.elapsed()) {
+        let stalled_since = Instant::now();
+        while stalled_since.elapsed() < IDLE_TIMEOUT && !self.should_close(stalled_since.elapsed())
+        {
             if let Ok(bytes_transferred) = timeout(CHECK_INTERVAL, &mut io).await {
                 let bytes_transferred = bytes_transferred?;
                 self.transferred += bytes_transferred as u64;
@@ -139,10 +140,10 @@ impl Transfer {
     }
 
     /// Whether the peer is stalled or slow while other connections need the memory.
-    fn should_close(&self, stalled: Duration) -> bool {
-        let age = self.begun.elapsed();
+    fn should_close(&self, stalled_for: Duration) -> bool {
+        let age = self.started_at.elapsed();
         let is_slow = age > GRACE_PERIOD && self.transferred < age.as_secs() * MIN_BYTES_PER_SECOND;
-        (stalled >= STALL_TIMEOUT || is_slow) && self.reservation.is_under_pressure()
+        (stalled_for >= STALL_TIMEOUT || is_slow) && self.reservation.is_under_pressure()
     }
 }
 
@@ -209,8 +210,8 @@ mod tests {
     fn slow_peers_lose_their_connection_only_under_pressure() {
         let pool = MemoryPool::new(1_000_000, 0);
         let transfer = |age: Duration, transferred: u64| {
-            let begun = Instant::now().checked_sub(age).unwrap();
-            Transfer { reservation: pool.try_reserve(200_000).unwrap(), begun, transferred }
+            let started_at = Instant::now().checked_sub(age).unwrap();
+            Transfer { reservation: pool.try_reserve(200_000).unwrap(), started_at, transferred }
         };
         let (slow, new) = (transfer(60 * SECOND, 10), transfer(SECOND, 0));
         let steady = transfer(60 * SECOND, 61 * MIN_BYTES_PER_SECOND);

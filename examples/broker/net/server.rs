@@ -31,14 +31,14 @@ pub(crate) struct ConnectionState {
     /// The counters for the client software name and version in the `ApiVersions` request.
     pub(crate) client: Arc<ClientStats>,
     /// The memory for the response to the current request.
-    pub(crate) response: Option<Reservation>,
+    pub(crate) response_memory: Option<Reservation>,
     /// The working memory of the current request, and how many of its bytes are not for records.
     pub(crate) working_memory: Option<(Reservation, usize)>,
 }
 
 impl ConnectionState {
     /// Frees the memory for the records of a `Produce` request, once they are in their logs.
-    pub(crate) fn release_records(&mut self) {
+    pub(crate) fn release_records_memory(&mut self) {
         if let Some((reservation, without_records)) = &mut self.working_memory {
             reservation.shrink_to(*without_records);
         }
@@ -113,7 +113,7 @@ impl<H: Handler> Server<H> {
             local_address: stream.local_addr()?,
             remote_address: stream.peer_addr()?,
             client: self.stats.client("", ""),
-            response: None,
+            response_memory: None,
             working_memory: None,
         };
         loop {
@@ -133,7 +133,7 @@ impl<H: Handler> Server<H> {
                 // Dropping the request's future aborts a waiting fetch.
                 () = disconnected(&stream), if !is_produce => return Ok(()),
             };
-            let reservation = peer.response.take();
+            let reservation = peer.response_memory.take();
             match reply {
                 RequestOutcome::Reply(frame) => {
                     let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;

@@ -45,14 +45,14 @@ impl Partition {
     }
 
     /// Locks the log. If it is a full log of an internal topic, first tries to free space by
-    /// compaction. `write` is the priority of the write that needs the space.
-    pub(super) fn log_with_capacity(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
+    /// compaction. `priority` is that of the write that needs the space.
+    pub(super) fn log_with_capacity(&self, priority: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
         if !is_internal(&self.topic) || log.has_capacity(HEADROOM_BYTES) {
             return log;
         }
         drop(log);
-        self.replicas.reclaim(write);
+        self.replicas.reclaim(priority);
         self.log()
     }
 
@@ -97,7 +97,7 @@ impl Partition {
 
     /// Appends keys and values that an earlier release stored elsewhere, before the coordinator is
     /// loaded. The space limits do not apply, since the data was already accepted.
-    pub(crate) fn append_unchecked(&self, records: &[(&[u8], &[u8])]) -> Result<(), ErrorCode> {
+    pub(crate) fn import_records(&self, records: &[(&[u8], &[u8])]) -> Result<(), ErrorCode> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let mut header = BatchHeader::new(now);
         header.base_offset = log.state.end_offset();
@@ -115,13 +115,14 @@ impl Replicas {
     /// Compacts the logs of the internal topics ahead of schedule, if that is worth its cost for a
     /// write of this priority. Most records in such a log are usually obsolete, so this frees space
     /// in a full log.
-    pub(crate) fn reclaim(&self, write: Option<Priority>) {
+    pub(crate) fn reclaim(&self, priority: Option<Priority>) {
         for partition in self.internal_partitions() {
             block_if_large(usize::MAX, || {
                 // The write also waits for a scheduled compaction in progress, which may free
                 // space.
                 let _compacting = lock(&partition.compacting);
-                let should_compact = partition.synced_log().is_worth_compacting_for_space(write);
+                let should_compact =
+                    partition.log_with_current_hwm().is_worth_compacting_for_space(priority);
                 if should_compact && let Err(error) = log::reclaim(&partition.log, self.timestamp())
                 {
                     COMPACTION_FAILED_WARNING

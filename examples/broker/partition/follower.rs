@@ -16,7 +16,7 @@ impl Partition {
         if let Some(update) = update {
             self.execute(&mut log, update, records.high_watermark());
         }
-        self.follow_log_start(&mut log);
+        self.delete_old_records(&mut log);
     }
 
     /// Executes a truncation that does not come from a fetch response.
@@ -35,13 +35,13 @@ impl Partition {
 
     /// Deletes the records below the leader's log start offset, and the records that exceed
     /// `retention.bytes`.
-    fn follow_log_start(&self, log: &mut Log) {
+    fn delete_old_records(&self, log: &mut Log) {
         if log.has_records_below_start() {
             let start = log.state.start_offset();
             // A log start offset that follows from `retention.bytes` is recomputed on restart. If
             // storing fails, the leader sends the offset again.
-            if log.start_by_size().is_none_or(|by_size| by_size < start) {
-                let _ = log.store_start(start);
+            if log.start_offset_by_size().is_none_or(|by_size| by_size < start) {
+                let _ = log.persist_start_offset(start);
             }
             // After an error, the next retention check deletes the remaining files.
             let _ = log.delete_below_start(self.replicas.timestamp());

@@ -58,7 +58,7 @@ pub(crate) struct Partition {
 pub(crate) struct AppendResult {
     pub(crate) appended: Appended,
     pub(crate) log_start_offset: i64,
-    pub(crate) commit: ReplicationWait,
+    pub(crate) replication_wait: ReplicationWait,
 }
 
 impl Partition {
@@ -109,7 +109,7 @@ impl Partition {
     pub(crate) fn close(&self) -> io::Result<()> {
         // A compaction must not replace a file that has been flushed.
         let _compacting = lock(&self.compacting);
-        let mut log = self.synced_log();
+        let mut log = self.log_with_current_hwm();
         let flushed = log.flush();
         log.close();
         flushed
@@ -140,7 +140,7 @@ impl Partition {
     ) -> Result<ReplicationWait, ErrorCode> {
         let timeout_ms = Some(MARKER_TIMEOUT_MS);
         let written = self.write(timeout_ms, |it, now, store| it.append_marker(marker, now, store));
-        written.map(|written| written.commit).map_err(|error| error.code())
+        written.map(|written| written.replication_wait).map_err(|error| error.code())
     }
 
     fn write(
@@ -153,9 +153,9 @@ impl Partition {
         let pending = pending.map_err(|code| LogError::Storage { code })?;
         let appended =
             log.write(Priority::Normal, now, |state, store| append(state, now, store))?;
-        let commit = self.replicas.appended(pending, &mut log.state, &appended);
+        let replication_wait = self.replicas.appended(pending, &mut log.state, &appended);
         self.enforce_retention_bytes(&mut log);
-        Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), commit })
+        Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), replication_wait })
     }
 
     /// Serves one partition of a consumer's or a follower's fetch, with at most `max_bytes`. With
@@ -168,8 +168,8 @@ impl Partition {
         min_one_batch: bool,
     ) -> FetchResult<Vec<Bytes>> {
         let mut log = self.log();
-        let read = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
-        log.state.read(read, |offsets| {
+        let pending = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
+        log.state.read(pending, |offsets| {
             let LogSlice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
             let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
             ReadRecords { records: chunks, size_bytes, end_offset: end }

@@ -147,8 +147,8 @@ impl Replicas {
         timeout_ms: Option<i32>,
     ) -> Result<(PendingAppend, Acks), ErrorCode> {
         let mut state = lock(&self.state);
-        let all = |timeout_ms| Acks::All { request: state.new_request_id(), timeout_ms };
-        let acks = timeout_ms.map_or(Acks::Leader, all);
+        let acks_all = |timeout_ms| Acks::All { request: state.new_request_id(), timeout_ms };
+        let acks = timeout_ms.map_or(Acks::Leader, acks_all);
         let pending = state.replication.begin_append(log, acks).map_err(PartitionError::code)?;
         Ok((pending, acks))
     }
@@ -188,6 +188,7 @@ impl Replicas {
         })
     }
 
+    /// Tracks a partition of an internal topic, so that its changes wake its coordinator.
     pub(super) fn register(&self, partition: &Arc<Partition>) {
         if is_internal(&partition.topic) {
             lock(&self.state).internal_partitions.insert(partition.id, Arc::downgrade(partition));

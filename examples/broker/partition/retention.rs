@@ -17,7 +17,7 @@ impl Partition {
         offset: i64,
         timeout_ms: i32,
     ) -> Result<ReplicationWait, ErrorCode> {
-        let mut log = self.synced_log();
+        let mut log = self.log_with_current_hwm();
         log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !log.may_delete_records() {
             return Err(ErrorCode::PolicyViolation);
@@ -29,7 +29,7 @@ impl Partition {
         if !(0..=high_watermark).contains(&offset) {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        log.store_start(offset)?;
+        log.persist_start_offset(offset)?;
         let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
         // After an error, the next retention check deletes the remaining files.
         let _ = log.delete_below_start(self.replicas.timestamp());
@@ -39,14 +39,14 @@ impl Partition {
     /// Deletes the records that exceed the retention size or time. The log start offset may have
     /// moved even if files cannot be deleted.
     pub(crate) fn enforce_retention(&self) -> io::Result<()> {
-        let mut log = self.synced_log();
-        let start = log.start_by_retention(self.replicas.timestamp());
+        let mut log = self.log_with_current_hwm();
+        let start = log.start_offset_by_retention(self.replicas.timestamp());
         self.advance_start(&mut log, start)
     }
 
     /// Enforces only the retention size, after an append.
     pub(super) fn enforce_retention_bytes(&self, log: &mut Log) {
-        if let Some(start) = log.start_by_size() {
+        if let Some(start) = log.start_offset_by_size() {
             // After an error, the next retention check deletes the remaining files.
             let _ = self.advance_start(log, Some(start));
         }
@@ -63,14 +63,15 @@ impl Partition {
 
     /// Compacts the log, if it is due.
     pub(crate) fn compact(&self) -> io::Result<()> {
+        // Only for the side effects: free space in a full log, and update the high watermark.
         drop(self.log_with_capacity(None));
-        drop(self.synced_log());
+        drop(self.log_with_current_hwm());
         let _compacting = lock(&self.compacting);
         compact(&self.log, self.replicas.timestamp()).map(drop)
     }
 
     /// Locks the log, and brings its high watermark up to date.
-    pub(super) fn synced_log(&self) -> MutexGuard<'_, Log> {
+    pub(super) fn log_with_current_hwm(&self) -> MutexGuard<'_, Log> {
         let mut log = self.log();
         self.replicas.update(|replication, now| replication.sync(&mut log.state, now));
         log

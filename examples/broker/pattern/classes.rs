@@ -57,13 +57,13 @@ pub(super) fn posix(name: &str) -> Option<ClassUnicode> {
 
 /// `\p{name}`: a general category or a script.
 pub(super) fn unicode(name: &str) -> Option<ClassUnicode> {
-    let is_word = name.starts_with(|first: char| first.is_ascii_uppercase())
+    let may_be_script = name.starts_with(|first: char| first.is_ascii_uppercase())
         && name.bytes().all(|byte| byte.is_ascii_alphabetic() || byte == b'_');
     let property = match name {
         "Any" => return Some(range(0, char::MAX.into())),
         "Cs" => return Some(ClassUnicode::empty()),
         _ if CATEGORIES.contains(&name) => "gc",
-        _ if is_word => "sc",
+        _ if may_be_script => "sc",
         _ => return None,
     };
     match regex_syntax::parse(&format!(r"\p{{{property}={name}}}")).ok()?.into_kind() {

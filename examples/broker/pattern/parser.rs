@@ -174,7 +174,7 @@ impl<'a> Parser<'a> {
             if name.is_empty() || !is_word || !self.group_names.insert(name) {
                 return None;
             }
-        } else if self.eat("?") && self.flags()? == ')' {
+        } else if self.eat("?") && self.parse_flags()? == ')' {
             return Some(());
         }
         self.descend()?;
@@ -184,8 +184,8 @@ impl<'a> Parser<'a> {
     }
 
     /// Sets the flags after `(?`, and returns the `:` or `)` that ends them.
-    fn flags(&mut self) -> Option<char> {
-        let (mut enable, mut lacks_flag) = (true, false);
+    fn parse_flags(&mut self) -> Option<char> {
+        let (mut enable, mut follows_minus) = (true, false);
         loop {
             let next = self.next()?;
             match next {
@@ -194,10 +194,10 @@ impl<'a> Parser<'a> {
                 's' => self.flags.dot_matches_newline = enable,
                 'U' => {}
                 '-' if enable => enable = false,
-                ':' | ')' if !lacks_flag => return Some(next),
+                ':' | ')' if !follows_minus => return Some(next),
                 _ => return None,
             }
-            lacks_flag = next == '-';
+            follows_minus = next == '-';
         }
     }
 

@@ -27,8 +27,8 @@ fn regexes_are_valid_and_match_as_in_re2j() {
         }
         let prefix = literal_prefix(regex);
         for (input, matches) in inputs.iter().zip(expected.chars()) {
-            let is_matched_name = matches == '1' && input.is_ascii();
-            assert!(!is_matched_name || input.as_bytes().starts_with(&prefix), "{regex}");
+            let is_ascii_match = matches == '1' && input.is_ascii();
+            assert!(!is_ascii_match || input.as_bytes().starts_with(&prefix), "{regex}");
         }
     }
     assert_eq!(differences, []);

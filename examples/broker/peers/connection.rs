@@ -30,7 +30,8 @@ pub(crate) struct PeerConnection {
 pub(super) struct Session {
     address: (String, u16),
     stream: TcpStream,
-    pub(super) codec: ControllerConnection,
+    /// Encodes requests in the versions that the peer supports, also if the peer is a broker.
+    pub(super) encoder: ControllerConnection,
     pub(super) raft_versions: PeerVersions,
 }
 
@@ -43,14 +44,14 @@ impl PeerConnection {
     /// `build` returns for that version. Returns the response and the version.
     pub(crate) async fn call<R: Request + Into<RequestKind>>(
         &mut self,
-        to: (&str, u16),
+        address: (&str, u16),
         versions: RangeInclusive<i16>,
         time_limit: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> io::Result<(R::Response, i16)> {
-        let mut session = self.checkout(to, time_limit).await?;
-        let version = session.codec.version::<R>(versions).map_err(wire_error)?;
-        let call = session.codec.request(version, build(version));
+        let mut session = self.checkout(address, time_limit).await?;
+        let version = session.encoder.version::<R>(versions).map_err(wire_error)?;
+        let call = session.encoder.request(version, build(version));
         let response = timeout(time_limit, session.send(call)).await??;
         self.checkin(session);
         Ok((response, version))
@@ -59,12 +60,12 @@ impl PeerConnection {
     /// The highest version in `versions` that the peer supports for the request `R`.
     pub(crate) async fn version<R: Request>(
         &mut self,
-        to: (&str, u16),
+        address: (&str, u16),
         versions: RangeInclusive<i16>,
         time_limit: Duration,
     ) -> io::Result<i16> {
-        let session = self.checkout(to, time_limit).await?;
-        let version = session.codec.version::<R>(versions).map_err(wire_error);
+        let session = self.checkout(address, time_limit).await?;
+        let version = session.encoder.version::<R>(versions).map_err(wire_error);
         self.checkin(session);
         version
     }
@@ -73,12 +74,12 @@ impl PeerConnection {
     /// drop unless it is passed to `checkin`.
     pub(super) async fn checkout(
         &mut self,
-        to: (&str, u16),
+        address: (&str, u16),
         time_limit: Duration,
     ) -> io::Result<Session> {
-        match self.session.take().filter(|session| session.is_open_to(to)) {
+        match self.session.take().filter(|session| session.is_open_to(address)) {
             Some(session) => Ok(session),
-            None => timeout(time_limit, Session::open(to, &self.client_id)).await?,
+            None => timeout(time_limit, Session::open(address, &self.client_id)).await?,
         }
     }
 
@@ -95,13 +96,13 @@ impl Session {
         let mut session = Self {
             address: (host.to_owned(), port),
             stream,
-            codec: ControllerConnection::new(client_id),
+            encoder: ControllerConnection::new(client_id),
             raft_versions: PeerVersions::default(),
         };
-        let call = session.codec.api_versions();
+        let call = session.encoder.api_versions();
         let versions = session.send(call).await?;
         session.raft_versions = PeerVersions::of(&versions);
-        session.codec.set_versions(versions);
+        session.encoder.set_versions(versions);
         Ok(session)
     }
 

@@ -92,7 +92,7 @@ impl Controller {
         self.call(
             &self.lifecycle_channel,
             time_limit,
-            |codec| codec.register(registration),
+            |encoder| encoder.register(registration),
             |it| it,
         )
         .await
@@ -103,17 +103,22 @@ impl Controller {
         heartbeat: &Heartbeat,
         time_limit: Duration,
     ) -> Result<HeartbeatResponse, ErrorCode> {
-        self.call(&self.lifecycle_channel, time_limit, |codec| codec.heartbeat(heartbeat), |it| it)
-            .await
+        self.call(
+            &self.lifecycle_channel,
+            time_limit,
+            |encoder| encoder.heartbeat(heartbeat),
+            |it| it,
+        )
+        .await
     }
 
     pub(crate) async fn alter_partition(
         &self,
         request: &partition::AlterPartitionRequest,
     ) -> Result<AlterPartitionResponse, ErrorCode> {
-        let encode = |codec: &mut ControllerConnection| {
-            let version = codec.version::<AlterPartitionRequest>(2..=3)?;
-            codec.request(version, alter_partition_request(request, version))
+        let encode = |encoder: &mut ControllerConnection| {
+            let version = encoder.version::<AlterPartitionRequest>(2..=3)?;
+            encoder.request(version, alter_partition_request(request, version))
         };
         let check = |response: AlterPartitionResponse| {
             check_active_controller([response.error_code]).map(|()| response)
@@ -127,8 +132,8 @@ impl Controller {
         (id, epoch): (i32, i64),
         assignments: &[DirectoryAssignment],
     ) -> Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode> {
-        let encode = |codec: &mut ControllerConnection| {
-            codec.assign_replicas_to_dirs(id, epoch, assignments)
+        let encode = |encoder: &mut ControllerConnection| {
+            encoder.assign_replicas_to_dirs(id, epoch, assignments)
         };
         self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
@@ -137,7 +142,7 @@ impl Controller {
         &self,
         (id, epoch): (i32, i64),
     ) -> Result<ProducerIdBlock, ErrorCode> {
-        let encode = |codec: &mut ControllerConnection| codec.allocate_producer_ids(id, epoch);
+        let encode = |encoder: &mut ControllerConnection| encoder.allocate_producer_ids(id, epoch);
         self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
@@ -150,8 +155,13 @@ impl Controller {
             check_active_controller(response.topics.iter().map(|topic| topic.error_code))
                 .map(|()| response)
         };
-        self.call(&self.admin_channel, CALL_TIMEOUT, |codec| codec.create_topics(request), check)
-            .await
+        self.call(
+            &self.admin_channel,
+            CALL_TIMEOUT,
+            |encoder| encoder.create_topics(request),
+            check,
+        )
+        .await
     }
 
     /// Forwards a client's request, and returns the response with its header.
@@ -160,8 +170,8 @@ impl Controller {
         request: &Bytes,
         client: IpAddr,
     ) -> Result<Bytes, ErrorCode> {
-        let encode = |codec: &mut ControllerConnection| {
-            codec.forward(request.clone(), Principal::ANONYMOUS.encode(), client)
+        let encode = |encoder: &mut ControllerConnection| {
+            encoder.forward(request.clone(), Principal::ANONYMOUS.encode(), client)
         };
         let check = |forwarded| match forwarded {
             Forwarded::Response(response) => Ok(response),
@@ -211,9 +221,9 @@ impl Controller {
         encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
     ) -> io::Result<T> {
         let mut session = connection.checkout((to.host.as_str(), to.port), REQUEST_TIMEOUT).await?;
-        let call = encode(&mut session.codec);
+        let call = encode(&mut session.encoder);
         let response = timeout(REQUEST_TIMEOUT, session.send(call)).await??;
-        *lock(&self.versions) = Some(session.codec.clone());
+        *lock(&self.versions) = Some(session.encoder.clone());
         connection.checkin(session);
         Ok(response)
     }

@@ -32,7 +32,7 @@ impl QuorumConnection {
         let request_timeout = Duration::from_millis(config.request_timeout_ms.into());
         let mut session =
             self.connection.checkout((to.host.as_str(), to.port), request_timeout).await?;
-        if session.codec.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
+        if session.encoder.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
             return Err(io::Error::other("this is not the listener of a controller"));
         }
         let sender = RequestSender { cluster_id: &config.cluster_id, client_id: &self.client_id };

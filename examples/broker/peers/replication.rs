@@ -67,15 +67,15 @@ impl Replicator {
         loop {
             let request = self.replicas.next_request().await;
             while tasks.try_join_next().is_some() {}
-            let mut leader = |id| LeaderTasks::spawn(&self, id, &mut tasks);
+            let mut spawn = |id| LeaderTasks::spawn(&self, id, &mut tasks);
             match request {
                 ReplicationEffect::Fetch { leader_id: id } => {
-                    leaders.entry(id).or_insert_with(|| leader(id)).can_fetch.notify_one();
+                    leaders.entry(id).or_insert_with(|| spawn(id)).can_fetch.notify_one();
                 }
                 ReplicationEffect::ListOffsets(request) => {
                     let id = request.leader_id;
                     let _ =
-                        leaders.entry(id).or_insert_with(|| leader(id)).list_offsets.send(request);
+                        leaders.entry(id).or_insert_with(|| spawn(id)).list_offsets.send(request);
                 }
                 ReplicationEffect::UpdateLog(update) => truncate(&self.cache, update),
                 ReplicationEffect::AlterPartition(request) => {
@@ -113,15 +113,15 @@ impl LeaderTasks {
         id: i32,
         tasks: &mut JoinSet<()>,
     ) -> Self {
-        let leader = || LeaderConnection {
+        let new_connection = || LeaderConnection {
             replicas: Arc::clone(replicas),
             cache: Arc::clone(cache),
             id,
             connection: PeerConnection::new(&format!("broker-{}-fetcher-0", cache.node.id)),
         };
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
-        tasks.spawn(leader().fetch(Arc::clone(&can_fetch)));
-        tasks.spawn(leader().list_offsets(requests));
+        tasks.spawn(new_connection().fetch(Arc::clone(&can_fetch)));
+        tasks.spawn(new_connection().list_offsets(requests));
         Self { can_fetch, list_offsets }
     }
 }

@@ -216,7 +216,7 @@ impl ZstdFrame {
             *input = rest.get(size..).ok_or_else(|| invalid("a skippable frame is truncated"))?;
             return Ok(None);
         }
-        let [descriptor, window] = take(&mut rest)?;
+        let [descriptor, window_byte] = take(&mut rest)?;
         // A new decoder allocates its window only as it fills.
         let mut decoder = FrameDecoder::new();
         decoder.init(input).map_err(invalid)?;
@@ -226,7 +226,7 @@ impl ZstdFrame {
         let has_content_size = descriptor & ZSTD_CONTENT_SIZE != 0;
         let window = match descriptor & ZSTD_SINGLE_SEGMENT {
             // An exponent and a mantissa of three bits.
-            0 => u64::from(8 + (window & 7)) << (7 + (window >> 3)),
+            0 => u64::from(8 + (window_byte & 7)) << (7 + (window_byte >> 3)),
             _ => decoder.content_size(),
         };
         Ok(Some(Self { decoder, window, has_content_size, decompressed_bytes: 0 }))

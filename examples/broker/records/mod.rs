@@ -185,14 +185,14 @@ fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
 /// Skips a length-prefixed field. Returns `false` for null.
 fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
     let Some(length) = read_length(source)? else { return Ok(false) };
-    let mut left = length as usize;
-    while left > 0 {
-        let skipped = source.fill_buf()?.len().min(left);
+    let mut remaining = length as usize;
+    while remaining > 0 {
+        let skipped = source.fill_buf()?.len().min(remaining);
         if skipped == 0 {
             return Err(invalid("a record is longer than its length"));
         }
         source.consume(skipped);
-        left -= skipped;
+        remaining -= skipped;
     }
     Ok(true)
 }

@@ -81,7 +81,8 @@ fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Validates a batch for a topic with these configs on an 8 MiB broker. Returns the stored bytes.
+/// Validates a batch for a topic with these configs on a broker with a memory limit of 8 MiB.
+/// Returns the stored bytes.
 pub(crate) fn validate_and_append(
     configs: &[(&str, &str)],
     batch: impl AsRef<[u8]>,
@@ -90,8 +91,8 @@ pub(crate) fn validate_and_append(
     let overrides: ConfigOverrides =
         configs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
     let validator = TopicConfig::new(&BrokerDefaults::of(&args), overrides).unwrap().validator;
-    let valid =
-        validator.validate_with(batch.as_ref(), 12, NOW, &mut Codec(Limits::of(&args).codec));
+    let mut record_codec = Codec(Limits::of(&args).decompression);
+    let valid = validator.validate_with(batch.as_ref(), 12, NOW, &mut record_codec);
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
     log.set_leader_epoch(Some(0));
     let mut stored = Vec::new();
@@ -102,7 +103,7 @@ pub(crate) fn validate_and_append(
     appended.map(|_| stored).map_err(|error| error.code())
 }
 
-fn flip_last(mut bytes: Vec<u8>) -> Vec<u8> {
+fn corrupt_end(mut bytes: Vec<u8>) -> Vec<u8> {
     *bytes.last_mut().unwrap() ^= 1;
     bytes
 }
@@ -113,7 +114,7 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
     let (frame, gzip) = (compressed(Lz4, &records), compressed(Gzip, &records));
     let block = lz4_flex::block::compress(&records);
     let length = u32::try_from(block.len()).unwrap().to_le_bytes();
-    // A single segment with one raw block, and with a content size that is one too large.
+    // A single-segment zstd frame with one raw block, whose content size is one too large.
     let size = u8::try_from(records.len()).unwrap();
     let wrong_content_size =
         [&zstd[..4], &[0x20, size + 1, size << 3 | 1, 0, 0], &records].concat();
@@ -123,10 +124,10 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
         ("linked blocks", Lz4, lz4(FrameInfo::new().block_mode(BlockMode::Linked))),
         ("no end mark", Lz4, frame[..frame.len() - 4].to_vec()),
         ("a legacy frame", Lz4, [&b"\x02\x21\x4c\x18"[..], &length, &block].concat()),
-        ("a wrong content checksum", Zstd, flip_last(zstd.clone())),
+        ("a wrong content checksum", Zstd, corrupt_end(zstd.clone())),
         ("a wrong content size", Zstd, wrong_content_size),
         ("trailing bytes", Zstd, [&zstd, &b"12345678"[..]].concat()),
-        ("a wrong trailer", Gzip, flip_last(gzip.clone())),
+        ("a wrong trailer", Gzip, corrupt_end(gzip.clone())),
         ("half a second member", Gzip, [&gzip, &gzip[..12]].concat()),
         ("version 0", Snappy, old_snappy),
     ];
@@ -153,17 +154,21 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
 #[test]
 fn batches_that_kafka_accepts_are_stored_unchanged() {
     let records = two_records();
-    let whole = |codec| compressed(codec, &records);
+    let one_frame = |codec| compressed(codec, &records);
     let one_frame_per_record = |codec| [0, 1].map(|it| compressed(codec, &record(it))).concat();
     let skippable = b"\x53\x2a\x4d\x18\x02\0\0\0ab";
     for (what, codec, payload) in [
         ("two frames", Zstd, one_frame_per_record(Zstd)),
-        ("skippable frames", Zstd, [&skippable[..], &whole(Zstd), skippable].concat()),
+        ("skippable frames", Zstd, [&skippable[..], &one_frame(Zstd), skippable].concat()),
         ("two streams", Snappy, one_frame_per_record(Snappy)),
         ("a raw block", Snappy, snap::raw::Encoder::new().compress_vec(&records).unwrap()),
         ("two members", Gzip, one_frame_per_record(Gzip)),
-        ("trailing zeros", Gzip, [whole(Gzip), vec![0; 4]].concat()),
-        ("a wrong content checksum", Lz4, flip_last(lz4(FrameInfo::new().content_checksum(true)))),
+        ("trailing zeros", Gzip, [one_frame(Gzip), vec![0; 4]].concat()),
+        (
+            "a wrong content checksum",
+            Lz4,
+            corrupt_end(lz4(FrameInfo::new().content_checksum(true))),
+        ),
         ("block checksums", Lz4, lz4(FrameInfo::new().block_checksums(true))),
         ("a content size", Lz4, lz4(FrameInfo::new().content_size(Some(records.len() as u64)))),
     ] {

@@ -175,11 +175,11 @@ pub(crate) fn batch(timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
         sequence: NO_SEQUENCE,
         transactional: false,
     };
-    batch_of(no_producer, timestamps, size)
+    batch_from(no_producer, timestamps, size)
 }
 
 /// Like `batch`, with a producer id, epoch and sequence number.
-pub(crate) fn batch_of(
+pub(crate) fn batch_from(
     producer: BatchProducer,
     timestamps: &[i64],
     size: usize,

@@ -146,7 +146,7 @@ impl Fetched {
     }
 
     /// The indexes of the partitions for which the response has records.
-    pub(crate) fn with_records(&self) -> Vec<i32> {
+    pub(crate) fn partitions_with_records(&self) -> Vec<i32> {
         let non_empty = self.partitions.iter().filter(|partition| partition.record_bytes > 0);
         non_empty.map(|partition| partition.index).collect()
     }

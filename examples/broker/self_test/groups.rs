@@ -15,7 +15,7 @@ const FENCED_INSTANCE_ID: i16 = 82;
 
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut first = Member::connect(test_broker.address, "shared").await?;
-    let first_response = first.client.call(9, &first.request()).await?;
+    let first_response = first.client.call(9, &first.join_request()).await?;
     let ok = first_response.error_code == MEMBER_ID_REQUIRED
         && first_response.member_id.starts_with("self-test-");
     checks.that(ok, "the first JoinGroup gets MEMBER_ID_REQUIRED and a member id");
@@ -101,9 +101,9 @@ async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(
         let ok = response.groups.iter().any(|listed| listed.group_id.0 == group);
         checks.that(ok, format_args!("ListGroups {version} lists the group"));
     }
-    let empty =
+    let only_empty =
         ListGroupsRequest::default().with_states_filter(vec![StrBytes::from_static_str("Empty")]);
-    let response = member.client.call(5, &empty).await?;
+    let response = member.client.call(5, &only_empty).await?;
     let ok = response.groups.iter().all(|listed| listed.group_id.0 != group);
     checks.that(ok, "ListGroups with the state filter Empty omits the group");
     Ok(())

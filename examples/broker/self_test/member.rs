@@ -40,7 +40,7 @@ impl Member {
         self.group_instance_id.map(StrBytes::from_static_str)
     }
 
-    pub(crate) fn request(&self) -> JoinGroupRequest {
+    pub(crate) fn join_request(&self) -> JoinGroupRequest {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str("range"))
             .with_metadata(Bytes::from_static(b"topics"));
@@ -56,10 +56,10 @@ impl Member {
 
     /// Sends `JoinGroup`, and retries with the new member id after `MEMBER_ID_REQUIRED`.
     pub(crate) async fn join(&mut self) -> Result<JoinGroupResponse, Failure> {
-        let mut joined = self.client.call(9, &self.request()).await?;
+        let mut joined = self.client.call(9, &self.join_request()).await?;
         if joined.error_code == MEMBER_ID_REQUIRED {
             self.id = joined.member_id;
-            joined = self.client.call(9, &self.request()).await?;
+            joined = self.client.call(9, &self.join_request()).await?;
         }
         if joined.error_code == 0 {
             self.id = joined.member_id.clone();
@@ -71,9 +71,9 @@ impl Member {
     /// Sends `SyncGroup`. The leader passes each member's assignment.
     pub(crate) async fn sync(
         &mut self,
-        assigned: &[(&StrBytes, &'static str)],
+        assignments: &[(&StrBytes, &'static str)],
     ) -> Result<SyncGroupResponse, Failure> {
-        let assignments = assigned.iter().map(|(id, string)| {
+        let assignments = assignments.iter().map(|(id, string)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id((*id).clone())
                 .with_assignment(Bytes::from_static(string.as_bytes()))

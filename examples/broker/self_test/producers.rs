@@ -1,6 +1,6 @@
 //! Idempotent producers: duplicates are stored once, and sequence gaps are rejected.
 
-use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of, encode, produce};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from, encode, produce};
 use super::{Checks, TestBroker};
 use crate::api::Probability;
 use crate::args::Args;
@@ -28,7 +28,7 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 pub(crate) fn nth_batch(id: i64, epoch: i16, index: i32) -> Result<Bytes, Failure> {
     let producer =
         BatchProducer { id, epoch, sequence: index * RECORDS_PER_BATCH, transactional: false };
-    batch_of(producer, &[1, 2, 3], 10)
+    batch_from(producer, &[1, 2, 3], 10)
 }
 
 pub(crate) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
@@ -95,7 +95,7 @@ async fn sequence_wraparound(
     let id = new_producer(client).await?;
     let producer_at = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
     let (before, after) =
-        (batch_of(producer_at(i32::MAX), &[1], 10)?, batch_of(producer_at(0), &[1, 2], 10)?);
+        (batch_from(producer_at(i32::MAX), &[1], 10)?, batch_from(producer_at(0), &[1, 2], 10)?);
     for (records, expected) in [(&before, 24), (&after, 25), (&before, 24), (&after, 25)] {
         let reply = client.produce(topic, 0, records.clone()).await?;
         checks.equal(reply, (0, expected), "sequences wrap from 2147483647 to 0");

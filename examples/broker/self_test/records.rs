@@ -23,9 +23,9 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let topic = client.create("records", 3).await?;
     appends(checks, &mut client, &topic).await?;
     invalid_batches(checks, &mut client, &topic).await?;
-    offsets(checks, &mut client, &topic).await?;
-    versions(checks, test_broker, &topic).await?;
-    limits(checks, test_broker).await
+    list_offsets(checks, &mut client, &topic).await?;
+    fetch_versions(checks, test_broker, &topic).await?;
+    fetch_limits(checks, test_broker).await
 }
 
 async fn appends(
@@ -141,7 +141,7 @@ async fn invalid_batches(
     Ok(())
 }
 
-async fn offsets(
+async fn list_offsets(
     checks: &mut Checks,
     client: &mut Client,
     topic: &TestTopic,
@@ -172,7 +172,7 @@ async fn offsets(
     Ok(())
 }
 
-async fn versions(
+async fn fetch_versions(
     checks: &mut Checks,
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -181,7 +181,7 @@ async fn versions(
         let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
         let reply = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
         let ok = reply.error == 0
-            && reply.with_records() == [0, 1]
+            && reply.partitions_with_records() == [0, 1]
             && (reply.session_id != 0) == (version >= 7);
         checks.that(ok, format_args!("Fetch {version} returns records"));
     }
@@ -203,7 +203,7 @@ async fn versions(
     Ok(())
 }
 
-async fn limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+async fn fetch_limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("limits", 3).await?;
     let records = batch(&[1], 1_000)?;
@@ -214,12 +214,16 @@ async fn limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.max_bytes = 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
-    checks.equal(reply.with_records(), vec![0], "only the first batch may exceed max_bytes");
+    checks.equal(
+        reply.partitions_with_records(),
+        vec![0],
+        "only the first batch may exceed max_bytes",
+    );
     let first = reply.partitions.first().map(|partition| partition.record_bytes);
     checks.equal(first, Some(size), "the first batch is not truncated");
     let mut served = Vec::new();
     for _ in 0..3 {
-        served.extend(fetcher.fetch(&[]).await?.with_records());
+        served.extend(fetcher.fetch(&[]).await?.partitions_with_records());
     }
     checks.equal(served, vec![0, 1, 2], "a small max_bytes serves partitions round-robin");
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;

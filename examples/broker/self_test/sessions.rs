@@ -27,7 +27,7 @@ pub(crate) async fn check(
     let topic = client.create(name, 4).await?;
     let fetcher = lifecycle(checks, test_broker, &mut client, &topic, version).await?;
     delayed_fetches(checks, fetcher, client, &topic, name).await?;
-    metadata(checks, test_broker, &topic, version).await
+    session_ids_and_epochs(checks, test_broker, &topic, version).await
 }
 
 /// Opens a fetch session, adds and removes partitions, and sends invalid incremental fetches.
@@ -45,12 +45,12 @@ async fn lifecycle(
     let response = fetcher.fetch(&all).await?;
     let ok = response.session_id > 0
         && response.indexes() == [0, 1, 2, 3]
-        && response.with_records() == [0];
+        && response.partitions_with_records() == [0];
     checks.that(ok, format_args!("{label}: a full fetch creates a session with all partitions"));
 
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
-        response.with_records(),
+        response.partitions_with_records(),
         vec![0],
         format_args!("{label}: records are resent until the fetch offset advances"),
     );
@@ -63,7 +63,7 @@ async fn lifecycle(
     client.produce(topic, 2, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
-        response.with_records(),
+        response.partitions_with_records(),
         vec![2],
         format_args!("{label}: only changed partitions are returned"),
     );
@@ -105,8 +105,8 @@ async fn lifecycle(
     );
     let response = fetcher.fetch(&[]).await?;
     checks.equal(response.error, 0, format_args!("{label}: the session survives a wrong epoch"));
-    let other = if version >= 13 { FETCH_VERSION_BY_NAME } else { FETCH_VERSION_BY_ID };
-    fetcher.version = other;
+    let other_version = if version >= 13 { FETCH_VERSION_BY_NAME } else { FETCH_VERSION_BY_ID };
+    fetcher.version = other_version;
     let response = fetcher.fetch_with_metadata(fetcher.metadata, &[], &[]).await?;
     fetcher.version = version;
     checks.equal(
@@ -140,7 +140,7 @@ async fn delayed_fetches(
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG_WAIT / 2 && response?.with_records() == [1];
+    let ok = started.elapsed() < LONG_WAIT / 2 && response?.partitions_with_records() == [1];
     checks.that(ok, format_args!("{label}: an append completes a delayed incremental fetch"));
 
     let started = Instant::now();
@@ -152,7 +152,7 @@ async fn delayed_fetches(
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG_WAIT / 2 && response?.with_records() == [1];
+    let ok = started.elapsed() < LONG_WAIT / 2 && response?.partitions_with_records() == [1];
     checks.that(ok, format_args!("{label}: an append completes a delayed full fetch"));
 
     // The client disconnects after the broker has accepted its fetch. The session continues at the
@@ -183,7 +183,7 @@ async fn delayed_fetches(
 }
 
 /// Checks the response to each combination of session id and epoch.
-async fn metadata(
+async fn session_ids_and_epochs(
     checks: &mut Checks,
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -206,7 +206,8 @@ async fn metadata(
         let response = fetcher
             .fetch_with_metadata(FetchMetadata { session_id, epoch }, &positions, &[])
             .await?;
-        let response = (response.error, response.session_id > 0, response.with_records().len());
+        let response =
+            (response.error, response.session_id > 0, response.partitions_with_records().len());
         let expected = (error, opens_session, usize::from(error == 0));
         let session = if session_id == unknown_session_id {
             "unknown".to_owned()
@@ -230,12 +231,12 @@ async fn metadata(
         FETCH_SESSION_ID_NOT_FOUND,
         format_args!("{label}: the replaced session is not found"),
     );
-    let before = test_broker.broker.state_stats().sessions;
+    let before = test_broker.broker.group_and_session_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
     let response = fetcher.fetch_with_metadata(close, &[], &[]).await?;
     let ok = response.error == 0
         && response.session_id == 0
-        && test_broker.broker.state_stats().sessions == before - 1;
+        && test_broker.broker.group_and_session_stats().sessions == before - 1;
     checks.that(ok, format_args!("{label}: epoch -1 closes a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;

@@ -1,6 +1,6 @@
 //! A transactional producer.
 
-use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from};
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -83,7 +83,7 @@ impl TransactionalProducer {
     }
 
     /// Switches to another transactional id.
-    pub(crate) fn rename(&mut self, name: &'static str) {
+    pub(crate) fn set_transactional_id(&mut self, name: &'static str) {
         self.transactional_id = TransactionalId(StrBytes::from_static_str(name));
     }
 
@@ -112,7 +112,7 @@ impl TransactionalProducer {
     ) -> Result<(i16, i64), Failure> {
         let &mut Self { id, epoch, sequence, .. } = self;
         let producer = BatchProducer { id, epoch, sequence, transactional: true };
-        let records = batch_of(producer, &[1, 2], 10)?;
+        let records = batch_from(producer, &[1, 2], 10)?;
         let request = super::client::produce(topic, partition, records)
             .with_transactional_id(Some(self.transactional_id.clone()));
         let version = if self.is_transaction_v2 { 12 } else { 11 };
@@ -131,8 +131,8 @@ impl TransactionalProducer {
         topic: &TestTopic,
         partition: i32,
     ) -> Result<(i16, i64), Failure> {
-        let added = if self.is_transaction_v2 { 0 } else { self.add(topic, partition).await? };
-        match added {
+        let code = if self.is_transaction_v2 { 0 } else { self.add(topic, partition).await? };
+        match code {
             0 => self.produce(topic, partition).await,
             code => Err(format!("partition {partition} cannot be added: error {code}").into()),
         }
@@ -159,9 +159,9 @@ impl TransactionalProducer {
                 .with_producer_id(self.id.into())
                 .with_producer_epoch(self.epoch)
                 .with_group_id(group.clone().into());
-            let added = self.client.call(3, &request).await?.error_code;
-            if added != 0 {
-                return Err(format!("the group cannot be added: error {added}").into());
+            let code = self.client.call(3, &request).await?.error_code;
+            if code != 0 {
+                return Err(format!("the group cannot be added: error {code}").into());
             }
         }
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
@@ -180,7 +180,8 @@ impl TransactionalProducer {
         Ok(partitions.next().ok_or("the response has no partition")?.error_code)
     }
 
-    /// Sends `EndTxn`, and returns the error code. A version 2 client adopts the new id and epoch.
+    /// Sends `EndTxn`, and returns the error code. With `transaction.version` 2, the producer
+    /// adopts the new id and epoch.
     pub(crate) async fn end(&mut self, committed: bool) -> Result<i16, Failure> {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id.clone())

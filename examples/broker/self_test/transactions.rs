@@ -1,6 +1,6 @@
 //! Transactions: what `read_committed` consumers see, and which producer may end a transaction.
 
-use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
+use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from};
 use super::fetcher::{Fetched, Fetcher};
 use super::transactional::TransactionalProducer;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
@@ -44,9 +44,9 @@ pub(crate) async fn fetch_committed(
 }
 
 /// The last stable offset, whether there were records, and the aborted transactions.
-type CommittedView = (i64, bool, Option<Vec<(i64, i64)>>);
+type ReadCommittedSummary = (i64, bool, Option<Vec<(i64, i64)>>);
 
-pub(crate) fn committed_view(fetched: &Fetched) -> Option<CommittedView> {
+pub(crate) fn read_committed_summary(fetched: &Fetched) -> Option<ReadCommittedSummary> {
     let partition = fetched.partitions.first()?;
     Some((
         partition.last_stable_offset,
@@ -75,7 +75,7 @@ async fn commit_and_abort(
         "a partition outside the transaction rejects a batch",
     );
     checks.equal(producer.write(topic, 0).await?, (0, 0), "an added partition accepts a batch");
-    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "read_committed hides an open transaction");
     checks.equal(
         latest_offset(test_broker, topic, 1).await?,
@@ -90,7 +90,7 @@ async fn commit_and_abort(
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     checks.equal(producer.end(true).await?, 0, "a retried commit succeeds");
     checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "an abort after the commit fails");
-    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((3, true, Some(vec![]))),
@@ -99,14 +99,14 @@ async fn commit_and_abort(
 
     producer.write(topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
         "a read_committed fetch lists the aborted transaction",
     );
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
-    let found = committed_view(&fetcher.fetch(&[(topic, 0, 0)]).await?);
+    let found = read_committed_summary(&fetcher.fetch(&[(topic, 0, 0)]).await?);
     checks.equal(
         found,
         Some((6, true, None)),
@@ -120,7 +120,7 @@ async fn commit_and_abort(
         sequence: producer.sequence,
         transactional: false,
     };
-    let reply = producer.client.produce(topic, 0, batch_of(non_transactional, &[1], 10)?).await?;
+    let reply = producer.client.produce(topic, 0, batch_from(non_transactional, &[1], 10)?).await?;
     checks.equal(
         reply.0,
         INVALID_TXN_STATE,
@@ -175,7 +175,7 @@ async fn commit_completes_delayed_fetch(
         producer.end(true).await
     });
     let found = found.map_err(|_| "the delayed fetch did not complete")??;
-    let ok = ended? == 0 && found.with_records() == [0];
+    let ok = ended? == 0 && found.partitions_with_records() == [0];
     checks.that(ok, "a commit completes a delayed read_committed fetch");
     Ok(())
 }
@@ -189,7 +189,7 @@ async fn fencing(
     old.write(topic, 0).await?;
     let mut new = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
     checks.equal((new.id, new.epoch), (old.id, 2), "a second InitProducerId bumps the epoch");
-    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
     let expected = Some((3, true, Some(vec![(old.id, 0)])));
     checks.equal(found, expected, "the old producer's open transaction is aborted");
     checks.equal(
@@ -240,7 +240,7 @@ async fn invalid_requests(
     );
     let mut unknown =
         TransactionalProducer::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
-    unknown.rename("unknown-id");
+    unknown.set_transactional_id("unknown-id");
     checks.equal(
         unknown.end(true).await?,
         INVALID_PRODUCER_ID_MAPPING,
@@ -262,7 +262,7 @@ async fn timeout_aborts(
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     fetcher.max_wait_ms = i32::MAX;
     timeout(TIMEOUT, fetcher.fetch(&[])).await??;
-    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
     let expected = Some((3, true, Some(vec![(producer.id, 0)])));
     checks.equal(found, expected, "a transaction that times out is aborted");
     checks.equal(producer.end(true).await?, PRODUCER_FENCED, "the timeout fences the producer");

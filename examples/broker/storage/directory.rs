@@ -46,7 +46,7 @@ impl DataDir {
         disk::remove(&self.journal_path(name))
     }
 
-    pub(super) fn reserve(&self) -> io::Result<Reserve> {
+    pub(super) fn open_reserve(&self) -> io::Result<Reserve> {
         Reserve::open(self.root.join("reserve"))
     }
 
@@ -55,8 +55,8 @@ impl DataDir {
     }
 
     /// The directory of a partition's log.
-    pub(super) fn partition(&self, topic: TopicId, partition: impl Display) -> PathBuf {
-        self.topic(topic).join(partition.to_string())
+    pub(super) fn partition_dir(&self, topic: TopicId, partition: impl Display) -> PathBuf {
+        self.topic_dir(topic).join(partition.to_string())
     }
 
     /// The topics that have logs.
@@ -72,13 +72,13 @@ impl DataDir {
         topic: TopicId,
         first_partition: usize,
     ) -> io::Result<Option<PathBuf>> {
-        let names = disk::names(&self.topic(topic))?;
+        let names = disk::names(&self.topic_dir(topic))?;
         for partition in names
             .iter()
             .filter_map(|name| name.parse().ok())
             .filter(|it: &usize| *it >= first_partition)
         {
-            let directory = self.partition(topic, partition);
+            let directory = self.partition_dir(topic, partition);
             if disk::names(&directory)?.iter().any(|name| name.rsplit('.').next() == Some("log")) {
                 return Ok(Some(directory));
             }
@@ -88,18 +88,18 @@ impl DataDir {
 
     /// Deletes all logs of a topic.
     pub(super) fn delete_topic(&self, topic: TopicId) -> io::Result<()> {
-        disk::remove_all(&self.topic(topic))
+        disk::remove_all(&self.topic_dir(topic))
     }
 
     pub(super) fn delete_topic_if_empty(&self, topic: TopicId) {
-        let _has_other_logs = fs::remove_dir(self.topic(topic));
+        let _has_other_logs = fs::remove_dir(self.topic_dir(topic));
     }
 
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    pub(super) fn topic(&self, topic: TopicId) -> PathBuf {
+    pub(super) fn topic_dir(&self, topic: TopicId) -> PathBuf {
         self.root.join("topics").join(topic.to_string())
     }
 }

@@ -98,9 +98,9 @@ pub(crate) fn write(path: &Path, slices: &[impl AsRef<[u8]>]) -> io::Result<()> 
 
 /// Replaces the content of a file atomically.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = with_suffix(path, TEMP_EXTENSION);
-    write(&new, &[bytes])?;
-    rename(&new, path).inspect_err(|_| drop(remove(&new)))
+    let temp = with_suffix(path, TEMP_EXTENSION);
+    write(&temp, &[bytes])?;
+    rename(&temp, path).inspect_err(|_| drop(remove(&temp)))
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {

@@ -90,7 +90,7 @@ impl Identity {
             self.write(MetaProperties::FILE, content)?;
         }
         disk::remove(&self.root.join(CleanShutdown::FILE))?;
-        sync(&self.root)
+        sync_directory(&self.root)
     }
 
     /// Writes the clean shutdown file, which records that all logs are flushed.
@@ -100,18 +100,18 @@ impl Identity {
 
     fn write(&self, name: &str, content: &str) -> io::Result<()> {
         let path = self.root.join(name);
-        let new = disk::with_suffix(&path, disk::TEMP_EXTENSION);
-        let mut file = File::create(&new).map_err(with_path(&new))?;
+        let temp = disk::with_suffix(&path, disk::TEMP_EXTENSION);
+        let mut file = File::create(&temp).map_err(with_path(&temp))?;
         file.write_all(content.as_bytes())
             .and_then(|()| file.sync_all())
-            .map_err(with_path(&new))?;
-        fs::rename(&new, &path).map_err(with_path(&path))?;
-        sync(&self.root)
+            .map_err(with_path(&temp))?;
+        fs::rename(&temp, &path).map_err(with_path(&path))?;
+        sync_directory(&self.root)
     }
 }
 
 /// Fsyncs a directory. Does nothing except on Unix.
-fn sync(directory: &Path) -> io::Result<()> {
+fn sync_directory(directory: &Path) -> io::Result<()> {
     if cfg!(unix) {
         File::open(directory)?.sync_all().map_err(with_path(directory))
     } else {

@@ -23,6 +23,7 @@ pub(crate) struct Journal {
     /// The file length in bytes, excluding a torn last line.
     len: u64,
     len_when_rewritten: u64,
+    /// Whether the last record is complete but has no line ending.
     lacks_newline: bool,
 }
 

@@ -37,8 +37,8 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// Reads the journal, and checks that it covers all logs. Changes nothing. `cluster_id` is used
-    /// only for a new cluster.
+    /// Reads the journal, and checks that it lists the partition of each log on disk. Changes
+    /// nothing. `cluster_id` is used only for a new cluster.
     pub(crate) fn open(store: &Store, cluster_id: String) -> io::Result<Self> {
         let directory = &store.directory;
         let (journal, records) = directory.journal("metadata")?;
@@ -95,7 +95,7 @@ impl Metadata {
     /// Records the deletion of a topic. Call [`Self::finish_deletion`] next, to delete its logs.
     pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
         reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
-            self.journal.append(&deleted_record(id))
+            self.journal.append(&deleted_topic_record(id))
         })?;
         self.topics.remove(&id);
         self.deleted_topics.insert(id);
@@ -156,7 +156,7 @@ impl Metadata {
             [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.next_producer_id)];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
         let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
-        let deleted_topics = self.deleted_topics.iter().copied().map(deleted_record);
+        let deleted_topics = self.deleted_topics.iter().copied().map(deleted_topic_record);
         self.journal
             .rewrite(first_records.into_iter().chain(topics).chain(groups).chain(deleted_topics))
     }
@@ -206,7 +206,7 @@ fn parse_configs(record: &Value) -> Option<ConfigOverrides> {
     record.as_object()?.iter().map(|(name, it)| Some((name.clone(), value(it)?))).collect()
 }
 
-fn deleted_record(id: TopicId) -> Value {
+fn deleted_topic_record(id: TopicId) -> Value {
     json!({ "deleted_topic": id.to_string() })
 }
 

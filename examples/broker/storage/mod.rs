@@ -12,7 +12,7 @@
 //!   00000000000000000100.snapshot     the producers, as of that offset
 //!   leader-epoch-checkpoint           in a cluster: where each leader epoch starts
 //!   start                             the log start offset, after `DeleteRecords`
-//!   *.exists, *.start                 empty; show that no segment is missing and `start` is right
+//!   *.exists, *.start                 empty files that reveal a lost segment or a corrupt `start`
 //! ```
 //!
 //! A topic's directory is named by its id, because names are reused. Every change is written before
@@ -61,13 +61,13 @@ impl Store {
     /// Opens and locks the data directory.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         let directory = DataDir::open(root)?;
-        let reserve = Arc::new(directory.reserve()?);
+        let reserve = Arc::new(directory.open_reserve()?);
         Ok(Self { directory, reserve })
     }
 
     /// The directory of a partition's log.
     pub(crate) fn log_directory(&self, id: TopicIdPartition) -> PathBuf {
-        self.directory.partition(id.topic_id, id.partition)
+        self.directory.partition_dir(id.topic_id, id.partition)
     }
 
     /// Deletes a partition's log. The directory is renamed first, so a crash leaves no partial log.
@@ -90,7 +90,7 @@ impl Store {
         is_stray: impl Fn(TopicIdPartition) -> bool,
     ) -> io::Result<()> {
         for topic in self.directory.topics()? {
-            let directory = self.directory.topic(topic);
+            let directory = self.directory.topic_dir(topic);
             for name in disk::names(&directory)? {
                 let path = directory.join(&name);
                 if path.extension().is_some_and(|extension| extension == DELETED_EXTENSION) {

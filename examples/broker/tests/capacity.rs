@@ -57,13 +57,15 @@ async fn record_memory_limit(
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let mut found = 0;
     for offset in 1..=stored {
-        found += i64::from(fetcher.fetch(&[(&topic, 0, offset)]).await?.with_records() == [0]);
+        found += i64::from(
+            fetcher.fetch(&[(&topic, 0, offset)]).await?.partitions_with_records() == [0],
+        );
     }
     checks.equal(found, stored, "acknowledged records can still be fetched");
 
     super::topics::delete(client, &topic).await?;
-    let next = client.create("next", 1).await?;
-    let response = client.produce(&next, 0, batch(&[1], 1_000)?).await?;
+    let next_topic = client.create("next", 1).await?;
+    let response = client.produce(&next_topic, 0, batch(&[1], 1_000)?).await?;
     checks.equal(response, (0, 0), "deleting a topic frees memory");
     Ok(())
 }
@@ -75,14 +77,14 @@ async fn fetch_session_limit(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("sessions", 1).await?;
-    let before = test_broker.broker.state_stats().sessions;
+    let before = test_broker.broker.group_and_session_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     for _ in 0..MAX_SESSIONS {
         let response =
             fetcher.fetch_with_metadata(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
         checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
     }
-    let sessions = (before, test_broker.broker.state_stats().sessions);
+    let sessions = (before, test_broker.broker.group_and_session_stats().sessions);
     checks.equal(
         sessions,
         (1, u64::from(MAX_SESSIONS / 2)),
@@ -95,16 +97,16 @@ async fn fetch_session_limit(
 async fn connection_limit(
     checks: &mut Checks,
     test_broker: &TestBroker,
-    mut first: Client,
+    mut idle: Client,
 ) -> Result<(), Failure> {
     let mut others = Vec::new();
     for _ in 0..=MAX_CONNECTIONS {
         let mut client = Client::connect(test_broker.address).await?;
-        let served = timeout(TIMEOUT, client.call(0, &ApiVersionsRequest::default())).await;
-        checks.that(served.is_ok_and(|it| it.is_ok()), "a new client is accepted");
+        let response = timeout(TIMEOUT, client.call(0, &ApiVersionsRequest::default())).await;
+        checks.that(response.is_ok_and(|it| it.is_ok()), "a new client is accepted");
         others.push(client);
     }
-    let next_frame = timeout(TIMEOUT, first.receive()).await??;
+    let next_frame = timeout(TIMEOUT, idle.receive()).await??;
     checks
         .that(next_frame.is_none(), "the connection that was idle for the longest time is closed");
     Ok(())

@@ -1,7 +1,7 @@
 //! Coordinators on several partitions of the internal topics, and their elections.
 
 use super::TestBroker;
-use super::client::{BatchProducer, Client, batch_of, produce};
+use super::client::{BatchProducer, Client, batch_from, produce};
 use super::crash::Directory;
 use super::transactional::TransactionalProducer;
 use crate::args::Args;
@@ -91,7 +91,7 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
         .with_protocol_type(StrBytes::from_static_str("consumer"))
         .with_protocols(vec![JoinGroupRequestProtocol::default()]);
     let resign = async {
-        while broker.state_stats().groups.members == 0 {
+        while broker.group_and_session_stats().groups.members == 0 {
             sleep(POLL_INTERVAL).await;
         }
         broker.coordinators.resign(CoordinatorType::Group, 1, None);
@@ -123,7 +123,7 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     let topic = producer.client.create("output", 3).await.unwrap();
     let batch_producer =
         BatchProducer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };
-    let mut request = produce(&topic, 0, batch_of(batch_producer, &[1], 10).unwrap());
+    let mut request = produce(&topic, 0, batch_from(batch_producer, &[1], 10).unwrap());
     request.transactional_id = Some(StrBytes::from_static_str("t").into());
     let partitions = &mut request.topic_data[0].partition_data;
     partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));

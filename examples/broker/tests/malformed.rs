@@ -221,6 +221,7 @@ fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 11] {
     ]
 }
 
+/// The sample value of any string field, such as a group id or a member id.
 pub(super) fn name() -> StrBytes {
     StrBytes::from_static_str("hostile")
 }

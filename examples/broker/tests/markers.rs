@@ -5,7 +5,7 @@ use super::error_codes::{
     INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, UNKNOWN_TOPIC_OR_PARTITION,
 };
 use super::transactional::TransactionalProducer;
-use super::transactions::{committed_view, fetch_committed};
+use super::transactions::{fetch_committed, read_committed_summary};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -37,7 +37,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         checks.equal(write_marker(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
-    let found = committed_view(&fetch_committed(test_broker, &topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, &topic).await?);
     checks.equal(found, Some((5, true, aborted)), "Fetch lists exactly one aborted transaction");
     let found = describe_producers(&mut client, &topic).await?;
     let expected = vec![(id, 0, 1, 7, -1), (unknown_id, 0, -1, 0, -1)];

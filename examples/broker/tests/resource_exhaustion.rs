@@ -8,7 +8,7 @@ use super::crash::Directory;
 use super::error_codes::{KAFKA_STORAGE_ERROR, POLICY_VIOLATION};
 use super::retention::keyed_batch;
 use super::transactional::TransactionalProducer;
-use super::transactions::{committed_view, fetch_committed};
+use super::transactions::{fetch_committed, read_committed_summary};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::OFFSETS_TOPIC;
@@ -97,7 +97,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
 
     injection::fail_after(successes, failures);
     let is_aborted = producer.end(false).await.unwrap() == 0;
-    let is_committed = commit(&mut client, "g", &topic, 1, 99).await;
+    let is_offset_committed = commit(&mut client, "g", &topic, 1, 99).await;
     let is_deleted = delete_group(&mut client, "keep").await;
     let is_produced = client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0 == 0;
     injection::clear();
@@ -107,7 +107,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     let what = format!("{failures} failures after {successes} file operations");
     assert_eq!(
         committed_offsets(&mut client, "g").await,
-        [if is_committed { 99 } else { 10 }],
+        [if is_offset_committed { 99 } else { 10 }],
         "{what}"
     );
     assert_eq!(committed_offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
@@ -123,7 +123,7 @@ async fn write_while_failing(successes: usize, failures: usize) {
     assert_eq!(non_transactional, usize::from(is_produced), "{what}");
     if is_aborted {
         let (_, _, aborted) =
-            committed_view(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
+            read_committed_summary(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
 }
@@ -203,7 +203,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     // This frees no segment.
     delete_before(1);
     assert_eq!(producer.end(false).await.unwrap(), 0);
-    let found = committed_view(&fetch_committed(&test_broker, &txn_topic).await.unwrap());
+    let found = read_committed_summary(&fetch_committed(&test_broker, &txn_topic).await.unwrap());
     assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
     delete_before(2);
     assert_eq!(
@@ -268,14 +268,14 @@ async fn unread_responses_do_not_block_other_clients() {
     let topic = client.create("t", 500).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 500, 1).await);
     let request = encode(7, 1, &fetch_all("g")).unwrap();
-    let mut idle = Vec::new();
+    let mut non_readers = Vec::new();
     for _ in 0..4 {
         let mut client = Client::connect(test_broker.address).await.unwrap();
         // The responses exceed the socket buffers.
         for _ in 0..10 {
             client.send(&request).await.unwrap();
         }
-        idle.push(client);
+        non_readers.push(client);
     }
     let Broker { limits, network, stats, .. } = &*test_broker.broker;
     let read = async {
@@ -303,9 +303,9 @@ async fn requests_and_topics_over_the_memory_limit_are_rejected() {
     let (_test_broker, mut client) = start(small_memory_args()).await;
     let error = client.create("wide", 10_000).await.unwrap_err().to_string();
     assert!(error.ends_with(&format!("error {POLICY_VIOLATION}")));
-    let names =
+    let request =
         MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default(); 50_000]));
-    assert!(client.call(1, &names).await.is_err());
+    assert!(client.call(1, &request).await.is_err());
 }
 
 #[tokio::test]
@@ -318,8 +318,8 @@ async fn logs_missing_from_the_journal_are_reported_and_kept() {
     let path = crash_copy.path().join("metadata.journal");
     let journal = fs::read_to_string(&path).unwrap();
     let last_line = journal.trim_end().rfind('\n').unwrap() + 1;
-    let changed = journal.replace("\"partitions\":1", "\"partitions\":2");
-    for contents in [&journal[..last_line], &journal[..last_line + 20], &changed, ""] {
+    let corrupted = journal.replace("\"partitions\":1", "\"partitions\":2");
+    for contents in [&journal[..last_line], &journal[..last_line + 20], &corrupted, ""] {
         fs::write(&path, contents).unwrap();
         let before = crash_copy.contents();
         let error = Broker::new(args_with_data_dir(&crash_copy)).map(drop).unwrap_err().to_string();

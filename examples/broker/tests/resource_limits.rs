@@ -69,7 +69,7 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
 
 /// Oversized topic names are rejected, since a fetch session would retain them.
 async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
-    let before = test_broker.broker.state_stats().sessions;
+    let before = test_broker.broker.group_and_session_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_NAME).await?;
     for (len, error) in [(249, 0), (250, INVALID_REQUEST), (32_767, INVALID_REQUEST)] {
         let name = StrBytes::from_string("n".repeat(len));
@@ -83,7 +83,7 @@ async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(),
         fetcher.metadata = fetcher.metadata.next_close_existing();
     }
     let response = fetcher.fetch(&[]).await?;
-    let new_sessions = test_broker.broker.state_stats().sessions - before;
+    let new_sessions = test_broker.broker.group_and_session_stats().sessions - before;
     checks.equal((response.error, new_sessions), (0, 0), "no fetch session is left");
     Ok(())
 }
@@ -100,14 +100,14 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
             PartitionProduceData::default().with_records(Some(invalid_records.clone().into()));
         data.partition_data.insert(0, invalid_partition.with_index(1));
     }
-    let mut last = Vec::new();
+    let mut last_error_codes = Vec::new();
     for _ in 0..ROUNDS {
         let response = client.call(13, &request).await?;
         let responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        last = responses.map(|partition| partition.error_code).collect();
+        last_error_codes = responses.map(|partition| partition.error_code).collect();
     }
     checks.equal(
-        last,
+        last_error_codes,
         vec![CORRUPT_MESSAGE, 0],
         "only the valid batch of a large request is stored",
     );
@@ -142,7 +142,7 @@ async fn deleted_topics(
     client.produce(&empty, 0, batch(&[1], 1)?).await?;
     let mut responses = 0;
     for fetch in waiting {
-        responses += usize::from(fetch.await??.with_records() == [0]);
+        responses += usize::from(fetch.await??.partitions_with_records() == [0]);
     }
     checks.that(all_wait, "fetches wait while topics are deleted");
     checks.equal(responses, ROUNDS, "an append completes all delayed fetches");

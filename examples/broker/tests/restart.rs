@@ -5,7 +5,7 @@ use super::crash::Directory;
 use super::error_codes::OUT_OF_ORDER_SEQUENCE_NUMBER;
 use super::producers::{new_producer, nth_batch};
 use super::transactional::TransactionalProducer;
-use super::transactions::{committed_view, fetch_committed};
+use super::transactions::{fetch_committed, read_committed_summary};
 use super::{Checks, TestBroker};
 use crate::args::Args;
 use crate::internal::TRANSACTION_STATE_TOPIC;
@@ -66,9 +66,9 @@ async fn intact_files(
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 1, "a snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
-    let is_tail = (5..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
+    let is_only_log_tail = (5..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
     checks.that(
-        is_tail,
+        is_only_log_tail,
         format_args!("only the batches after the snapshot are replayed: {replayed} batches"),
     );
     let all = MetadataRequest::default().with_topics(None);
@@ -98,14 +98,16 @@ async fn torn_write(
 ) -> Result<(), Failure> {
     for missing_bytes in [1, 30, 70] {
         let crash_copy = directory.copy_as_if_crashed("torn")?;
-        let last = crash_copy.files("log")?.pop().ok_or("no log")?;
-        let len = fs::metadata(&last)?.len();
-        OpenOptions::new().write(true).open(&last)?.set_len(len - missing_bytes)?;
+        let last_segment = crash_copy.files("log")?.pop().ok_or("no log")?;
+        let len = fs::metadata(&last_segment)?.len();
+        OpenOptions::new().write(true).open(&last_segment)?.set_len(len - missing_bytes)?;
         let (test_broker, server) = start(&crash_copy).await?;
         let mut client = Client::connect(test_broker.address).await?;
-        let found = test_broker.broker.stats.recovery.truncated_bytes.value();
-        checks
-            .that(found > 0, format_args!("a batch that lacks {missing_bytes} bytes is truncated"));
+        let truncated = test_broker.broker.stats.recovery.truncated_bytes.value();
+        checks.that(
+            truncated > 0,
+            format_args!("a batch that lacks {missing_bytes} bytes is truncated"),
+        );
         let end = i64::from(BATCHES) * RECORDS;
         for (index, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
             let response = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
@@ -157,18 +159,18 @@ async fn transactions(
     let broker = &test_broker.broker;
 
     let (test_broker, server) = start(&ongoing_copy).await?;
-    let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
-    let before = Some((3, true, Some(vec![(id, 0)])));
-    checks.equal(found, before, "the aborted and the ongoing transaction are restored");
+    let summary = read_committed_summary(&fetch_committed(&test_broker, &topic).await?);
+    let before_commit = Some((3, true, Some(vec![(id, 0)])));
+    checks.equal(summary, before_commit, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
     producer.sequence -= 2;
     let response = producer.produce(&topic, 0).await?;
     checks.equal(response, (0, 3), "the producer's retry is deduplicated");
     checks.equal(producer.end(true).await?, 0, "the producer commits");
-    let after = Some((6, true, Some(vec![(id, 0)])));
+    let after_commit = Some((6, true, Some(vec![(id, 0)])));
     checks.equal(
-        committed_view(&fetch_committed(&test_broker, &topic).await?),
-        after.clone(),
+        read_committed_summary(&fetch_committed(&test_broker, &topic).await?),
+        after_commit.clone(),
         "read_committed consumers see the commit",
     );
     server.abort();
@@ -185,8 +187,12 @@ async fn transactions(
     }
     for crash_copy in [crash_copy, committed_copy] {
         let (test_broker, server) = start(&crash_copy).await?;
-        let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
-        checks.equal(found, after.clone(), "a prepared commit is completed after a restart");
+        let summary = read_committed_summary(&fetch_committed(&test_broker, &topic).await?);
+        checks.equal(
+            summary,
+            after_commit.clone(),
+            "a prepared commit is completed after a restart",
+        );
         server.abort();
     }
     Ok(())
@@ -195,10 +201,10 @@ async fn transactions(
 /// Removes the last batch of a segment, as if the broker had crashed before writing it.
 fn truncate_last_batch(log: &Path) -> Result<(), Failure> {
     let bytes = fs::read(log)?;
-    let (mut rest, mut last) = (&bytes[..], 0);
+    let (mut rest, mut last_batch_start) = (&bytes[..], 0);
     while !rest.is_empty() {
-        last = bytes.len() - rest.len();
+        last_batch_start = bytes.len() - rest.len();
         (_, rest) = RecordBatch::read_first(rest)?;
     }
-    Ok(OpenOptions::new().write(true).open(log)?.set_len(last.try_into()?)?)
+    Ok(OpenOptions::new().write(true).open(log)?.set_len(last_batch_start.try_into()?)?)
 }

@@ -136,14 +136,14 @@ async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), 
     }
     for (version, offset) in (0..).zip([1, 3, 2]) {
         let response = delete(client, version, &topic, offset).await?;
-        let start = offset.max(if version == 2 { 3 } else { 0 });
+        let low_watermark = offset.max(if version == 2 { 3 } else { 0 });
         let what = format_args!("DeleteRecords {version} deletes up to {offset}");
-        checks.equal(response, (0, start), what);
+        checks.equal(response, (0, low_watermark), what);
     }
     let mut fetcher = Fetcher::connect(client.address()?, FETCH_VERSION_BY_ID).await?;
     for (offset, error, has_records) in [(2, OFFSET_OUT_OF_RANGE, false), (3, 0, true)] {
         let response = fetcher.fetch(&[(&topic, 0, offset)]).await?;
-        let found = (response.errors(), response.with_records() == [0]);
+        let found = (response.errors(), response.partitions_with_records() == [0]);
         checks.equal(
             found,
             (vec![(0, error)], has_records),

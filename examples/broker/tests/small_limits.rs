@@ -57,7 +57,11 @@ async fn retention(
         "a deleted offset gets OFFSET_OUT_OF_RANGE",
     );
     let response = fetcher.fetch(&[(&topic, 0, 3)]).await?;
-    checks.equal(response.with_records(), vec![0], "the records within the retention stay");
+    checks.equal(
+        response.partitions_with_records(),
+        vec![0],
+        "the records within the retention stay",
+    );
     let close = fetcher.metadata.next_close_existing();
     fetcher.fetch_with_metadata(close, &[], &[]).await?;
     Ok(())

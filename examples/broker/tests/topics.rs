@@ -45,11 +45,12 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     let found = response.topics.first().ok_or("no topic")?;
     let ok = found.name.as_deref() == Some(&topic.name) && found.partitions.len() == 2;
     checks.that(ok, "Metadata finds a topic by its id");
-    let nameless = MetadataRequestTopic::default()
+    let with_empty_name = MetadataRequestTopic::default()
         .with_name(Some(StrBytes::default().into()))
         .with_topic_id(topic.id.into());
-    let response =
-        client.call(13, &MetadataRequest::default().with_topics(Some(vec![nameless]))).await?;
+    let response = client
+        .call(13, &MetadataRequest::default().with_topics(Some(vec![with_empty_name])))
+        .await?;
     let found = response.topics.first().and_then(|found| found.name.as_deref());
     checks.equal(found, Some(&topic.name), "Metadata finds a topic by its id if the name is empty");
     delete(client, &topic).await?;
@@ -60,8 +61,8 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
         "a deleted topic's id gets UNKNOWN_TOPIC_ID",
     );
 
-    let auto = StrBytes::from_static_str("auto");
-    let requested = MetadataRequestTopic::default().with_name(Some(auto.into()));
+    let auto_created = StrBytes::from_static_str("auto");
+    let requested = MetadataRequestTopic::default().with_name(Some(auto_created.into()));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![requested]))
         .with_allow_auto_topic_creation(false);
@@ -97,7 +98,11 @@ async fn created_after_fetch(
     client.create("late", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.with_records(), vec![0], "the topic is served once it is created");
+    checks.equal(
+        response.partitions_with_records(),
+        vec![0],
+        "the topic is served once it is created",
+    );
     Ok(())
 }
 
@@ -129,7 +134,11 @@ async fn unknown_topic_id(
     created.map_err(ErrorCode::name)?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.with_records(), vec![0], "the topic is served once its id is known");
+    checks.equal(
+        response.partitions_with_records(),
+        vec![0],
+        "the topic is served once its id is known",
+    );
     Ok(())
 }
 
@@ -171,7 +180,7 @@ async fn recreated_by_id(
     let response = fetcher.fetch_and_forget(&[(&new, 0, 0)], &[(&old, 0)]).await?;
     let ids: Vec<_> = response.partitions.iter().map(|partition| partition.topic_id).collect();
     checks.that(
-        ids == [new.id] && response.with_records() == [0],
+        ids == [new.id] && response.partitions_with_records() == [0],
         "the topic is served under its new id",
     );
     Ok(())
@@ -194,7 +203,7 @@ async fn recreated_by_name(
     let topic = client.create("again-by-name", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     checks.equal(
-        fetcher.fetch(&[]).await?.with_records(),
+        fetcher.fetch(&[]).await?.partitions_with_records(),
         vec![0],
         "the re-created topic is served",
     );

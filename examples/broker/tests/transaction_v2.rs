@@ -6,7 +6,7 @@ use super::error_codes::{
     INVALID_PRODUCER_EPOCH, INVALID_REGULAR_EXPRESSION, TRANSACTION_ABORTABLE,
 };
 use super::transactional::TransactionalProducer;
-use super::transactions::{committed_view, fetch_committed};
+use super::transactions::{fetch_committed, read_committed_summary};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -30,13 +30,13 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let id = producer.id;
     checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
     describe_and_verify(checks, &mut client, &topic, &producer).await?;
-    let first = (producer.id, producer.epoch);
+    let before_bump = (producer.id, producer.epoch);
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     checks.equal((producer.id, producer.epoch), (id, 1), "the commit bumps the epoch");
-    (producer.id, producer.epoch) = first;
+    (producer.id, producer.epoch) = before_bump;
     checks.equal(producer.end(true).await?, 0, "a retried EndTxn succeeds");
     checks.equal((producer.id, producer.epoch), (id, 1), "the retry gets the same response");
-    (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
+    (producer.id, producer.epoch, producer.sequence) = (before_bump.0, before_bump.1, 2);
     let late = producer.produce(&topic, 0).await?;
     checks.equal(late.0, INVALID_PRODUCER_EPOCH, "a late batch cannot open a hanging transaction");
 
@@ -45,7 +45,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(producer.epoch, 2, "the abort bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = committed_view(&fetch_committed(test_broker, &topic).await?);
+    let found = read_committed_summary(&fetch_committed(test_broker, &topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
@@ -143,8 +143,8 @@ async fn list_transactions(checks: &mut Checks, client: &mut Client) -> Result<(
         ("e)|(b", INVALID_REGULAR_EXPRESSION, 0),
     ] {
         let pattern = StrBytes::from_static_str(pattern);
-        let requested = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
-        let response = client.call(2, &requested).await?;
+        let request = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
+        let response = client.call(2, &request).await?;
         let found = (response.error_code, response.transaction_states.len());
         checks.equal(
             found,

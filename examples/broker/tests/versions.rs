@@ -34,9 +34,9 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         "a software name that KIP-511 forbids is rejected",
     );
 
-    let mut unknown = encode(4, 7, &request)?;
-    unknown.get_mut(2..4).ok_or("too short")?.copy_from_slice(&99_i16.to_be_bytes());
-    client.send(&unknown).await?;
+    let mut unknown_version = encode(4, 7, &request)?;
+    unknown_version.get_mut(2..4).ok_or("too short")?.copy_from_slice(&99_i16.to_be_bytes());
+    client.send(&unknown_version).await?;
     let mut frame = client.receive().await?.ok_or("the broker has disconnected")?;
     let correlation_id = frame.try_get_i32()?;
     let response = ApiVersionsResponse::decode(&mut frame, 0)?;
@@ -67,8 +67,8 @@ fn request_for_version(version: i16, request: &ApiVersionsRequest) -> ApiVersion
 /// Checks `Metadata`, `DescribeCluster` and `InitProducerId` in each version.
 async fn other_apis(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     for version in 0..=13 {
-        let all = MetadataRequest::default().with_topics(Some(Vec::new()));
-        let response = client.call(version, &all).await?;
+        let empty_topic_list = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let response = client.call(version, &empty_topic_list).await?;
         checks.equal(
             response.brokers.len(),
             1,

@@ -29,7 +29,7 @@ pub(crate) async fn records(
 }
 
 /// Returns the number of records in a node's state machine.
-pub(crate) async fn count(node: &Address) -> Result<i64, Failure> {
+pub(crate) async fn record_count(node: &Address) -> Result<i64, Failure> {
     let mut client = Client::connect(node).await?;
     Ok(fetch(&mut client, 0).await?.high_watermark)
 }
@@ -73,7 +73,7 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
 fn check(records: &[String], histories: &[WriterHistory]) -> Result<(), String> {
     for WriterHistory { prefix, acknowledged } in histories {
         let numbers = records.iter().filter_map(|record| record.strip_prefix(prefix.as_str()));
-        let mut missing = acknowledged.iter().peekable();
+        let mut unseen = acknowledged.iter().peekable();
         let mut last = None;
         for number in numbers {
             let number: u64 =
@@ -82,9 +82,9 @@ fn check(records: &[String], histories: &[WriterHistory]) -> Result<(), String> 
                 return Err(format!("{prefix}{number} follows {last:?}"));
             }
             last = Some(number);
-            missing.next_if_eq(&&number);
+            unseen.next_if_eq(&&number);
         }
-        if let Some(number) = missing.next() {
+        if let Some(number) = unseen.next() {
             return Err(format!("{prefix}{number} was acknowledged and is not there"));
         }
     }

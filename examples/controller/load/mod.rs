@@ -47,10 +47,10 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
         return Ok(false);
     }
     match check_nodes(&nodes, &histories, CATCH_UP_TIMEOUT).await {
-        Ok(found) => {
+        Ok(count) => {
             let nodes = nodes.len();
             print_line(&format!(
-                "each of them is on each of {nodes} nodes, once and in order ({found} records)"
+                "each of them is on each of {nodes} nodes, once and in order ({count} records)"
             ));
             Ok(true)
         }
@@ -78,16 +78,16 @@ pub(crate) async fn check_nodes(
 }
 
 async fn check_once(nodes: &[Address], histories: &[WriterHistory]) -> Result<usize, Failure> {
-    let mut found = None;
+    let mut first_node = None;
     for node in nodes {
         let Address { host, port } = node;
         let records = check::records(node, histories).await;
         let records = records.map_err(|error| format!("{host}:{port}: {error}"))?;
-        if *found.get_or_insert_with(|| records.clone()) != records {
+        if *first_node.get_or_insert_with(|| records.clone()) != records {
             return Err(format!("{host}:{port} has other records than the first node").into());
         }
     }
-    Ok(found.map_or(0, |records| records.len()))
+    Ok(first_node.map_or(0, |records| records.len()))
 }
 
 /// Sends `DescribeCluster` to a controller, which returns the voters and the leader.

@@ -78,25 +78,25 @@ impl StateMachine {
         now: Timestamp,
     ) -> Result<Vec<u8>, EncodeError> {
         let mut bytes = Vec::new();
-        let mut next = encode_snapshot_header(header, epoch, now, &mut bytes)?;
+        let mut base_offset = encode_snapshot_header(header, epoch, now, &mut bytes)?;
         let mut rest = self.records.as_slice();
         while !rest.is_empty() {
-            let (batch, after) = rest.split_at(batch_length(rest));
-            encode_data_batch(next, epoch, now, batch, &mut bytes)?;
-            next += i64::try_from(batch.len()).unwrap_or(i64::MAX);
+            let (batch, after) = rest.split_at(batch_record_count(rest));
+            encode_data_batch(base_offset, epoch, now, batch, &mut bytes)?;
+            base_offset += i64::try_from(batch.len()).unwrap_or(i64::MAX);
             rest = after;
         }
-        encode_snapshot_footer(next, epoch, now, &mut bytes)?;
+        encode_snapshot_footer(base_offset, epoch, now, &mut bytes)?;
         Ok(bytes)
     }
 }
 
 /// Returns how many of these records fit into one batch, at least one.
-fn batch_length(records: &[Bytes]) -> usize {
+fn batch_record_count(records: &[Bytes]) -> usize {
     let mut bytes = 0;
-    let full = records.iter().take(MAX_BATCH_RECORDS).position(|record| {
+    let first_excess = records.iter().take(MAX_BATCH_RECORDS).position(|record| {
         bytes += record.len();
         bytes > MAX_BATCH_BYTES
     });
-    full.unwrap_or(MAX_BATCH_RECORDS).clamp(1, records.len())
+    first_excess.unwrap_or(MAX_BATCH_RECORDS).clamp(1, records.len())
 }

@@ -83,7 +83,7 @@ impl Node {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
         let records = partition.records.as_deref().unwrap_or_default();
-        let values = values(records)?;
+        let values = record_values(records)?;
         let count = i64::try_from(values.len()).unwrap_or(i64::MAX);
         let (epoch, now) = (self.replica.epoch(), self.clock.monotonic());
         let last_offset = self.replica.prepare_append(epoch, values, now).map_err(error_code)?;
@@ -114,7 +114,7 @@ impl PendingAppends {
 }
 
 /// The record values of a client's batches. Records of the metadata log have no keys.
-fn values(mut bytes: &[u8]) -> Result<Vec<Bytes>, ErrorCode> {
+fn record_values(mut bytes: &[u8]) -> Result<Vec<Bytes>, ErrorCode> {
     let mut values = Vec::new();
     while !bytes.is_empty() {
         let (batch, rest) = RecordBatch::read_first(bytes).map_err(|error| error.code())?;

@@ -14,7 +14,7 @@ mod requests;
 mod snapshots;
 mod start;
 
-use crate::api::Body;
+use crate::api::RoutedRequest;
 pub(crate) use crate::client::Failure;
 use crate::machine::StateMachine;
 use crate::peers::Peers;
@@ -61,7 +61,7 @@ pub(crate) enum Input {
 /// A request whose sender waits for a response.
 #[derive(Debug)]
 pub(crate) struct Request {
-    pub(crate) body: Body,
+    pub(crate) body: RoutedRequest,
     /// Receives the bytes of the response.
     pub(crate) reply: oneshot::Sender<Bytes>,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Node {
     cluster_id: String,
     listener: ListenerName,
     /// The number of records between snapshots; 0 disables snapshots.
-    snapshot_records: u64,
+    records_per_snapshot: u64,
     next_request_id: u64,
     /// Requests that await the replica's response; at most one per connection.
     pending_requests: HashMap<RequestId, PendingRequest>,

@@ -2,7 +2,7 @@
 
 use super::replies::PendingRequest;
 use super::{Node, Request};
-use crate::api::Body;
+use crate::api::RoutedRequest;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::wire::WireError;
@@ -19,8 +19,8 @@ impl Node {
     pub(super) fn handle_request(&mut self, request: Request) {
         let Request { body, reply } = request;
         match body {
-            Body::Quorum(received) => self.handle_raft_request(&received, reply),
-            Body::Other(reply_to, request) => match &*request {
+            RoutedRequest::Quorum(received) => self.handle_raft_request(&received, reply),
+            RoutedRequest::Other(reply_to, request) => match &*request {
                 RequestKind::Produce(request) => self.handle_produce(reply_to, request, reply),
                 request => send_response(reply, self.handle_other(&reply_to, request)),
             },

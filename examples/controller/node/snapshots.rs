@@ -10,9 +10,10 @@ impl Node {
     pub(super) fn maybe_snapshot(&mut self) -> Result<(), Failure> {
         let offset = self.state_machine.next_offset();
         let ids = self.disk.snapshots.ids();
-        let last = ids.last().copied().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
-        let next_snapshot_offset = last.offset.saturating_add_unsigned(self.snapshot_records);
-        if self.snapshot_records == 0 || offset < next_snapshot_offset {
+        let last_snapshot = ids.last().copied().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
+        let next_snapshot_offset =
+            last_snapshot.offset.saturating_add_unsigned(self.records_per_snapshot);
+        if self.records_per_snapshot == 0 || offset < next_snapshot_offset {
             return Ok(());
         }
         let Some(batch) = self.disk.log.batch_before(offset) else { return Ok(()) };
@@ -25,8 +26,8 @@ impl Node {
         let bytes = self.state_machine.snapshot(&header, epoch, self.clock.timestamp())?;
         self.disk.snapshots.write(id, &bytes)?;
         self.replica.snapshot_made(id);
-        if last != OffsetAndEpoch::BOOTSTRAP && self.replica.delete_before(last) {
-            self.disk.delete_before(last)?;
+        if last_snapshot != OffsetAndEpoch::BOOTSTRAP && self.replica.delete_before(last_snapshot) {
+            self.disk.delete_before(last_snapshot)?;
         }
         Ok(())
     }

@@ -78,7 +78,7 @@ impl Node {
             fetch_timeout_ms: args.fetch_timeout_ms,
         };
         let mut config = ReplicaConfig::new(quorum, cluster_id.as_str(), listener.clone());
-        config.bootstrap = bootstrap(args, &storage, &listener);
+        config.bootstrap = bootstrap_servers(args, &storage, &listener);
         config.auto_join = args.auto_join;
         let context = Context {
             cluster_id: cluster_id.clone(),
@@ -98,7 +98,7 @@ impl Node {
             random,
             cluster_id,
             listener,
-            snapshot_records: args.snapshot_records,
+            records_per_snapshot: args.snapshot_records,
             next_request_id: 0,
             pending_requests: HashMap::new(),
             appends: super::PendingAppends::default(),
@@ -108,7 +108,7 @@ impl Node {
 }
 
 /// Returns the bootstrap servers from the command line, or else the voters in the log.
-fn bootstrap(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Address> {
+fn bootstrap_servers(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Address> {
     if !args.bootstrap.is_empty() {
         let addresses = args.bootstrap.iter();
         let node = |(id, address): (i32, &kafka_coordination::kraft::format::Address)| Address {

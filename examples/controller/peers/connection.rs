@@ -38,9 +38,9 @@ pub(super) async fn run(
     let Some(mut next) = requests.recv().await else { return };
     loop {
         let (correlation, request) = next;
-        let newer = tokio::select! {
+        let next_request = tokio::select! {
             biased;
-            newer = requests.recv() => newer,
+            next_request = requests.recv() => next_request,
             response = connection.call(&request) => {
                 let input = Input::Response(correlation, response);
                 if connection.context.inputs.send(input).await.is_err() {
@@ -51,8 +51,8 @@ pub(super) async fn run(
         };
         // The replica sends a second request only after the first has timed out. The peer might
         // delay the first response for a long time, so the connection is closed.
-        match newer {
-            Some(newer) => next = newer,
+        match next_request {
+            Some(next_request) => next = next_request,
             None => return,
         }
     }
@@ -84,22 +84,22 @@ impl Connection {
         match timeout(self.context.timeout, self.try_call(open, request)).await {
             Ok(Ok((open, response))) => {
                 self.open = Some(open);
-                self.report(top_level_error(&response).map(|error| error.name().to_owned()));
+                self.report_error(top_level_error(&response).map(|error| error.name().to_owned()));
                 response
             }
             Ok(Err(error)) => {
-                self.report(Some(error.to_string()));
+                self.report_error(Some(error.to_string()));
                 DISCONNECTED
             }
             Err(_) => {
-                self.report(Some("the request timed out".to_owned()));
+                self.report_error(Some("the request timed out".to_owned()));
                 DISCONNECTED
             }
         }
     }
 
     /// Reports an error to the operator, once.
-    fn report(&mut self, error: Option<String>) {
+    fn report_error(&mut self, error: Option<String>) {
         if error != self.last_error {
             let Node { host, port, .. } = &self.peer;
             print_line(&format!(
@@ -120,12 +120,12 @@ impl Connection {
             None => self.connect().await?,
         };
         let encoded = open.encode(&self.context, request);
-        let (header, bytes) = match encoded {
+        let (request_header, bytes) = match encoded {
             Ok(pair) => pair,
             Err(error) => return Ok((open, Response::Failed(error))),
         };
-        let result = open.exchange(&bytes).await?;
-        let response = decode_answer(header, result, &self.context.listener)?;
+        let response_bytes = open.exchange(&bytes).await?;
+        let response = decode_answer(request_header, response_bytes, &self.context.listener)?;
         Ok((open, response))
     }
 
@@ -140,9 +140,9 @@ impl Connection {
         // (KIP-35).
         for _ in 0..2 {
             let encoded = open.encode(&self.context, &Request::ApiVersions);
-            let (header, bytes) = encoded.map_err(ErrorCode::name)?;
+            let (request_header, bytes) = encoded.map_err(ErrorCode::name)?;
             let response = open.exchange(&bytes).await?;
-            let (error, versions) = PeerVersions::decode(header, response)?;
+            let (error, versions) = PeerVersions::decode(request_header, response)?;
             open.versions = versions;
             match error {
                 ErrorCode::None => return Ok(open),

@@ -75,9 +75,9 @@ impl Peers {
             // A connection that is still needed is reopened on demand.
             self.connections.clear();
         }
-        let (requests, received) = mpsc::channel(QUEUE_CAPACITY);
+        let (requests, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let context = Arc::clone(&self.context);
-        self.runtime.spawn(connection::run(context, to.clone(), received));
+        self.runtime.spawn(connection::run(context, to.clone(), receiver));
         self.connections.remove(&to.id);
         &self.connections.entry(to.id).or_insert(Peer { node: to.clone(), requests }).requests
     }

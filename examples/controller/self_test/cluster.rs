@@ -145,7 +145,7 @@ impl Cluster {
     }
 
     /// Suspends or resumes a node's process.
-    pub(super) fn pause(&self, id: i32, is_paused: bool) -> Result<(), Failure> {
+    pub(super) fn set_paused(&self, id: i32, is_paused: bool) -> Result<(), Failure> {
         let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
         signal(process.ok_or("the node is not running")?, if is_paused { "-STOP" } else { "-CONT" })
     }
@@ -203,10 +203,10 @@ impl Cluster {
     /// Waits until a node has caught up with the leader's current log.
     pub(super) async fn await_caught_up(&self, id: i32) -> Result<(), Failure> {
         let (_, leader) = self.leader().await?;
-        let records = check::count(&leader).await?;
+        let records = check::record_count(&leader).await?;
         let address = self.address(id)?;
         wait_until(&format!("{id} catches up"), async || {
-            Ok(check::count(&address).await? >= records)
+            Ok(check::record_count(&address).await? >= records)
         })
         .await
     }

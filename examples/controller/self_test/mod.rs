@@ -61,14 +61,14 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     run.set_bootstrap(cluster.addresses());
     print_passed("two observers are added as voters");
     kill_together(cluster, &run, &all).await?;
-    let old = cluster.directory_id(4)?;
+    let old_directory_id = cluster.directory_id(4)?;
     cluster.replace(4)?;
-    cluster.await_replaced(4, old).await?;
+    cluster.await_replaced(4, old_directory_id).await?;
     print_passed("node 4 rejoins the voters after losing its disk");
     let remaining_voters = remove_leaders(cluster, &run, &all).await?;
 
     let histories = run.stop().await;
-    let found = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
+    let records = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
     print_passed("all five nodes have every acknowledged record, once and in order");
     cluster.check_torn_write(remaining_voters.first().copied().unwrap_or(1)).await?;
     print_passed("a torn batch is truncated");
@@ -82,9 +82,9 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let run = LoadRun::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
     let histories = run.stop().await;
-    let more = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
+    let new_records = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
     print_passed("more records are written after the restart");
-    Ok(found + more)
+    Ok(records + new_records)
 }
 
 /// Kills each node in turn while records are written, and then the leader. Finally shuts down one
@@ -107,11 +107,11 @@ async fn kill_each(cluster: &mut Cluster, run: &LoadRun, ids: &[i32]) -> Result<
     print_passed(format_args!("leader {leader} resigns and shuts down gracefully"));
     if cfg!(unix) {
         let (leader, _) = cluster.leader().await?;
-        cluster.pause(leader, true)?;
+        cluster.set_paused(leader, true)?;
         let others: Vec<_> = ids.iter().copied().filter(|id| *id != leader).collect();
         run.set_bootstrap(cluster.addresses_of(&others)?);
         await_progress(run).await?;
-        cluster.pause(leader, false)?;
+        cluster.set_paused(leader, false)?;
         run.set_bootstrap(cluster.addresses());
         cluster.await_caught_up(leader).await?;
         print_passed(format_args!("leader {leader} is suspended, and then follows the new leader"));

@@ -89,10 +89,10 @@ pub(super) fn format(
     };
     let plan = request.plan(random).map_err(|error| invalid(&error))?;
     let directory = plan.directories.first().ok_or(io::ErrorKind::NotFound)?;
-    let metadata = root.join(METADATA_LOG_DIR);
-    fs::create_dir_all(&metadata).map_err(files::with_path(&metadata))?;
+    let log_dir = root.join(METADATA_LOG_DIR);
+    fs::create_dir_all(&log_dir).map_err(files::with_path(&log_dir))?;
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
-    files::replace(&metadata.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
+    files::replace(&log_dir.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
     // `meta.properties` marks the directory as formatted, so it is written last.
     let meta = MetaProperties {
         cluster_id: cluster_id.to_owned(),
@@ -117,9 +117,9 @@ fn check_unused(root: &Path) -> io::Result<()> {
 fn checkpoint_bytes(plan: &FormatPlan, now: Timestamp) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let epoch = OffsetAndEpoch::BOOTSTRAP.epoch;
-    let next = encode_snapshot_header(&plan.checkpoint(now), epoch, now, &mut bytes)
+    let next_offset = encode_snapshot_header(&plan.checkpoint(now), epoch, now, &mut bytes)
         .map_err(|error| invalid(&error))?;
-    encode_snapshot_footer(next, epoch, now, &mut bytes).map_err(|error| invalid(&error))?;
+    encode_snapshot_footer(next_offset, epoch, now, &mut bytes).map_err(|error| invalid(&error))?;
     Ok(bytes)
 }
 

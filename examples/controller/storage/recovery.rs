@@ -41,7 +41,7 @@ impl Disk {
     pub(crate) fn open(
         root: &Path,
         identity: &Identity,
-        initial: &InitialVoters,
+        initial_voters: &InitialVoters,
         static_voters: VoterSet,
         now: Timestamp,
         random: &mut impl Random,
@@ -49,7 +49,7 @@ impl Disk {
         let lock = lock(root)?;
         let meta = match MetaProperties::read(root)? {
             Some(meta) => meta,
-            None => format::format(root, identity, initial, now, random)?,
+            None => format::format(root, identity, initial_voters, now, random)?,
         };
         check_identity(root, &meta, identity)?;
         let directory = root.join(METADATA_LOG_DIR);
@@ -91,8 +91,8 @@ impl Disk {
     /// Builds the index of the log's offsets and epochs, and reconciles the log with the snapshots.
     fn index(&mut self) -> io::Result<LogIndex> {
         let start = self.log.start_offset();
-        let at_start = self.snapshots.ids().iter().find(|id| id.offset == start);
-        let mut index = match at_start {
+        let start_snapshot = self.snapshots.ids().iter().find(|id| id.offset == start);
+        let mut index = match start_snapshot {
             Some(snapshot) if start > 0 => {
                 let snapshot = *snapshot;
                 // Finishes an interrupted deletion of older snapshots.

@@ -119,8 +119,8 @@ impl Snapshots {
 
     /// Deletes the snapshots before this one.
     pub(crate) fn delete_before(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
-        let kept = self.ids.partition_point(|known| *known < id);
-        for old in self.ids.drain(..kept).collect::<Vec<_>>() {
+        let old_count = self.ids.partition_point(|known| *known < id);
+        for old in self.ids.drain(..old_count).collect::<Vec<_>>() {
             files::remove(&self.path(old))?;
         }
         Ok(())

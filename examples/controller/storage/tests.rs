@@ -146,20 +146,20 @@ fn meta_properties_is_read_as_java_reads_it() {
     let dir = TempDir::new("properties");
     let meta = dir.open().unwrap().meta;
     let path = dir.0.join("meta.properties");
-    let string = fs::read_to_string(&path).unwrap();
+    let properties = fs::read_to_string(&path).unwrap();
     for content in [
-        format!("node.id=2\n{string}").into_bytes(),
-        string.replace('=', ": ").into_bytes(),
-        string.replace('=', " ").into_bytes(),
-        string.replace('\n', "\r").into_bytes(),
-        string.replace("#\n", "\u{feff}").into_bytes(),
-        string.replace("=cluster", "=cl\\\r\n   \\u0075ster").into_bytes(),
-        [b"# caf\xe9\\\n", string.replace("#\n", "").as_bytes()].concat(),
+        format!("node.id=2\n{properties}").into_bytes(),
+        properties.replace('=', ": ").into_bytes(),
+        properties.replace('=', " ").into_bytes(),
+        properties.replace('\n', "\r").into_bytes(),
+        properties.replace("#\n", "\u{feff}").into_bytes(),
+        properties.replace("=cluster", "=cl\\\r\n   \\u0075ster").into_bytes(),
+        [b"# caf\xe9\\\n", properties.replace("#\n", "").as_bytes()].concat(),
     ] {
         fs::write(&path, &content).unwrap();
         assert_eq!(dir.open().unwrap().meta, meta, "{}", content.escape_ascii());
     }
-    fs::write(&path, format!("{string}node.id=2\n")).unwrap();
+    fs::write(&path, format!("{properties}node.id=2\n")).unwrap();
     assert!(dir.open().is_err(), "the last value of a key wins");
 }
 
@@ -170,15 +170,15 @@ fn the_voter_set_is_recovered_from_the_log() {
     let voters = storage.control.voters().clone();
     let other = "2@localhost:9094:AAAAAAAAAAcAAAAAAAAAyQ"
         .parse::<kafka_coordination::kraft::format::DynamicVoter>();
-    let both = voters.add_voter(other.unwrap().to_voter_node(&"CONTROLLER".into())).unwrap();
+    let two_voters = voters.add_voter(other.unwrap().to_voter_node(&"CONTROLLER".into())).unwrap();
     append(&mut disk, 1, 1);
     let mut bytes = Vec::new();
-    let records = [ControlRecord::Voters(both.clone())];
+    let records = [ControlRecord::Voters(two_voters.clone())];
     encode_control_batch(3, 1, NOW, &records, &mut bytes).unwrap();
     disk.log.append(&bytes).unwrap();
     drop(disk);
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
-    assert_eq!((storage.control.voters(), storage.control.voters_offset()), (&both, Some(3)));
+    assert_eq!((storage.control.voters(), storage.control.voters_offset()), (&two_voters, Some(3)));
     assert_eq!(disk.log.truncate(3).unwrap(), 3);
     drop(disk);
     assert_eq!(dir.open().unwrap().storage.control.voters(), &voters);
@@ -239,12 +239,12 @@ fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
     append(&mut disk, 1, 3);
     let id = OffsetAndEpoch::new(6, 1);
     disk.snapshots.write(id, &snapshot(id, storage.control.voters())).unwrap();
-    let old = fs::read(dir.file("00000000000000000000.log")).unwrap();
+    let old_segment = fs::read(dir.file("00000000000000000000.log")).unwrap();
     let bootstrap_checkpoint =
         fs::read(dir.file("00000000000000000000-0000000000.checkpoint")).unwrap();
     disk.delete_before(id).unwrap();
     drop(disk);
-    fs::write(dir.file("00000000000000000000.log"), &old).unwrap();
+    fs::write(dir.file("00000000000000000000.log"), &old_segment).unwrap();
     fs::write(dir.file("00000000000000000000-0000000000.checkpoint"), bootstrap_checkpoint)
         .unwrap();
     let Recovered { disk, storage, .. } = dir.open().unwrap();
@@ -257,7 +257,7 @@ fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
     // A crash before the new segment was renamed.
     fs::rename(dir.file("00000000000000000006.log"), dir.file("00000000000000000006.log.new"))
         .unwrap();
-    fs::write(dir.file("00000000000000000000.log"), old).unwrap();
+    fs::write(dir.file("00000000000000000000.log"), old_segment).unwrap();
     let storage = dir.open().unwrap().storage;
     assert_eq!((storage.log.start_offset(), storage.log.end_offset()), (0, 9));
 }

@@ -438,7 +438,7 @@ impl ForgottenEntry {
     }
 }
 
-/// The likely slots of the partition that follows the entry in slot `last`.
+/// The likely slots of the partition that follows the entry in `last_slot`.
 #[inline]
 fn likely_slots(entries: &Entries, last_slot: u32) -> [u32; 2] {
     let next = entries.try_get(last_slot).map_or(NO_SLOT, |last| last.next);

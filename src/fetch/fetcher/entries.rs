@@ -15,6 +15,7 @@ pub(super) const NO_SLOT: u32 = u32::MAX;
 /// The fetch parameters of one partition: 48 bytes. Kafka: `FetchRequest.PartitionData`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartitionData {
+    /// The topic id.
     pub(super) id: TopicId,
     fetch_offset: i64,
     log_start_offset: i64,

@@ -11,6 +11,7 @@ use core::fmt;
 /// The top-level fields of a `FetchResponse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
+#[doc(alias = "FetchResponse")]
 pub struct ResponseHead {
     /// The version of the Fetch API that the response was decoded at.
     pub version: i16,

@@ -1,7 +1,10 @@
 //! The topics of a session by name, and the map from topic ids to those topics.
+//!
+//! An entry is a partition of the session. A builder ([`WishList`](super::WishList)) builds one
+//! fetch request.
 
 use super::entries::NO_SLOT;
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 use core::mem;
@@ -30,14 +33,14 @@ impl Named for Topic {
 /// The topics, each with an index.
 #[derive(Clone, Debug)]
 pub(super) struct Topics {
-    registry: Registry<Topic>,
+    registry: NamedSlab<Topic>,
     /// Topics without entries. The last built request may still refer to them.
     unused: Vec<u32>,
 }
 
 impl Topics {
     pub(super) fn new(hash_seed: u64) -> Self {
-        Self { registry: Registry::new(hash_seed), unused: Vec::new() }
+        Self { registry: NamedSlab::new(hash_seed), unused: Vec::new() }
     }
 
     #[cfg(test)]

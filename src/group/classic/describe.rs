@@ -86,6 +86,8 @@ pub struct InspectedClassicGroup<'a> {
     /// The serial number of the group, which is never reused.
     pub born: u64,
     pub state: ClassicGroupState,
+    /// The time of the last state transition. Kafka: `currentStateTimestamp`.
+    #[doc(alias = "currentStateTimestamp")]
     pub changed: Option<Timestamp>,
     pub generation: i32,
     pub protocol_type: Option<&'a str>,
@@ -117,6 +119,7 @@ pub struct InspectedClassicMember<'a> {
     pub awaits_sync: bool,
     /// The awaiting `JoinGroup` or `SyncGroup`, unless it already got an error response.
     pub parked: Option<RequestId>,
+    /// Whether this generation's `SyncGroup` is still due. Kafka: `pendingSyncMembers`.
     pub owes_sync: bool,
     pub protocols: Vec<&'a str>,
     /// The member's metadata for the selected protocol.
@@ -136,7 +139,7 @@ impl<'a> InspectedClassicMember<'a> {
             awaits_join: member.awaiting_join().is_some(),
             awaits_sync: member.sync.is_some(),
             parked: { member.awaiting_join().or(member.sync) }
-                .filter(|awaiting| !awaiting.has_response)
+                .filter(|awaiting| !awaiting.is_answered)
                 .map(|awaiting| awaiting.request),
             owes_sync: member.is_sync_pending(),
             protocols: member.protocols.iter().map(|protocol| &*protocol.name).collect(),

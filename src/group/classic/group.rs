@@ -70,7 +70,7 @@ pub(in crate::group) struct InitialDelay {
 pub(in crate::group) struct ClassicGroup {
     pub(in crate::group) state: ClassicGroupState,
     /// Whether the write of the leader's assignments is in flight.
-    pub(in crate::group) is_assigning: bool,
+    pub(in crate::group) is_writing_assignments: bool,
     pub(in crate::group) generation: i32,
     pub(in crate::group) members: Members,
     /// The time of the last state change; `None` if loaded from a record version without it.
@@ -122,7 +122,7 @@ impl ClassicGroup {
             topics: None,
             phase_timer: None,
             initial_delay: None,
-            is_assigning: false,
+            is_writing_assignments: false,
             downgrade: None,
             fenced_consumers: Box::default(),
             generation_bytes: 0,
@@ -211,7 +211,7 @@ impl ClassicGroup {
 /// The broker's configs for classic groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ClassicConfig {
-    pub(in crate::group) session_timeouts_ms: (i32, i32),
+    pub(in crate::group) session_timeout_range_ms: (i32, i32),
     pub(in crate::group) initial_rebalance_delay_ms: i32,
     pub(in crate::group) group_max_size: usize,
     pub(in crate::group) pending_members_max: usize,

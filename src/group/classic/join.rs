@@ -50,13 +50,13 @@ impl ClassicConfig {
         &self,
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
-        let (min_ms, max_ms) = self.session_timeouts_ms;
+        let (min_ms, max_ms) = self.session_timeout_range_ms;
         let timeout_ms = join.session_timeout_ms;
         // All strings must fit into the group's record, including the generated member id.
-        let member_id = join.instance_id.unwrap_or(join.client_id).len() + 1 + Hyphenated::LENGTH;
+        let id_len = join.instance_id.unwrap_or(join.client_id).len() + 1 + Hyphenated::LENGTH;
         let strings = [join.group_id, join.client_id, join.client_host, join.protocol_type];
         let strings = strings.into_iter().chain(join.protocols.iter().map(|it| it.name));
-        let bytes = strings.map(str::len).fold(member_id, usize::max);
+        let bytes = strings.map(str::len).fold(id_len, usize::max);
         if join.group_id.is_empty() {
             Err(ClassicGroupError::NoGroupId)
         } else if !(min_ms..=max_ms).contains(&timeout_ms) {
@@ -108,12 +108,12 @@ impl ClassicGroupMut<'_> {
             }
             return Ok(self.join_without_id(id, request, join));
         }
-        let pending = key.and_then(|key| self.group.members.slot(key));
-        if let Some(slot) = pending.filter(|slot| slot.member.is_none()) {
+        let slot = key.and_then(|key| self.group.members.slot(key));
+        if let Some(pending_member) = slot.filter(|slot| slot.member.is_none()) {
             if join.instance_id.is_some() {
                 return Err(ClassicGroupError::NotStatic);
             }
-            let id = slot.id.clone();
+            let id = pending_member.id.clone();
             return Ok(Some(self.add_member(&id, request, join)));
         }
         let key = self.group.members.validate(join.member_id, join.instance_id)?;
@@ -181,8 +181,8 @@ impl ClassicGroupMut<'_> {
         request: RequestId,
         join: &JoinGroup<'_>,
     ) -> ClassicEvent {
-        if let Some(initial) = &mut self.group.initial_delay {
-            initial.is_extended = true;
+        if let Some(initial_delay) = &mut self.group.initial_delay {
+            initial_delay.is_extended = true;
         }
         if self.group.members.is_empty() {
             self.group.protocol_type = Some(join.protocol_type.into());
@@ -191,11 +191,11 @@ impl ClassicGroupMut<'_> {
         self.group.leader.get_or_insert(key);
         self.group.members.set_awaiting_join(key, Some(Awaiting::new(request)));
         self.set_session_timer(key, NEW_MEMBER_JOIN_TIMEOUT_MS);
-        self.rebalance_or_complete("a new member has joined");
+        self.rebalance_or_end_join("a new member has joined");
         ClassicEvent::Awaiting { key, request }
     }
 
-    pub(super) fn rebalance_or_complete(&mut self, reason: &'static str) {
+    pub(super) fn rebalance_or_end_join(&mut self, reason: &'static str) {
         if self.group.state == ClassicGroupState::PreparingRebalance {
             self.try_complete_join_phase();
         } else {
@@ -226,7 +226,7 @@ impl ClassicGroupMut<'_> {
             return None;
         }
         self.update_member(key, request, join);
-        self.rebalance_or_complete(if is_leader {
+        self.rebalance_or_end_join(if is_leader {
             "the leader has rejoined"
         } else {
             "a member has rejoined with other metadata"
@@ -236,11 +236,11 @@ impl ClassicGroupMut<'_> {
 
     /// Updates a member's metadata, and stores `request` as its awaiting `JoinGroup`.
     fn update_member(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
-        let old = self.group.members.update(key, join, Awaiting::new(request));
+        let superseded = self.group.members.update(key, join, Awaiting::new(request));
         // Deviation: Kafka never responds to the superseded request.
-        if let Some(old) = old {
+        if let Some(superseded) = superseded {
             let id = self.group.members.slot(key).map(|slot| slot.id.clone());
-            self.respond_to_join(old, JoinAnswer::error(ClassicGroupError::Superseded, id));
+            self.respond_to_join(superseded, JoinAnswer::error(ClassicGroupError::Superseded, id));
         }
     }
 
@@ -293,7 +293,7 @@ impl ClassicGroupMut<'_> {
             || self.group.select_protocol() != self.group.protocol
             || self.group.rejoin_needs_rebalance(key, &old_protocols)
         {
-            self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
+            self.rebalance_or_end_join("a static member has rejoined, and needs a new assignment");
             return Some(ClassicEvent::Awaiting { key, request });
         }
         self.write_group();

@@ -15,7 +15,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::runtime::{MemberKey, Timer};
 use crate::request_id::RequestId;
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::sort::sort;
 
 /// A request that waits for its response.
@@ -23,12 +23,12 @@ use crate::sort::sort;
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
     /// Whether a failed write caused an error response. The request still counts as awaiting.
-    pub(in crate::group) has_response: bool,
+    pub(in crate::group) is_answered: bool,
 }
 
 impl Awaiting {
     pub(in crate::group) const fn new(request: RequestId) -> Self {
-        Self { request, has_response: false }
+        Self { request, is_answered: false }
     }
 }
 
@@ -98,8 +98,7 @@ impl Member {
         self.is_sync_pending
     }
 
-    /// Whether `protocols` equals the member's list: the same names and metadata, in the same
-    /// order.
+    /// Whether `protocols` has the same names and metadata as the member's list, in the same order.
     pub(in crate::group) fn has_same_protocols(&self, protocols: &[GroupProtocol<'_>]) -> bool {
         let current = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
         current.eq(protocols.iter().map(|it| (it.name, it.metadata)))
@@ -134,7 +133,7 @@ struct SlotList {
 }
 
 impl SlotList {
-    fn push(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
+    fn push(&mut self, slots: &mut NamedSlab<MemberSlot>, key: MemberKey) {
         let prev = self.last.replace(key);
         *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) =
             Some(key);
@@ -144,8 +143,8 @@ impl SlotList {
         self.length += 1;
     }
 
-    fn remove(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
-        let Some(&mut MemberSlot { prev, next, .. }) = slots.occupied_mut(key.0) else { return };
+    fn remove(&mut self, slots: &mut NamedSlab<MemberSlot>, key: MemberKey) {
+        let Some(&mut MemberSlot { prev, next, .. }) = slots.existing_mut(key.0) else { return };
         *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) = next;
         *next.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.prev) = prev;
         self.length -= 1;
@@ -157,7 +156,7 @@ impl SlotList {
 /// Counts are maintained incrementally, so checking whether all members have joined is O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
-    slots: Registry<MemberSlot>,
+    slots: NamedSlab<MemberSlot>,
     order: SlotList,
     pending: SlotList,
     /// Static members by instance id. Invariant: one entry per static member, and no others.
@@ -183,7 +182,7 @@ impl Members {
     /// `seed` seeds the hash tables with client-chosen keys.
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
-            slots: Registry::new(seed),
+            slots: NamedSlab::new(seed),
             order: SlotList::default(),
             pending: SlotList::default(),
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),

@@ -50,9 +50,8 @@ pub(in crate::group) fn protocols_bytes(lengths: impl Iterator<Item = (usize, us
 struct Count {
     /// How many members support the protocol.
     members: usize,
-    /// The serial number of the last protocol list that changed `members`, so that a name repeated
-    /// in one list counts once.
-    list: u64,
+    /// The last protocol list that changed `members`, so that a name repeated in it counts once.
+    serial: u64,
 }
 
 /// How many members support each protocol.
@@ -92,12 +91,12 @@ impl ProtocolCounts {
     /// Adds a member's protocols to the counts. O(protocols).
     pub(in crate::group) fn add(&mut self, protocols: &[Protocol]) {
         self.list_serial += 1;
+        let serial = self.list_serial;
         for Protocol { name, .. } in protocols {
-            let list = self.list_serial;
             match self.counts.get_mut(name) {
-                Some(count) if count.list == list => {}
-                Some(count) => *count = Count { members: count.members + 1, list },
-                None => _ = self.counts.insert(name.clone(), Count { members: 1, list }),
+                Some(count) if count.serial == serial => {}
+                Some(count) => *count = Count { members: count.members + 1, serial },
+                None => _ = self.counts.insert(name.clone(), Count { members: 1, serial }),
             }
         }
     }
@@ -105,10 +104,11 @@ impl ProtocolCounts {
     /// Removes a member's protocols from the counts. O(protocols).
     pub(in crate::group) fn remove(&mut self, protocols: &[Protocol]) {
         self.list_serial += 1;
+        let serial = self.list_serial;
         for Protocol { name, .. } in protocols {
             let Some(count) = self.counts.get_mut(name) else { continue };
-            if count.list != self.list_serial {
-                *count = Count { members: count.members.saturating_sub(1), list: self.list_serial };
+            if count.serial != serial {
+                *count = Count { members: count.members.saturating_sub(1), serial };
             }
         }
         // A second pass, because a name may repeat in the list.
@@ -156,9 +156,9 @@ where
     for names in members.clone() {
         member_count += 1;
         for name in names {
-            let (count, last) = counts.entry(name).or_default();
-            *count += usize::from(*last != member_count);
-            *last = member_count;
+            let (count, last_member) = counts.entry(name).or_default();
+            *count += usize::from(*last_member != member_count);
+            *last_member = member_count;
         }
     }
     elect_protocol(members, |name| {
@@ -254,13 +254,13 @@ impl ClassicGroup {
             return None;
         }
         let Some(protocol) = self.protocol.as_deref() else { return Some(topics) };
-        let mut last: &[u8] = &[];
+        let mut previous: &[u8] = &[];
         for (_, _, member) in self.members.iter() {
             let subscription = member.metadata(protocol).map_or(&[][..], Bytes::as_ref);
             // Most members have the same subscription.
-            if subscription != last || subscription.is_empty() {
+            if subscription != previous || subscription.is_empty() {
                 topics.extend(&subscribed_topics(subscription).ok()?);
-                last = subscription;
+                previous = subscription;
             }
         }
         sort(&mut topics);

@@ -63,13 +63,13 @@ impl ClassicGroup {
         while let Some(key) = next {
             next = self.members.next_key(key);
             if let Some(join) =
-                self.members.set_awaiting_join(key, None).filter(|it| !it.has_response)
+                self.members.set_awaiting_join(key, None).filter(|it| !it.is_answered)
             {
                 let id = self.members.slot(key).map(|slot| slot.id.clone());
                 respond(join.request, ClassicResponse::Join(JoinAnswer::error(error, id)));
             }
             if let Some(sync) =
-                self.members.set_awaiting_sync(key, None).filter(|it| !it.has_response)
+                self.members.set_awaiting_sync(key, None).filter(|it| !it.is_answered)
             {
                 respond(sync.request, ClassicResponse::Sync(Err(error)));
             }
@@ -83,13 +83,13 @@ impl ClassicGroup {
 
 impl ClassicGroupMut<'_> {
     pub(super) fn respond_to_join(&mut self, awaiting: Awaiting, response: JoinAnswer) {
-        if !awaiting.has_response {
+        if !awaiting.is_answered {
             self.runtime.respond(awaiting.request, ClassicResponse::Join(response));
         }
     }
 
     pub(super) fn respond_to_sync(&mut self, awaiting: Awaiting, error: ClassicGroupError) {
-        if !awaiting.has_response {
+        if !awaiting.is_answered {
             self.runtime.respond(awaiting.request, ClassicResponse::Sync(Err(error)));
         }
     }
@@ -132,7 +132,7 @@ impl ClassicGroupMut<'_> {
 
     /// Clears the assignments, and fails the `SyncGroup` requests that wait for them.
     pub(super) fn clear_assignments(&mut self, error: ClassicGroupError) {
-        self.group.is_assigning = false;
+        self.group.is_writing_assignments = false;
         self.each_member(|handle, key| {
             if let Some(member) = handle.group.members.member_mut(key) {
                 // `clear` would keep the buffers alive.
@@ -286,7 +286,7 @@ impl ClassicGroupMut<'_> {
         });
         let responses: Vec<_> = responses.collect();
         if responses.iter().any(|it| it.result.is_ok()) && !self.group.is_empty() {
-            self.rebalance_or_complete("a member has left");
+            self.rebalance_or_end_join("a member has left");
         }
         responses
     }
@@ -317,7 +317,7 @@ impl ClassicGroupMut<'_> {
                     && (member.awaiting_join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
                 self.remove_member(key, "its session has timed out");
-                self.rebalance_or_complete("the session of a member has timed out");
+                self.rebalance_or_end_join("the session of a member has timed out");
             }
         }
     }

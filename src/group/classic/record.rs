@@ -185,22 +185,22 @@ impl ClassicGroup {
         join: &JoinGroup<'_>,
         max: usize,
     ) -> Result<(), GroupLimit> {
-        let Some(assignment) = self.oversized_assignment_bytes else { return Ok(()) };
+        let Some(per_member) = self.oversized_assignment_bytes else { return Ok(()) };
         let is_pending = |key| self.members.member(key).is_none();
         if !self.find_joining_member(join).map_or(join.member_id.is_empty(), is_pending) {
             return Ok(());
         }
         let selected = join.protocols.iter().find(|it| Some(it.name) == self.protocol.as_deref());
-        let joiner = member_bytes([
+        let new_bytes = member_bytes([
             join.instance_id.unwrap_or(join.client_id).len() + 1 + Hyphenated::LENGTH,
             join.instance_id.map_or(0, str::len),
             join.client_id.len(),
             join.client_host.len(),
             selected.or_else(|| join.protocols.first()).map_or(0, |it| it.metadata.len()),
         ]);
-        let members = self.member_sizes().map(|(_, bytes, _)| bytes).chain([joiner]);
-        let members = members.map(|bytes| bytes + assignment as usize).sum::<usize>();
-        if self.empty_batch_bytes(join.group_id) + members > max {
+        let members = self.member_sizes().map(|(_, bytes, _)| bytes).chain([new_bytes]);
+        let total = members.map(|bytes| bytes + per_member as usize).sum::<usize>();
+        if self.empty_batch_bytes(join.group_id) + total > max {
             return Err(GroupLimit::RecordBytes { max });
         }
         Ok(())

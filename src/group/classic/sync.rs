@@ -40,12 +40,12 @@ impl ClassicGroupMut<'_> {
                 // Deviation: Kafka writes a leader's second assignment while the first is in
                 // flight, but sends the first assignment to the members.
                 if self.group.is_leader(key) {
-                    if !self.group.is_assigning {
+                    if !self.group.is_writing_assignments {
                         return Ok(Some(self.write_assignments(sync)));
                     }
                     if old.is_none() {
-                        // An upgrade failed the leader's first `SyncGroup`, and was then rolled
-                        // back. The completion of the assignment write may have been missed.
+                        // An upgrade to a consumer group failed the leader's first `SyncGroup` and
+                        // was rolled back. The assignment write's completion may have been missed.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -93,7 +93,7 @@ impl ClassicGroupMut<'_> {
 
     /// Sends a member its assignment, which it uses from now on.
     fn send_assignment(&mut self, key: MemberKey, awaiting: Awaiting) {
-        let Some(member) = self.group.members.member_mut(key).filter(|_| !awaiting.has_response)
+        let Some(member) = self.group.members.member_mut(key).filter(|_| !awaiting.is_answered)
         else {
             return;
         };
@@ -121,7 +121,7 @@ impl ClassicGroupMut<'_> {
             }
         }
         self.group.recompute_bytes();
-        self.group.is_assigning = true;
+        self.group.is_writing_assignments = true;
         self.write_group_with(|member| &member.next_assignment);
         ClassicEvent::Assigned { generation: self.group.generation }
     }
@@ -148,7 +148,7 @@ impl ClassicGroupMut<'_> {
             self.rebalance("the assignment was not written");
             return false;
         }
-        self.group.is_assigning = false;
+        self.group.is_writing_assignments = false;
         self.each_member(|handle, key| {
             let Some(member) = handle.group.members.member_mut(key) else {
                 return debug_assert!(false, "`each_member` visits only members");
@@ -189,7 +189,7 @@ impl ClassicGroupMut<'_> {
         let Some(member) = self.group.members.member(key) else { return };
         let error = ClassicGroupError::Coordinator { code };
         let awaiting = Some(Awaiting::new(request));
-        let failed = Some(Awaiting { request, has_response: true });
+        let failed = Some(Awaiting { request, is_answered: true });
         let response = if member.awaiting_join() == awaiting {
             self.group.members.set_awaiting_join(key, failed);
             ClassicResponse::Join(JoinAnswer::error(error, None))

@@ -85,7 +85,7 @@ impl ConsumerConfig {
     }
 }
 
-/// A group's overrides of the broker's configs. Values are clamped to the broker's bounds. Start
+/// A group's dynamic configs, which override the broker's and are clamped to its bounds. Start
 /// from the default, and set its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

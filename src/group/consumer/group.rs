@@ -26,7 +26,7 @@ use crate::group::name_order::compare_names;
 use crate::group::regex::GroupRegexes;
 use crate::group::runtime::{MemberKey, Records, TimeoutKind, Usage};
 use crate::group::shared_list::SharedList;
-use crate::group::subscriptions::{Subscriptions, UnusedHash};
+use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::TextTooLong;
 use crate::time::Timestamp;
@@ -86,7 +86,7 @@ pub(in crate::group) struct ClassicMetadata {
 }
 
 impl MetadataRecord for MemberMetadata {
-    fn blank() -> Self {
+    fn initial() -> Self {
         Self {
             instance_id: None,
             rack_id: None,
@@ -151,8 +151,8 @@ pub(in crate::group) struct RegexEntry {
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct Consumer {
     /// Whether the log has a record with the group epoch.
-    has_epoch: bool,
-    pub(super) has_legacy_record: bool,
+    has_epoch_record: bool,
+    pub(super) has_partition_metadata: bool,
     /// The count of distinct regexes that members subscribe to.
     pub(super) subscribed_regexes: usize,
     /// How many members vote for each assignor.
@@ -214,14 +214,14 @@ impl GroupType for Consumer {
     fn apply(group: &mut ConsumerGroup, record: ConsumerRecord) -> ConsumerRecord {
         match record {
             ConsumerRecord::Epoch(value) => {
-                let had_epoch = mem::replace(&mut group.typed.has_epoch, value.is_some());
+                let had_epoch = mem::replace(&mut group.typed.has_epoch_record, value.is_some());
                 let previous = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
                 let (epoch, hash) = value.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
                 group.metadata.load(epoch, hash);
                 ConsumerRecord::Epoch(previous)
             }
             ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(
-                mem::replace(&mut group.typed.has_legacy_record, is_present),
+                mem::replace(&mut group.typed.has_partition_metadata, is_present),
             ),
             ConsumerRecord::Regex(regex, resolution) => {
                 let previous = group.typed.set_resolution(&regex, resolution);
@@ -252,8 +252,8 @@ impl GroupType for Consumer {
     }
 
     fn has_no_records(group: &ConsumerGroup) -> bool {
-        !group.typed.has_epoch
-            && !group.typed.has_legacy_record
+        !group.typed.has_epoch_record
+            && !group.typed.has_partition_metadata
             && !group.has_member_records()
             && group.typed.resolutions.max().is_none()
     }
@@ -289,12 +289,17 @@ impl GroupType for Consumer {
     }
 
     /// O(log topics) and a memmove for each added or removed topic.
-    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, mode: UnusedHash) {
+    fn sync_subscription(
+        &mut self,
+        id: &str,
+        subscriptions: &mut Subscriptions,
+        retention: HashRetention,
+    ) {
         let Some(changed) = self.changed_topics.replace(Vec::new()) else {
-            return subscriptions.replace(id, self.topics(), mode);
+            return subscriptions.replace(id, self.topics(), retention);
         };
         for topic in changed {
-            subscriptions.set_topic(id, &topic, self.topics.count(&topic) > 0, mode);
+            subscriptions.set_topic(id, &topic, self.topics.count(&topic) > 0, retention);
         }
     }
 
@@ -491,7 +496,7 @@ impl ConsumerGroup {
     }
 
     /// Whether a member subscribes to any topic, existing or not.
-    pub(super) fn is_subscribed(&self, member: &MemberMetadata) -> bool {
+    pub(super) fn has_any_topic(&self, member: &MemberMetadata) -> bool {
         !member.topics.is_empty()
             || self.regex_topics(member).is_some_and(|topics| !topics.is_empty())
     }

@@ -73,7 +73,7 @@ impl ConsumerGroupMut<'_> {
         let update =
             self.update_metadata(request, requester, member_id, compiles, |before| match before {
                 Some(before) => before.updated(heartbeat),
-                None => MemberMetadata::blank().updated(heartbeat),
+                None => MemberMetadata::initial().updated(heartbeat),
             })?;
         self.bump_epoch_if_due(
             update.bump_reason.or_else(|| is_upgrade_unfinished.then_some("upgrade")),
@@ -100,7 +100,7 @@ impl ConsumerGroupMut<'_> {
         request: RequestId,
         requester: Requester,
         member_id: &str,
-        compiles: bool,
+        regex_compiles: bool,
         updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
     ) -> Result<MemberUpdate, ConsumerGroupError> {
         let (key, lacks_target, mut bump_reason) = match requester {
@@ -109,10 +109,10 @@ impl ConsumerGroupMut<'_> {
             Requester::Replaces(previous) => {
                 let member = self.group.member(previous).ok_or(ConsumerGroupError::NoMember)?;
                 let lacks_target = member.target_record().is_none();
-                let has_displaced = self.replace_member(previous, member_id, |group, other| {
+                let id_was_taken = self.replace_member(previous, member_id, |group, other| {
                     group.delete_unused_regexes(other.regex());
                 })?;
-                let bump_reason = has_displaced.then_some("member replaced");
+                let bump_reason = id_was_taken.then_some("member replaced");
                 (self.group.find(member_id), lacks_target, bump_reason)
             }
         };
@@ -124,8 +124,8 @@ impl ConsumerGroupMut<'_> {
                 return Err(ConsumerGroupError::Failed);
             }
             self.quota().check(self.group.metadata_growth(member_id, &metadata))?;
-            let blank = MemberMetadata::blank();
-            let before = before.unwrap_or(&blank);
+            let initial = MemberMetadata::initial();
+            let before = before.unwrap_or(&initial);
             let has_new_topics = before.topics != metadata.topics;
             let regex_change = (before.regex != metadata.regex)
                 .then(|| [before, &metadata].map(|it| it.regex().map(Box::<str>::from)));
@@ -138,7 +138,7 @@ impl ConsumerGroupMut<'_> {
             let mut has_new_matches = false;
             if let Some([previous, regex]) = regex_change {
                 (regexes.has_new, has_new_matches) =
-                    self.change_regex(previous.as_deref(), regex.as_deref(), compiles)?;
+                    self.change_regex(previous.as_deref(), regex.as_deref(), regex_compiles)?;
             }
             if has_new_topics || has_new_matches {
                 bump_reason =
@@ -177,7 +177,7 @@ impl ConsumerGroupMut<'_> {
         }
         self.bump_epoch(reason)?;
         self.group.metadata.mark_refreshed(self.now);
-        if self.group.typed.has_legacy_record {
+        if self.group.typed.has_partition_metadata {
             self.write(Change::Group(ConsumerRecord::PartitionMetadata(false)));
         }
         Ok(())
@@ -213,7 +213,7 @@ impl ConsumerGroupMut<'_> {
             epoch: group.assignment_epoch(),
             partitions: member.target(),
             has_new_subscription,
-            is_subscribed: group.is_subscribed(member.metadata()),
+            is_subscribed: group.has_any_topic(member.metadata()),
             owned,
         };
         let subscribes_to = |topic| {
@@ -234,7 +234,7 @@ impl ConsumerGroupMut<'_> {
         let id = Box::<str>::from(member.id());
         debug!(group = self.id, member = &*id, next.epoch, state = ?next.state, "member reconciled");
         self.write(Change::Assignment(&id, Some(next)));
-        self.sync_revocation_timer(key, !is_same_revocation);
+        self.derive_rebalance_timer(key, !is_same_revocation);
         Ok(has_new_assignment)
     }
 
@@ -244,8 +244,8 @@ impl ConsumerGroupMut<'_> {
         members: &'m [MemberKey],
     ) -> Vec<&'m [MemberKey]> {
         let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
-        let epochs = record(0).plus(record(0));
-        let (mut chunks, mut rest, mut chunk_len, mut size) = (Vec::new(), members, 0, epochs);
+        let base_size = record(0).plus(record(0));
+        let (mut chunks, mut rest, mut chunk_len, mut size) = (Vec::new(), members, 0, base_size);
         for &key in members {
             let tombstones = self.group.member(key).map_or_else(RecordsSize::default, |member| {
                 let tombstone = record(member.id().len());
@@ -255,7 +255,7 @@ impl ConsumerGroupMut<'_> {
             if chunk_len > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
                 let (chunk, later) = rest.split_at(chunk_len);
                 chunks.push(chunk);
-                (rest, chunk_len, size) = (later, 0, epochs);
+                (rest, chunk_len, size) = (later, 0, base_size);
             }
             (chunk_len, size) = (chunk_len + 1, size.plus(tombstones));
         }
@@ -304,8 +304,8 @@ impl ConsumerGroupMut<'_> {
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.typed.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
-        let lists = self.quota().charge_for_temporary(input.regex_list_bytes());
-        let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(lists);
+        let list_bytes = self.quota().charge_for_temporary(input.regex_list_bytes());
+        let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(list_bytes);
         if let Err(limit) = self.check_growth(bytes, is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
                 return Err(limit.into());
@@ -404,18 +404,18 @@ impl MemberMetadata {
         if is_same {
             return None;
         }
-        let string = |sent: Option<&str>, stored: &Option<Box<str>>| {
+        let updated = |sent: Option<&str>, stored: &Option<Box<str>>| {
             sent.map(Box::from).or_else(|| stored.clone())
         };
         Some(Self {
-            instance_id: string(instance_id, &self.instance_id),
-            rack_id: string(rack_id, &self.rack_id),
+            instance_id: updated(instance_id, &self.instance_id),
+            rack_id: updated(rack_id, &self.rack_id),
             client_id: heartbeat.client_id.into(),
             client_host: heartbeat.client_host.into(),
             topics: topics.map_or_else(|| self.topics.clone(), sorted_topics),
-            regex: string(expression, &self.regex),
+            regex: updated(expression, &self.regex),
             rebalance_timeout_ms: timeout_ms.unwrap_or(self.rebalance_timeout_ms),
-            assignor: string(assignor, &self.assignor),
+            assignor: updated(assignor, &self.assignor),
             classic: None,
         })
     }
@@ -530,9 +530,9 @@ impl<'g> AssignorInput<'g> {
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {
         let members = || self.group.members().map(|(_, member)| member);
-        let indexes: Vec<i32> =
+        let partitions: Vec<i32> =
             members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
-        let (mut rest, mut owned, mut ranges) = (&*indexes, Vec::new(), Vec::new());
+        let (mut rest, mut owned, mut ranges) = (&*partitions, Vec::new(), Vec::new());
         let lists: Vec<_> = self.subscriptions.iter().map(|it| self.topic_indexes(it)).collect();
         let subscriptions = match *self.subscriptions {
             [] => Subscriptions::Same,

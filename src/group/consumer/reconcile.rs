@@ -244,9 +244,9 @@ impl CurrentAssignment {
 }
 
 impl AssignmentRecord for CurrentAssignment {
-    fn blank() -> &'static Self {
-        static BLANK: CurrentAssignment = CurrentAssignment::NEW;
-        &BLANK
+    fn initial() -> &'static Self {
+        static INITIAL: CurrentAssignment = CurrentAssignment::NEW;
+        &INITIAL
     }
 
     fn state(&self) -> MemberState {
@@ -314,7 +314,7 @@ pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedParti
 /// assert_eq!(epochs, [false, true, true, true, false]);
 /// ```
 pub fn may_commit(member: &CurrentAssignment, epoch: i32, partition: TopicIdPartition) -> bool {
-    let is_owned = || assignment_epoch(member, partition).is_some_and(|owned| owned <= epoch);
+    let is_owned = || assignment_epoch(member, partition).is_some_and(|since| since <= epoch);
     epoch == member.epoch || epoch < member.epoch && is_owned()
 }
 

@@ -78,13 +78,13 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment { member_id, value, .. } => {
                 let assignment = |value: &ConsumerGroupCurrentMemberAssignmentValue<'_>| {
-                    let fallback = value.epoch.max(0);
+                    let default_epoch = value.epoch.max(0);
                     CurrentAssignment {
                         state: MemberState::from_number(value.state),
                         epoch: value.epoch,
                         former_epoch: value.former_epoch,
-                        assigned: decode_partitions(&value.assigned, fallback),
-                        pending: decode_partitions(&value.revoking, fallback),
+                        assigned: decode_partitions(&value.assigned, default_epoch),
+                        pending: decode_partitions(&value.revoking, default_epoch),
                     }
                 };
                 Self::Assignment(id(member_id)?, value.as_ref().map(assignment))
@@ -249,11 +249,11 @@ pub(in crate::group) fn sorted_topics(
     topics.into()
 }
 
-/// Decodes a record's partitions, and sorts them. `fallback` is their assignment epoch if the
+/// Decodes a record's partitions, and sorts them. `default_epoch` is their assignment epoch if the
 /// record has none.
 fn decode_partitions(
     topics: &List<'_, AssignedPartitions<'_>>,
-    fallback: i32,
+    default_epoch: i32,
 ) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {
@@ -261,7 +261,7 @@ fn decode_partitions(
         let mut epochs = topic.epochs.iter().filter(|_| has_epochs);
         owned.extend(topic.partitions.iter().map(|partition| OwnedPartition {
             partition: TopicIdPartition::new(topic.topic_id, partition),
-            epoch: epochs.next().unwrap_or(fallback),
+            epoch: epochs.next().unwrap_or(default_epoch),
         }));
     }
     owned.sort_unstable();

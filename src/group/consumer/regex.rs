@@ -88,8 +88,8 @@ impl ConsumerGroupMut<'_> {
         if !config.regex_refresh.is_due(regexes, resolutions.new_topics, self.time) {
             return false;
         }
-        let used = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
-        let regexes = used.map(|(regex, _)| regex.into()).collect();
+        let in_use = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
+        let regexes = in_use.map(|(regex, _)| regex.into()).collect();
         resolutions.running.insert(self.id.into());
         resolver.resolve(request, self.id.into(), regexes);
         self.backoff.take_failed_resolution()
@@ -103,10 +103,10 @@ impl ConsumerGroupMut<'_> {
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
         self.quota().check(Usage::NONE)?;
-        let mut found = resolved.topics.to_vec();
-        crate::sort::sort_by_key(&mut found, |&(regex, _)| regex);
+        let mut sorted = resolved.topics.to_vec();
+        crate::sort::sort_by_key(&mut sorted, |&(regex, _)| regex);
         let (fitting, oversized): (Vec<_>, Vec<_>) =
-            found.into_iter().partition(|&it| self.journal.fits_batch(self.records_size(&[it])));
+            sorted.into_iter().partition(|&it| self.journal.fits_batch(self.records_size(&[it])));
         self.write_regexes(&ResolvedExpressions { topics: &fitting, ..*resolved })?;
         if !oversized.is_empty() {
             self.journal.split_point();
@@ -147,22 +147,22 @@ impl ConsumerGroupMut<'_> {
             // The write will be split. Bump the epoch first, in case only the first batches commit.
             self.refresh_after_resolution(true)?;
         }
-        let mut has_new_topics = false;
+        let mut topics_changed = false;
         for (regex, resolution, is_changed) in resolutions {
             // Check again: the previous resolutions may have used up the quota.
             if self.check_resolution_quota(regex, &resolution) {
-                has_new_topics |= is_changed;
+                topics_changed |= is_changed;
                 self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
                 self.journal.split_point();
             }
         }
-        self.refresh_after_resolution(has_new_topics)
+        self.refresh_after_resolution(topics_changed)
     }
 
     /// Bumps the group epoch if a regex resolution requires it. The metadata refresh deadline is
     /// reset only if the epoch is bumped.
-    fn refresh_after_resolution(&mut self, has_new_topics: bool) -> Result<(), ConsumerGroupError> {
-        if self.bump_epoch(has_new_topics.then_some("regex matches other topics"))? {
+    fn refresh_after_resolution(&mut self, topics_changed: bool) -> Result<(), ConsumerGroupError> {
+        if self.bump_epoch(topics_changed.then_some("regex matches other topics"))? {
             self.group.metadata.mark_refreshed(self.now);
         }
         Ok(())

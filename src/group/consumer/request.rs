@@ -87,7 +87,7 @@ pub enum ConsumerGroupError {
     /// The member requests an assignor that is not configured: `UNSUPPORTED_ASSIGNOR`.
     #[error("the assignor is not supported")]
     Assignor,
-    /// The group does not exist, or a heartbeat is for a group of another type.
+    /// No such group exists, or a heartbeat is for a group of another type: `GROUP_ID_NOT_FOUND`.
     #[error("the consumer group was not found")]
     NoGroup,
     /// The group to describe is not a consumer group.
@@ -129,7 +129,7 @@ pub enum ConsumerGroupError {
     /// rejoin.
     #[error("the member is in an unknown state; it must abandon all its partitions and join again")]
     UnknownState,
-    /// The subscribed topic regex does not compile.
+    /// The subscribed topic regex does not compile: `INVALID_REGULAR_EXPRESSION`.
     #[error("the regular expression is not valid")]
     Expression,
     /// The assignor failed, the group epoch would overflow, or a string is too long for a record.
@@ -236,14 +236,14 @@ impl ConsumerHeartbeat<'_> {
         &self,
         CurrentAssignment { assigned, .. }: &CurrentAssignment,
     ) -> bool {
-        let has_all = |&(topic, partitions): &(_, &[i32])| {
+        let all_assigned = |&(topic, partitions): &(_, &[i32])| {
             let is_assigned =
                 |&it| find_owned(assigned, TopicIdPartition::new(topic, it)).is_some();
             let index = assigned.partition_point(|owned| owned.partition.topic_id < topic);
             assigned.get(index).is_some_and(|owned| owned.partition.topic_id == topic)
                 && partitions.iter().all(is_assigned)
         };
-        self.owned.is_some_and(|owned| owned.iter().all(has_all))
+        self.owned.is_some_and(|owned| owned.iter().all(all_assigned))
     }
 
     /// Whether this is a full heartbeat, which a client sends after an error or a lost response.

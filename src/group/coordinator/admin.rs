@@ -46,8 +46,8 @@ impl GroupFilter<'_> {
     fn matches(&self, group: &ListedGroup<'_>) -> bool {
         let is_not_ready = group.state == StreamsGroupState::NotReady.name();
         let is_state = |state: &&str| {
-            let is = |name| state.trim().eq_ignore_ascii_case(name);
-            is(group.state) || is_not_ready && is("not_ready")
+            let is_named = |name| state.trim().eq_ignore_ascii_case(name);
+            is_named(group.state) || is_not_ready && is_named("not_ready")
         };
         let is_type = |group_type: &&str| group_type.eq_ignore_ascii_case(group.group_type);
         (self.states.is_empty() || self.states.iter().any(is_state))
@@ -195,7 +195,7 @@ impl GroupCoordinator {
     /// Returns the coordinator's gauges and counters. O(1).
     pub fn stats(&self) -> GroupStats {
         let (totals, offsets) = (self.groups.totals(), self.runtime.journal.stats());
-        let bytes = self.bytes_of_groups(totals.usage)
+        let bytes = self.bytes_without_offsets(totals.usage)
             + heap::spare(&self.runtime.effects)
             + self.groups.spare_bytes()
             + self.subscriptions.spare_bytes();

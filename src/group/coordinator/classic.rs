@@ -80,14 +80,14 @@ impl GroupCoordinator {
             Ok(Some(handle.identity).zip(handle.join(request, join, env.random)?))
         });
         let event = joined.unwrap_or_else(|error| {
-            let omits_id = matches!(
+            let omits_member_id = matches!(
                 error,
                 ClassicGroupError::Full { .. }
                     | ClassicGroupError::NotStatic
                     | ClassicGroupError::OtherType
                     | ClassicGroupError::Coordinator { .. }
             );
-            let member_id = Some(join.member_id).filter(|id| !omits_id && !id.is_empty());
+            let member_id = Some(join.member_id).filter(|id| !omits_member_id && !id.is_empty());
             let response = JoinAnswer::error(error, member_id.map(Arc::from));
             self.respond(request, GroupResponse::JoinGroup(response));
             None
@@ -266,7 +266,7 @@ impl GroupCoordinator {
         self.classic_with(GroupTable::get_mut, key, None, env)
     }
 
-    /// With a `serial`, borrows only that group, even if its creation was just rolled back.
+    /// With a `GroupIdentity::serial`, borrows only that group, even if its creation rolled back.
     fn classic_with(
         &mut self,
         get_mut: GroupGetter,
@@ -387,7 +387,7 @@ impl GroupCoordinator {
         let Heartbeat { member_id, instance_id, generation, .. } = *heartbeat;
         let mut handle =
             self.modern::<Consumer>(key, env).ok_or(ClassicGroupError::UnknownMember)?;
-        let member = handle.group.classic_member(member_id, instance_id, generation)?;
+        let member = handle.group.validate_classic_member(member_id, instance_id, generation)?;
         handle.renew_session(member);
         // Deviation: in Kafka the heartbeat of a classic member never computes a target assignment.
         // In a group of only classic members, a change then waits for the next join.
@@ -432,7 +432,7 @@ impl GroupCoordinator {
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
             (Some((key, mut handle)), Ok(())) => handle.classic_response_sent(key, timeouts),
             // Deviation: the join may still commit, so start the session timer. Kafka does not.
-            (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
+            (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.derive_timers(key),
             (None, Ok(())) => {
                 self.cancel_timer_in_undo(group, &member_id, timeouts.cancelled_timeout());
             }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::group::classic::ClassicConfig;
 use crate::group::config_error::GroupConfigError;
 use crate::group::consumer::{ConsumerConfig, MigrationPolicy, SharedAssignor, named_assignors};
-use crate::group::modern::Bounded;
+use crate::group::modern::BoundedValue;
 use crate::group::offsets::OffsetsConfig;
 use crate::group::regex::RegexRefresh;
 use crate::group::streams::StreamsConfig;
@@ -76,7 +76,7 @@ impl Default for GroupConfig {
         Self {
             offsets: OffsetsConfig::default(),
             classic: ClassicConfig {
-                session_timeouts_ms: (6_000, 1_800_000),
+                session_timeout_range_ms: (6_000, 1_800_000),
                 initial_rebalance_delay_ms: 3_000,
                 group_max_size: usize::MAX,
                 pending_members_max: 100_000,
@@ -118,7 +118,7 @@ impl GroupConfig {
     /// 1800000.
     #[must_use]
     pub const fn with_session_timeouts_ms(mut self, least: i32, most: i32) -> Self {
-        self.classic.session_timeouts_ms = (least, most);
+        self.classic.session_timeout_range_ms = (least, most);
         self
     }
 
@@ -233,7 +233,7 @@ impl GroupConfig {
         value: i32,
         bounds: (i32, i32),
     ) -> Self {
-        self.consumer.modern.session_timeout_ms = Bounded { value, bounds };
+        self.consumer.modern.session_timeout_ms = BoundedValue { value, bounds };
         self
     }
 
@@ -246,7 +246,7 @@ impl GroupConfig {
         value: i32,
         bounds: (i32, i32),
     ) -> Self {
-        self.consumer.modern.heartbeat_interval_ms = Bounded { value, bounds };
+        self.consumer.modern.heartbeat_interval_ms = BoundedValue { value, bounds };
         self
     }
 
@@ -259,7 +259,7 @@ impl GroupConfig {
         value: i32,
         bounds: (i32, i32),
     ) -> Self {
-        self.consumer.modern.assignment_interval_ms = Bounded { value, bounds };
+        self.consumer.modern.assignment_interval_ms = BoundedValue { value, bounds };
         self
     }
 
@@ -311,7 +311,7 @@ impl GroupConfig {
     /// The first [`GroupConfigError`].
     pub fn validate(&self) -> Result<(), GroupConfigError> {
         self.offsets.validate()?;
-        let (min, max) = self.classic.session_timeouts_ms;
+        let (min, max) = self.classic.session_timeout_range_ms;
         GroupConfigError::at_least("group.min.session.timeout.ms", min, 0)?;
         GroupConfigError::at_most(
             ("group.min.session.timeout.ms", min),

@@ -72,7 +72,7 @@ impl InspectGroups<'_> {
     /// keys.
     pub fn order_timers_by_name(&mut self) {
         let mut keys: Vec<TimerKey> = self.0.runtime.timers.keys().collect();
-        sort_by_key(&mut keys, |&key| self.kafka_key(key));
+        sort_by_key(&mut keys, |&key| self.kafka_timer_key(key));
         for key in keys {
             if let Some(timer) = self.0.groups.timer(key)
                 && let Some(at) = timer.map(|timer| timer.at())
@@ -83,7 +83,7 @@ impl InspectGroups<'_> {
     }
 
     /// The parts of Kafka's key for a timer: the timeout kind, the group id and the member id.
-    fn kafka_key(&self, key: TimerKey) -> Option<(&'static str, Box<str>, Box<str>)> {
+    fn kafka_timer_key(&self, key: TimerKey) -> Option<(&'static str, Box<str>, Box<str>)> {
         let group = self.0.groups.get(key.group())?;
         let (kind, member) = match (key, &group.kind) {
             (TimerKey::Member(_, member, _), Kind::Classic(group)) => {

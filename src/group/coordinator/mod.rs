@@ -299,8 +299,8 @@ impl GroupCoordinator {
     /// caller runs `complete_deferred`.
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
         self.schedule_empty_groups(env);
-        let changes = self.runtime.journal.current_undo().map(|it| &*it);
-        self.per_type.streams.queue_epoch_changes(changes, &self.groups);
+        let undo_entries = self.runtime.journal.current_undo().map(|it| &*it);
+        self.per_type.streams.queue_topology_epoch_changes(undo_entries, &self.groups);
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
     }
 
@@ -342,7 +342,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn bytes_of_groups(&self, groups: Usage) -> usize {
+    fn bytes_without_offsets(&self, groups: Usage) -> usize {
         groups.bytes + self.runtime.timers.heap_size() + self.subscriptions.used_bytes()
     }
 
@@ -350,7 +350,7 @@ impl GroupCoordinator {
     pub(super) fn quota(&self) -> Quota {
         let groups = self.groups.totals().usage;
         let offsets = self.runtime.journal.store.usage();
-        let bytes = self.bytes_of_groups(groups) + offsets.bytes;
+        let bytes = self.bytes_without_offsets(groups) + offsets.bytes;
         self.runtime.quota(Usage { offsets: offsets.offsets, bytes, ..groups })
     }
 

@@ -20,7 +20,7 @@ use crate::group::modern::{
 };
 use crate::group::runtime::{GroupEnv, GroupIdentity, GroupKey, MemberKey, TimeoutKind};
 use crate::group::streams::{EffectiveConfig, Streams};
-use crate::group::subscriptions::UnusedHash;
+use crate::group::subscriptions::HashRetention;
 use crate::metadata::ImageChanges;
 use crate::sort::sort_by_key;
 
@@ -206,7 +206,7 @@ impl GroupCoordinator {
             if K::has_no_records(group) {
                 self.remove_group(key);
             } else if !self.runtime.is_loading() {
-                group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Dropped);
+                group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Dropped);
             }
         }
     }

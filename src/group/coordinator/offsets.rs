@@ -72,22 +72,22 @@ impl GroupCoordinator {
         let context =
             CommitContext { producer, time: env.time, quota: self.quota(), new_group_bytes };
         let (key, group) = self.groups.find(commit.group_id).unzip();
-        let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
+        let result = with_view(group, caller.member_id, caller.instance_id, |view| {
             self.runtime.check_offsets_available()?;
             let journal = &mut self.runtime.journal;
             journal.store.commit(commit, view, &context, &mut journal.records)
         });
-        if committed.is_ok() && key.is_none() {
+        if result.is_ok() && key.is_none() {
             let undo = self.put_simple_group(commit.group_id, env.time);
             self.runtime.journal.push_undo(undo);
         }
-        if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session)
+        if result.as_ref().is_ok_and(|&(_, renews_session)| renews_session)
             && let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok())
             && let Some(member) = handle.group.members.find(caller.member_id)
         {
             handle.renew_session(member);
         }
-        let response = OffsetsAnswer::Commit(committed.map(|(rejected, _)| rejected));
+        let response = OffsetsAnswer::Commit(result.map(|(rejected, _)| rejected));
         self.finish_offsets(context.write_kind(), request, response, env);
     }
 
@@ -101,7 +101,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let response = self.runtime.end_transaction(end);
-        self.finish_offsets(end.marker(), request, response, env);
+        self.finish_offsets(end.write_kind(), request, response, env);
     }
 
     /// `OffsetFetch`, for one group. O(partitions).
@@ -188,8 +188,8 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let ids: Vec<_> = topics.iter().map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let is_uncommitted = is_retry && self.runtime.journal.is_pending(self.last_topic_deletion);
-        if self.runtime.journal.delete_topics(&ids, !is_retry) || is_uncommitted {
+        let is_in_flight = is_retry && self.runtime.journal.is_pending(self.last_topic_deletion);
+        if self.runtime.journal.delete_topics(&ids, !is_retry) || is_in_flight {
             self.deleted_topics.extend_from_slice(topics);
             self.finish_operation(None, env);
             self.last_topic_deletion = self.runtime.journal.last_write();

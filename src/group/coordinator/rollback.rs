@@ -14,7 +14,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};
 use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback};
 use crate::group::streams::Streams;
-use crate::group::subscriptions::UnusedHash;
+use crate::group::subscriptions::HashRetention;
 use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
@@ -71,14 +71,14 @@ struct UndoSummary {
     records: usize,
     /// The write created, replaced or removed the whole group.
     is_whole_group: bool,
-    is_assignment: bool,
-    is_resolution: bool,
+    has_target_assignment: bool,
+    resolves_regex: bool,
     members: Vec<MemberKey>,
 }
 
 impl UndoSummary {
     fn add<K: GroupType>(&mut self, undo: &ModernUndo<K>) {
-        self.is_assignment |= matches!(undo.entry, UndoEntry::TargetMetadata(..));
+        self.has_target_assignment |= matches!(undo.entry, UndoEntry::TargetMetadata(..));
         self.members.extend(undo.member());
     }
 }
@@ -99,7 +99,7 @@ impl GroupCoordinator {
         rollback: Rollback<Undo>,
         env: &GroupEnv<'_>,
     ) {
-        self.per_type.streams.queue_epoch_changes(rollback.undo.iter(), &self.groups);
+        self.per_type.streams.queue_topology_epoch_changes(rollback.undo.iter(), &self.groups);
         let mut summaries = self.summarize_undo(&rollback.undo);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
@@ -151,7 +151,7 @@ impl GroupCoordinator {
                         let group = self.groups.kind(undo.group).and_then(Consumer::downcast);
                         let regex = group.and_then(|group| group.regex_entry(regex));
                         // A regex without a resolution means that the record was a tombstone.
-                        summary.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
+                        summary.resolves_regex |= regex.is_some_and(|it| it.resolution.is_some());
                     }
                 }
             }
@@ -163,11 +163,11 @@ impl GroupCoordinator {
     fn back_off(&mut self, key: GroupKey, undo: &UndoSummary, is_oversized: bool, now: Monotonic) {
         let Some(Group { id, backoff, .. }) = self.groups.get_mut(key) else { return };
         let group = &**id;
-        if undo.is_resolution {
+        if undo.resolves_regex {
             warn!(group, "the log has refused the topics of regular expressions");
             backoff.resolution_failed(now);
         }
-        if (undo.is_whole_group || undo.is_assignment)
+        if (undo.is_whole_group || undo.has_target_assignment)
             && (is_oversized || undo.records >= BACKOFF_MIN_RECORDS)
         {
             warn!(group, is_oversized, "the log has refused an assignment or migration");
@@ -213,10 +213,10 @@ impl GroupCoordinator {
             let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { continue };
             match kind {
                 Kind::Consumer(group) => {
-                    group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
+                    group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Kept);
                 }
                 Kind::Streams(group) => {
-                    group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
+                    group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Kept);
                 }
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }

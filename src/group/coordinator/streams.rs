@@ -18,7 +18,7 @@ use crate::group::runtime::{GroupEnv, GroupKey, Usage};
 use crate::group::streams::{
     DescriptionEpochs, DescriptionEvent, EffectiveConfig, Streams, StreamsGroup,
     StreamsGroupDescription, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
-    StreamsSettings, TopologyEpochs, change_of,
+    StreamsSettings, TopologyEpochs, to_change,
 };
 use crate::group_record::{GroupRecordError, StreamsGroupRecord, StreamsRecordValue};
 use crate::request_id::RequestId;
@@ -62,7 +62,7 @@ impl StreamsState {
 
     /// Queues a `Changed` event for each group whose topology epochs differ from those in its undo
     /// entries, `changes`. Call it before these entries are rolled back.
-    pub(super) fn queue_epoch_changes<'u>(
+    pub(super) fn queue_topology_epoch_changes<'u>(
         &mut self,
         changes: impl Iterator<Item = &'u Undo>,
         groups: &GroupTable,
@@ -266,7 +266,7 @@ impl GroupCoordinator {
         self.finish_operation(Some(DeferredEvent::DescriptionEpochsWritten(tag)), env);
     }
 
-    /// Returns the next event for the topology description barrier. A host with a
+    /// Returns the next change or write result of a group's topology epochs. A host with a
     /// [plugin](crate::group::streams::StreamsConfig::with_description_plugin) calls this after
     /// every other call, until it returns `None`. `Changed` events come before `Written` events.
     /// O(log n).
@@ -285,10 +285,10 @@ impl GroupCoordinator {
         let record = StreamsGroupRecord::decode(key, value)?;
         if record.value == StreamsRecordValue::Metadata(None) {
             // As in Kafka, this tombstone removes the group before the topology's tombstone does.
-            let topology = change_of(StreamsRecordValue::Topology(None));
+            let topology = to_change(StreamsRecordValue::Topology(None));
             self.replay_modern(record.group_id, topology, true);
         }
-        self.replay_modern(record.group_id, change_of(record.value), value.is_none());
+        self.replay_modern(record.group_id, to_change(record.value), value.is_none());
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::group::modern::{Backoff, GroupType};
 use crate::group::runtime::{GroupKey, Timer, TimerKey, Usage};
 use crate::group::streams::StreamsGroup;
 use crate::group::subscriptions::Subscriptions;
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 
 /// A group of any type.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl HeapSize for Group {
 /// borrowed. So the totals stay correct whatever a caller does to a group.
 #[derive(Clone, Debug)]
 pub(super) struct GroupTable {
-    groups: Registry<Group>,
+    groups: NamedSlab<Group>,
     /// The totals of all groups except `borrowed`.
     totals: Totals,
     borrowed: Option<GroupKey>,
@@ -112,17 +112,17 @@ pub(super) struct GroupTable {
 
 impl GroupTable {
     pub(super) fn new(hash_seed: u64) -> Self {
-        Self { groups: Registry::new(hash_seed), totals: Totals::default(), borrowed: None }
+        Self { groups: NamedSlab::new(hash_seed), totals: Totals::default(), borrowed: None }
     }
 
     /// O(1).
     pub(super) fn totals(&self) -> Totals {
-        let mut totals = self.totals_of_groups();
+        let mut totals = self.totals_with_borrowed();
         totals.usage.bytes += self.groups.used_bytes();
         totals
     }
 
-    fn totals_of_groups(&self) -> Totals {
+    fn totals_with_borrowed(&self) -> Totals {
         let mut totals = self.totals;
         if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key.0)) {
             totals.update(group, |sum, amount| *sum += amount);
@@ -134,7 +134,7 @@ impl GroupTable {
     fn borrow(&mut self, key: Option<GroupKey>) {
         if self.borrowed != key {
             debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
-            self.totals = self.totals_of_groups();
+            self.totals = self.totals_with_borrowed();
             self.borrowed = key;
             if let Some(group) = key.and_then(|key| self.groups.get(key.0)) {
                 self.totals.update(group, |sum, amount| *sum -= amount);

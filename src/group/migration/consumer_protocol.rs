@@ -16,16 +16,16 @@ pub(super) fn resolve_partitions<'a>(
     topics: impl Iterator<Item = TopicPartitions<'a>>,
     image: &dyn MetadataImage,
 ) -> Vec<TopicIdPartition> {
-    let mut known = Vec::new();
+    let mut resolved = Vec::new();
     for topic in topics {
         let id = topic.topic.as_str().and_then(|name| image.topic_by_name(name));
         if let Some(id) = id.map(TopicView::id) {
-            known.extend(topic.partitions.iter().map(|it| TopicIdPartition::new(id, it)));
+            resolved.extend(topic.partitions.iter().map(|it| TopicIdPartition::new(id, it)));
         }
     }
-    sort(&mut known);
-    known.dedup();
-    known
+    sort(&mut resolved);
+    resolved.dedup();
+    resolved
 }
 
 /// Encodes an assignment in the version of `subscription`. Skips topics that do not exist.
@@ -41,8 +41,8 @@ pub(super) fn assignment_bytes(
     let (mut rest, mut topics) = (&*indexes, Vec::new());
     for topic in partitions.chunk_by(|one, next| one.topic_id == next.topic_id) {
         let partitions = List::from(rest.split_off(..topic.len()).unwrap_or_default());
-        let known = topic.first().and_then(|first| image.topic_by_id(first.topic_id));
-        topics.extend(known.map(|it| TopicPartitions { topic: it.name().into(), partitions }));
+        let view = topic.first().and_then(|first| image.topic_by_id(first.topic_id));
+        topics.extend(view.map(|it| TopicPartitions { topic: it.name().into(), partitions }));
     }
     sort_by_key(&mut topics, |topic| topic.topic);
     let version = Subscription::decode(subscription).map_or(0, |it| it.version);
@@ -63,6 +63,6 @@ pub(super) fn member_metadata(subscription: &Subscription<'_>) -> MemberMetadata
     MemberMetadata {
         rack_id: rack_id.map(|rack| (&*rack.to_str_lossy()).into()),
         topics: sorted_topics(subscription.topics.iter().map(Text::to_str_lossy)),
-        ..MemberMetadata::blank()
+        ..MemberMetadata::initial()
     }
 }

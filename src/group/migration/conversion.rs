@@ -138,7 +138,7 @@ impl Upgrade {
             };
             handle.write(Change::Assignment(&member.id, Some(assignment)));
             if let Some(member) = handle.group.find(&member.id) {
-                handle.sync_timers(member);
+                handle.derive_timers(member);
             }
         }
         !was_reconciled || !is_fully_assigned(handle.group, handle.image)
@@ -178,8 +178,8 @@ fn convert_members(
     let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
         // Only a corrupt log has a member id that does not fit into a key.
         check_string_len(slot.id.as_bytes(), "member id").ok()?;
-        let first = member.protocols.first().map(|protocol| &protocol.metadata);
-        let subscription = Subscription::decode(member.metadata(protocol).or(first)?).ok()?;
+        let fallback = member.protocols.first().map(|protocol| &protocol.metadata);
+        let subscription = Subscription::decode(member.metadata(protocol).or(fallback)?).ok()?;
         let classic = ClassicMetadata {
             session_timeout_ms: slot.session_timeout_ms,
             protocols: member.protocols.clone(),
@@ -322,8 +322,8 @@ impl ConsumerGroupMut<'_> {
             Some(Downgrade { is_loaded: false, has_new_static_id: joiner.is_some() });
         let has_left = |key| leaving_members.binary_search(&key).is_ok();
         let others = group.members().filter(|(_, member)| joiner != Some(member.id()));
-        let last = group.members().filter(|(_, member)| joiner == Some(member.id()));
-        for (key, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
+        let rejoined = group.members().filter(|(_, member)| joiner == Some(member.id()));
+        for (key, member) in others.chain(rejoined).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
             let Some(classic_metadata) = &metadata.classic else { continue };
             let session_timeout_ms = classic_metadata.session_timeout_ms;

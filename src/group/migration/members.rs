@@ -85,9 +85,9 @@ impl ConsumerGroupMut<'_> {
         member_id: &str,
         join: &JoinGroup<'_>,
     ) -> Result<JoinOutcome, ClassicGroupError> {
-        let first = join.protocols.first().ok_or(ClassicGroupError::Protocols)?;
+        let preferred = join.protocols.first().ok_or(ClassicGroupError::Protocols)?;
         let subscription =
-            Subscription::decode(first.metadata).map_err(|_| ClassicGroupError::Protocols)?;
+            Subscription::decode(preferred.metadata).map_err(|_| ClassicGroupError::Protocols)?;
         let to_classic_error = |error| match error {
             ConsumerGroupError::Limit(limit) => ClassicGroupError::Limit(limit),
             _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
@@ -119,7 +119,7 @@ impl ConsumerGroupMut<'_> {
             result: Ok(()),
             generation: member.assignment().epoch,
             protocol_type: Some(CONSUMER.into()),
-            protocol: Some(first.name.into()),
+            protocol: Some(preferred.name.into()),
             leader: None,
             skip_assignment: false,
             member_id: Some(member_id.clone()),
@@ -152,10 +152,11 @@ impl ConsumerGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<ClassicMemberResponse, ClassicGroupError> {
         let (group, unknown) = (&*self.group, ClassicGroupError::UnknownMember);
-        let key = group.classic_member(sync.member_id, sync.instance_id, sync.generation)?;
+        let key =
+            group.validate_classic_member(sync.member_id, sync.instance_id, sync.generation)?;
         let member = group.member(key).ok_or(unknown)?;
         let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
-        let first = classic.protocols.first().ok_or(unknown)?;
+        let preferred = classic.protocols.first().ok_or(unknown)?;
         // Deviation: a member that joined before the upgrade sends its classic group's protocol.
         // Kafka returns a fatal error unless that is the member's first protocol.
         let has_rejoined = member.timers.get(TimeoutKind::Sync).is_some();
@@ -177,7 +178,7 @@ impl ConsumerGroupMut<'_> {
         let response = SyncAnswer {
             protocol_type: sync.protocol_type.map(Arc::from),
             protocol: sync.protocol.map(Arc::from),
-            assignment: assignment_bytes(&first.metadata, assigned, self.image),
+            assignment: assignment_bytes(&preferred.metadata, assigned, self.image),
         };
         Ok(ClassicMemberResponse {
             request,
@@ -239,7 +240,7 @@ const fn member_error(error: ModernError) -> ClassicGroupError {
 
 impl ConsumerGroup {
     /// Validates a classic member's ids and generation, and returns its key.
-    pub(in crate::group) fn classic_member(
+    pub(in crate::group) fn validate_classic_member(
         &self,
         member_id: &str,
         instance_id: Option<&str>,

@@ -7,12 +7,12 @@ use crate::group::config_error::GroupConfigError;
 
 /// A broker config's value, with the minimum and maximum for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::group) struct Bounded {
+pub(in crate::group) struct BoundedValue {
     pub(in crate::group) value: i32,
     pub(in crate::group) bounds: (i32, i32),
 }
 
-impl Bounded {
+impl BoundedValue {
     /// Returns `group_value` clamped to the bounds, or the broker's value if it is `None`.
     pub(in crate::group) fn effective(self, group_value: Option<i32>) -> i32 {
         let (min, max) = self.bounds;
@@ -64,18 +64,18 @@ impl<A> Eq for NamedAssignor<A> {}
 /// The broker's configs for one group type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct ModernConfig {
-    pub(in crate::group) session_timeout_ms: Bounded,
-    pub(in crate::group) heartbeat_interval_ms: Bounded,
-    pub(in crate::group) assignment_interval_ms: Bounded,
+    pub(in crate::group) session_timeout_ms: BoundedValue,
+    pub(in crate::group) heartbeat_interval_ms: BoundedValue,
+    pub(in crate::group) assignment_interval_ms: BoundedValue,
     pub(in crate::group) max_size: usize,
 }
 
 impl Default for ModernConfig {
     fn default() -> Self {
         Self {
-            session_timeout_ms: Bounded { value: 45_000, bounds: (45_000, 60_000) },
-            heartbeat_interval_ms: Bounded { value: 5_000, bounds: (5_000, 15_000) },
-            assignment_interval_ms: Bounded { value: 1_000, bounds: (0, 15_000) },
+            session_timeout_ms: BoundedValue { value: 45_000, bounds: (45_000, 60_000) },
+            heartbeat_interval_ms: BoundedValue { value: 5_000, bounds: (5_000, 15_000) },
+            assignment_interval_ms: BoundedValue { value: 1_000, bounds: (0, 15_000) },
             max_size: usize::MAX,
         }
     }

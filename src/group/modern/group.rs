@@ -14,7 +14,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
 use crate::group::runtime::{MemberKey, Records};
 use crate::group::topic_hash::MetadataHash;
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::time::Timestamp;
 
 /// The group epoch and the assignment epoch until a record sets them.
@@ -68,10 +68,10 @@ pub(in crate::group) struct AssignmentState<K: GroupType> {
 }
 
 impl<K: GroupType> AssignmentState<K> {
-    pub(super) fn or_blank(state: Option<&Self>) -> &K::Assignment {
+    pub(super) fn or_initial(state: Option<&Self>) -> &K::Assignment {
         match state {
             Some(state) => &state.assignment,
-            None => K::Assignment::blank(),
+            None => K::Assignment::initial(),
         }
     }
 }
@@ -109,7 +109,7 @@ impl<K: GroupType> Member<K> {
             timers: MemberTimers::default(),
             id: id.into(),
             has_metadata: false,
-            metadata: K::Metadata::blank(),
+            metadata: K::Metadata::initial(),
             target: None,
             current: None,
         }
@@ -135,7 +135,7 @@ impl<K: GroupType> Member<K> {
     }
 
     pub(in crate::group) fn assignment(&self) -> &K::Assignment {
-        AssignmentState::or_blank(self.current.as_ref())
+        AssignmentState::or_initial(self.current.as_ref())
     }
 
     pub(super) fn earlier_epoch(&self) -> Option<i32> {
@@ -175,7 +175,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
     assignment_time: Timestamp,
-    pub(super) members: Registry<Member<K>>,
+    pub(super) members: NamedSlab<Member<K>>,
     /// The member keys, sorted by member id.
     sorted_keys: Vec<MemberKey>,
     /// Members by instance id.
@@ -207,7 +207,7 @@ impl<K: GroupType> ModernGroup<K> {
             empty_since: None,
             assignment_epoch: FIRST_EPOCH,
             assignment_time: Timestamp::default(),
-            members: Registry::new(hash_seed),
+            members: NamedSlab::new(hash_seed),
             sorted_keys: Vec::new(),
             instances: BTreeMap::new(),
             stable_by_epoch: Counts::default(),
@@ -403,7 +403,7 @@ impl<K: GroupType> ModernGroup<K> {
         let previous = match field {
             MemberField::Metadata(metadata) => {
                 let had_metadata = mem::replace(&mut member.has_metadata, metadata.is_some());
-                let metadata = metadata.map_or_else(K::Metadata::blank, |metadata| *metadata);
+                let metadata = metadata.map_or_else(K::Metadata::initial, |metadata| *metadata);
                 let previous = mem::replace(&mut member.metadata, metadata);
                 self.member_bytes =
                     self.member_bytes + member.metadata.heap_size() - previous.heap_size();
@@ -428,7 +428,7 @@ impl<K: GroupType> ModernGroup<K> {
             }
             MemberField::Assignment(current) => {
                 let previous = mem::replace(&mut member.current, current);
-                let assignment = AssignmentState::or_blank(previous.as_ref());
+                let assignment = AssignmentState::or_initial(previous.as_ref());
                 self.typed.assignment_changed(member, assignment);
                 MemberField::Assignment(previous)
             }

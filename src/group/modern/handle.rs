@@ -15,7 +15,7 @@ use crate::group::runtime::{
     GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, Quota, RecordsSize, TimerKey,
     Timers, Usage,
 };
-use crate::group::subscriptions::{Subscriptions, UnusedHash};
+use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
 use crate::time::{Monotonic, Timestamp};
@@ -74,7 +74,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     ) -> Result<(), GroupLimit> {
         let (mut quota, mut growth) = (self.quota(), Usage::bytes(bytes));
         if is_new_member {
-            // A new member may not use the memory reserve. `quota` already counts the member.
+            // A new member gets no headroom above the memory limit. `quota` already counts it.
             (growth.members, quota.used.members) = (1, quota.used.members - 1);
         }
         quota.check(growth)
@@ -82,7 +82,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     /// Registers the group's current topics in `Subscriptions`, which routes metadata changes.
     pub(in crate::group) fn sync_subscription(&mut self) {
-        self.group.typed.sync_subscription(self.id, self.subscriptions, UnusedHash::Dropped);
+        self.group.typed.sync_subscription(self.id, self.subscriptions, HashRetention::Dropped);
     }
 
     /// The hash of the topics that the group subscribes to now.
@@ -114,13 +114,13 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let sizes = targets.iter().map(|(id, target)| record(id.len() + target.record_bytes()));
         let is_split = !self.journal.fits_batch(sizes.fold(record(0), RecordsSize::plus));
         if is_split {
-            let reduced = targets.iter().filter_map(|(id, target)| {
+            let retained = targets.iter().filter_map(|(id, target)| {
                 let before = self.group.member(self.group.find(id)?)?.target_record()?;
                 Some((id.clone(), before.without_revoked(target)?))
             });
-            let reduced: BTreeMap<Box<str>, K::Target> = reduced.collect();
-            targets.retain(|(id, target)| reduced.get(id) != Some(target));
-            targets.splice(..0, reduced);
+            let retained: BTreeMap<Box<str>, K::Target> = retained.collect();
+            targets.retain(|(id, target)| retained.get(id) != Some(target));
+            targets.splice(..0, retained);
         }
         self.journal.split_point();
         for (id, target) in targets {
@@ -154,8 +154,8 @@ impl Backoff {
     /// # Errors
     /// `BackingOff`.
     pub(in crate::group) fn may_rebalance(&self, now: Monotonic) -> Result<(), ModernError> {
-        let running = self.rebalance.filter(|&(until, _)| now < until);
-        running.map_or(Ok(()), |(_, is_oversized)| Err(ModernError::BackingOff { is_oversized }))
+        let backoff = self.rebalance.filter(|&(until, _)| now < until);
+        backoff.map_or(Ok(()), |(_, is_oversized)| Err(ModernError::BackingOff { is_oversized }))
     }
 
     pub(in crate::group) fn may_resolve(&self, now: Monotonic) -> bool {

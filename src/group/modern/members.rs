@@ -276,7 +276,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let epoch = self.group.next_epoch()?;
         let mut ids: Vec<Box<str>> = Vec::new();
         for &key in members {
-            self.cancel_derived_timers(key);
+            self.cancel_session_and_rebalance_timers(key);
             ids.extend(self.group.member(key).map(|member| member.id().into()));
         }
         sort(&mut ids);

@@ -13,7 +13,7 @@ mod timers;
 
 pub use members::{MemberState, UnknownMemberState};
 
-pub(super) use config::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
+pub(super) use config::{BoundedValue, ModernConfig, ModernSettings, NamedAssignor, config_names};
 pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
 pub(super) use handle::{Backoff, ModernGroupMut};
 pub(super) use members::{
@@ -27,7 +27,7 @@ use core::fmt;
 
 use crate::group::heap::HeapSize;
 use crate::group::runtime::{GroupLimit, MemberKey, Records};
-use crate::group::subscriptions::{Subscriptions, UnusedHash};
+use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group_record::TextTooLong;
 use crate::topic::TopicName;
 
@@ -80,7 +80,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
         &mut self,
         group_id: &str,
         subscriptions: &mut Subscriptions,
-        mode: UnusedHash,
+        retention: HashRetention,
     );
 
     /// Updates the indexes after a record, or its rollback, has replaced `before`.
@@ -92,7 +92,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
 /// The value of a member's metadata record.
 pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
     /// The metadata of a member without a record. Does not allocate.
-    fn blank() -> Self;
+    fn initial() -> Self;
 
     fn instance_id(&self) -> Option<&str>;
 
@@ -125,7 +125,7 @@ pub(super) trait TargetRecord: Clone + fmt::Debug + Default + PartialEq + HeapSi
 /// The value of a member's current assignment record.
 pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
     /// The assignment of a member without a record.
-    fn blank() -> &'static Self;
+    fn initial() -> &'static Self;
 
     fn state(&self) -> MemberState;
 

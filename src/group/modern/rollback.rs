@@ -87,7 +87,7 @@ impl<K: GroupType> ModernGroup<K> {
                 MemberField::Target(_) => {}
             }
         }
-        let epoch = AssignmentState::or_blank(current).epoch();
+        let epoch = AssignmentState::or_initial(current).epoch();
         let is_classic = metadata.is_some_and(MetadataRecord::is_classic);
         (metadata.is_some() || current.is_some()).then_some((epoch, is_classic))
     }

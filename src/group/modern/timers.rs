@@ -7,7 +7,7 @@
 //! | join | until a classic member rejoins | a `REBALANCE_IN_PROGRESS` response, while it must rejoin |
 //! | sync | until a classic member sends `SyncGroup` | a `JoinGroup` response |
 //!
-//! `sync_timers` derives the first two from the records. No record has the responses that a classic
+//! `derive_timers` sets the first two from the records. No record has the responses that a classic
 //! member received, so a rollback keeps the other two, except a join timer that became stale.
 
 use alloc::boxed::Box;
@@ -80,9 +80,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// Deviation: a classic member always has its own session timeout. After a load Kafka uses the
     /// group's.
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
-        let classic =
+        let classic_ms =
             self.group.member(key).and_then(|it| it.metadata().classic_session_timeout_ms());
-        let ms = classic.unwrap_or(self.settings.session_timeout_ms);
+        let ms = classic_ms.unwrap_or(self.settings.session_timeout_ms);
         self.set_timer(key, TimeoutKind::Session, ms);
     }
 
@@ -91,19 +91,19 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     ///
     /// Deviation: this also runs after a rollback. Kafka leaves the timers as the rolled-back
     /// change set them, so members stay forever or are fenced spuriously.
-    pub(in crate::group) fn sync_timers(&mut self, key: MemberKey) {
+    pub(in crate::group) fn derive_timers(&mut self, key: MemberKey) {
         if self.group.member(key).is_some_and(|member| member.timers.session.is_none()) {
             self.renew_session(key);
         }
-        self.sync_revocation_timer(key, false);
+        self.derive_rebalance_timer(key, false);
     }
 
-    /// Starts or cancels the rebalance timer, as in [`sync_timers`](Self::sync_timers). `restarts`
-    /// restarts a running timer, for a new revocation.
+    /// Starts or cancels the rebalance timer, as in [`derive_timers`](Self::derive_timers).
+    /// `restarts` restarts a running timer, for a new revocation.
     ///
     /// Deviation: a static member that has left temporarily gets no rebalance timer. After a load
     /// Kafka may fence it long before its session expires.
-    pub(in crate::group) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
+    pub(in crate::group) fn derive_rebalance_timer(&mut self, key: MemberKey, restarts: bool) {
         let Some(member) = self.group.member(key).filter(|it| !it.has_left_temporarily()) else {
             return;
         };
@@ -114,11 +114,11 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         } else if (restarts || !is_running) && !member.metadata().is_classic() {
             // A classic member has a join timer instead.
             let ms = member.metadata().rebalance_timeout_ms();
-            self.start_revocation_timer(key, assignment.epoch(), ms);
+            self.start_rebalance_timer(key, assignment.epoch(), ms);
         }
     }
 
-    fn start_revocation_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
+    fn start_rebalance_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
         self.set_timer(key, TimeoutKind::Rebalance, ms);
         if let Some(member) = self.group.member_mut(key) {
             member.timers.rebalance_epoch = epoch;
@@ -129,14 +129,14 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// revokes partitions gets a rebalance timer too.
     pub(in crate::group) fn start_timers_after_load(&mut self) {
         for key in self.group.member_keys() {
-            self.sync_timers(key);
+            self.derive_timers(key);
             if let Some(member) = self.group.member(key)
                 && member.metadata().is_classic()
                 && member.assignment().state() == MemberState::Unrevoked
                 && !member.has_left_temporarily()
             {
                 let ms = member.metadata().rebalance_timeout_ms();
-                self.start_revocation_timer(key, member.assignment().epoch(), ms);
+                self.start_rebalance_timer(key, member.assignment().epoch(), ms);
             }
         }
     }
@@ -151,7 +151,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         members.retain(|&key| self.group.is_member(key));
         sort_by_key(&mut members, |&key| self.group.member(key).map(Member::id));
         for key in members {
-            self.sync_timers(key);
+            self.derive_timers(key);
         }
         for key in K::stale_join_timers(self.group) {
             self.cancel_timer(key, TimeoutKind::Join);
@@ -160,7 +160,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     /// Cancels the timers that a rollback can derive again, before a member is removed. The join
     /// and sync timers stay set, and are restored with the member.
-    pub(super) fn cancel_derived_timers(&mut self, key: MemberKey) {
+    pub(super) fn cancel_session_and_rebalance_timers(&mut self, key: MemberKey) {
         self.cancel_timer(key, TimeoutKind::Session);
         self.cancel_timer(key, TimeoutKind::Rebalance);
     }
@@ -213,7 +213,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     pub(in crate::group) fn retry_timer(&mut self, fired: &FiredTimer) {
         match (self.group.find(&fired.member), fired.timeout) {
             (Some(key), TimeoutKind::Rebalance) => {
-                self.start_revocation_timer(key, fired.epoch, REMOVAL_RETRY_MS);
+                self.start_rebalance_timer(key, fired.epoch, REMOVAL_RETRY_MS);
             }
             // The member's `JoinGroup` or `SyncGroup` was committed, but its removal was not.
             (Some(key), timeout @ (TimeoutKind::Join | TimeoutKind::Sync))

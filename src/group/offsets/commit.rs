@@ -45,7 +45,7 @@ impl CommitContext {
 
 impl OffsetStore {
     /// Commits offsets, or writes them as pending in the transaction of a producer. Their records
-    /// are added to `records`. Returns the partitions whose metadata are too long, and whether the
+    /// are added to `records`. Returns the partitions whose metadata is too long, and whether the
     /// commit renews the session of a classic member. O(partitions).
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl OffsetStore {
         let group_key = existing_key.unwrap_or_else(|| self.intern_group(group_id));
         self.set_created(group_key, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
-        let (mut position, mut names_bytes_left) = (0, self.names_max_bytes);
+        let (mut position, mut bytes_left) = (0, self.names_max_bytes);
         for chunk in commit.offsets.chunk_by(has_same_topic_and_metadata) {
             let [first, others @ ..] = chunk else { continue };
             position += chunk.len();
@@ -108,16 +108,16 @@ impl OffsetStore {
             let value = record_value(first, time, expire_time);
             let fields = |it| record_value(it, time, expire_time).partition_fields(it.partition);
             validate(first)?;
-            let names = chunk.len().saturating_mul(commit.group_id.len() + first.topic.len());
-            names_bytes_left = names_bytes_left.checked_sub(names).ok_or(BATCH_TOO_LARGE)?;
+            let name_bytes = chunk.len().saturating_mul(commit.group_id.len() + first.topic.len());
+            bytes_left = bytes_left.checked_sub(name_bytes).ok_or(BATCH_TOO_LARGE)?;
             records.put_offsets(&key, &value, others.iter().map(fields))?;
             others.iter().try_for_each(validate)?;
             self.apply_offsets(group_key, key.topic, &value, chunk.iter().map(fields), producer_id);
         }
-        let is_written = commit.offsets.len() > rejected.places.len();
+        let has_records = commit.offsets.len() > rejected.places.len();
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
             self.schedule_empty_group(commit.group_id.into(), Some(since));
-        } else if !is_written {
+        } else if !has_records {
             self.schedule_empty_group(commit.group_id.into(), None);
         }
 
@@ -138,7 +138,7 @@ impl OffsetStore {
     ) -> Usage {
         let expires = commit.retention_ms.is_some_and(|ms| ms != -1);
         let same_page = |one: &OffsetToCommit<'_>, next: &OffsetToCommit<'_>| {
-            is_same_str(one.topic, next.topic) && Slot::share_page(one.partition, next.partition)
+            is_same_str(one.topic, next.topic) && Slot::is_same_page(one.partition, next.partition)
         };
         let (mut added, mut freed) = (Usage::NONE, 0);
         for chunk in commit.offsets.chunk_by(same_page) {
@@ -235,8 +235,8 @@ impl Permit<'_> {
     #[inline]
     pub fn partition(&self, offset: &OffsetToCommit<'_>) -> Result<(), OffsetsError> {
         let Some((member, epoch, error)) = &self.member else { return Ok(()) };
-        let assigned = (member.assignment_epoch)(offset);
-        if assigned.is_some_and(|assigned| *epoch >= assigned) { Ok(()) } else { Err(*error) }
+        let assignment_epoch = (member.assignment_epoch)(offset);
+        if assignment_epoch.is_some_and(|it| *epoch >= it) { Ok(()) } else { Err(*error) }
     }
 }
 

@@ -28,19 +28,19 @@ impl OffsetStore {
         group: Option<&GroupView<'_>>,
         image: Option<&dyn MetadataImage>,
     ) -> Result<FetchedOffsets, OffsetsError> {
-        let has_offsets = may_fetch(group, fetch.member_id, fetch.epoch)?;
-        let group = self.groups.find(fetch.group_id.as_bytes()).filter(|_| has_offsets);
+        let is_visible = may_fetch(group, fetch.member_id, fetch.epoch)?;
+        let group = self.groups.find(fetch.group_id.as_bytes()).filter(|_| is_visible);
         let require_stable = fetch.require_stable;
         let Some(partitions) = fetch.partitions else {
             let all = group.map(|group| self.fetch_all(group, require_stable, image));
             return Ok(FetchedOffsets::All(all.unwrap_or_default()));
         };
-        let mut last: Option<(&str, Option<u32>)> = None;
+        let mut last_topic: Option<(&str, Option<u32>)> = None;
         let fetched =
             partitions.iter().map(|&OffsetToFetch { topic: name, topic_id, partition }| {
-                let topic = match last {
-                    Some((last, topic)) if is_same_str(last, name) => topic,
-                    _ => last.insert((name, self.find_topic(name.into()))).1,
+                let topic = match last_topic {
+                    Some((last_name, topic)) if is_same_str(last_name, name) => topic,
+                    _ => last_topic.insert((name, self.find_topic(name.into()))).1,
                 };
                 let key = Key { group: group?, topic: topic?, partition };
                 if require_stable && self.has_pending(key) {
@@ -63,8 +63,8 @@ impl OffsetStore {
     ) -> Option<FetchedOffset> {
         let slot = if require_stable { slot } else { self.replicated(key, slot)? };
         let OffsetCommitValue { offset, leader_epoch, metadata, topic_id, .. } = self.value(slot);
-        let is_of_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
-        (is_of_topic && !slot.is_vacant()).then(|| {
+        let is_same_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
+        (is_same_topic && !slot.is_vacant()).then(|| {
             // The metadata is usually empty.
             let metadata =
                 if metadata.is_empty() { Box::default() } else { metadata.to_str_lossy().into() };
@@ -88,17 +88,17 @@ impl OffsetStore {
             let topic = self.topic_name(key.topic).to_str_lossy().into();
             fetched.push((topic, key.partition, offset));
         };
-        let mut last = None;
+        let mut last_topic = None;
         for (key, slot) in self.slots(group, None) {
             if require_stable && self.has_pending(key) {
                 continue;
             }
-            let topic_id = match last {
+            let topic_id = match last_topic {
                 Some((topic, id)) if topic == key.topic => id,
                 _ => {
                     let name = self.topic_name(key.topic).as_str();
                     let view = image.zip(name).and_then(|(image, name)| image.topic_by_name(name));
-                    last.insert((key.topic, view.map(TopicView::id).unwrap_or_default())).1
+                    last_topic.insert((key.topic, view.map(TopicView::id).unwrap_or_default())).1
                 }
             };
             if let Some(offset) = self.fetch_one(key, slot, topic_id, require_stable) {

@@ -243,14 +243,14 @@ impl Offsets {
     ) {
         let quota = self.runtime.quota(self.runtime.journal.store.usage());
         let context = CommitContext { producer, time, quota, new_group_bytes: 0 };
-        let committed = self.runtime.check_offsets_available().and_then(|()| {
+        let result = self.runtime.check_offsets_available().and_then(|()| {
             let journal = &mut self.runtime.journal;
             journal.store.commit(commit, group, &context, &mut journal.records)
         });
-        if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session) {
+        if result.as_ref().is_ok_and(|&(_, renews_session)| renews_session) {
             self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
         }
-        let response = OffsetsAnswer::Commit(committed.map(|(rejected, _)| rejected));
+        let response = OffsetsAnswer::Commit(result.map(|(rejected, _)| rejected));
         self.finish_operation(context.write_kind(), request, response, now, time);
     }
 
@@ -265,7 +265,7 @@ impl Offsets {
         time: Timestamp,
     ) {
         let response = self.runtime.end_transaction(end);
-        self.finish_operation(end.marker(), request, response, now, time);
+        self.finish_operation(end.write_kind(), request, response, now, time);
     }
 
     /// Handles `OffsetFetch` for one group. O(partitions).

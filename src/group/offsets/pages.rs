@@ -26,7 +26,7 @@ const PAGE_BITS: u32 = 10;
 pub(super) const PAGE_BYTES: usize =
     heap::tree_entry::<(PageKey, Vec<Slot>)>() + heap::allocation(1) + heap::tree_entry::<u32>();
 
-/// A committed or pending offset, or the vacant slot of a deleted offset.
+/// A committed offset, a pending transactional offset, or the vacant slot of a deleted offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) offset: i64,
@@ -52,7 +52,7 @@ impl Slot {
         self.metadata == VACANT
     }
 
-    pub(super) const fn share_page(one: i32, other: i32) -> bool {
+    pub(super) const fn is_same_page(one: i32, other: i32) -> bool {
         one >> PAGE_BITS == other >> PAGE_BITS
     }
 }

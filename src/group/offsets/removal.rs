@@ -213,7 +213,7 @@ impl OffsetStore {
         }
     }
 
-    /// Returns the keys of the offsets of deleted topics, in all groups. O(those offsets × log).
+    /// Returns the keys of the offsets of deleted topics, in all groups. O(n log n) for n keys.
     /// With `match_zero_id`, offsets without a topic id match by topic name alone.
     ///
     /// Deviation: Kafka also deletes an offset committed for a re-created topic, if a transaction

@@ -10,7 +10,7 @@ use crate::error_code::ErrorCode;
 use crate::group::runtime::{GroupLimit, GroupWriteKind};
 use crate::topic::TopicId;
 
-/// The member that commits, as the request identifies it.
+/// The group member that commits offsets, as the request identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the requests")]
 pub struct Caller<'a> {
@@ -66,7 +66,7 @@ pub struct TransactionEnd {
 
 impl TransactionEnd {
     /// Returns the kind of write that appends this marker.
-    pub(in crate::group) const fn marker(&self) -> GroupWriteKind {
+    pub(in crate::group) const fn write_kind(&self) -> GroupWriteKind {
         GroupWriteKind::Marker {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,
@@ -181,7 +181,7 @@ impl RefusedPartitions {
     }
 }
 
-/// The response to a request.
+/// The response to an offsets request, `DeleteGroups` or `WriteTxnMarkers`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 // Released with this representation.

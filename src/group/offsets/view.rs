@@ -169,8 +169,8 @@ impl GroupView<'_> {
                 *protocol_type == Some(CONSUMER)
             }
             Self::Consumer(ConsumerView { topics: Topics::Unknown, .. }) => true,
-            Self::Classic(ClassicView { topics: Topics::Known(has), .. })
-            | Self::Consumer(ConsumerView { topics: Topics::Known(has), .. }) => has(topic),
+            Self::Classic(ClassicView { topics: Topics::Known(is_in), .. })
+            | Self::Consumer(ConsumerView { topics: Topics::Known(is_in), .. }) => is_in(topic),
             Self::Share => false,
         }
     }

@@ -273,7 +273,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         undo: UndoSpan,
     ) -> u64 {
         let size = records.size();
-        // A marker has no records, and takes one offset.
+        // A transaction marker has no records, and takes one offset.
         let offsets = i64::try_from(size.count).unwrap_or(i64::MAX).max(1);
         if self.writes.len() > self.appended + usize::from(self.is_in_flight)
             && let Some(last) = self.writes.back_mut()
@@ -398,8 +398,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
         let first_failed = self.deferred.partition_point(|it| it.operation.last_write < id.0);
         self.failed.extend(self.deferred.drain(first_failed..).map(|deferred| {
-            let has_records = deferred.operation.first_write.is_some_and(|first| first <= id.0);
-            let failure = if has_records && !is_shared {
+            let is_in_write = deferred.operation.first_write.is_some_and(|first| first <= id.0);
+            let failure = if is_in_write && !is_shared {
                 WriteFailure::Rejected(code)
             } else {
                 WriteFailure::RejectedWithOthers

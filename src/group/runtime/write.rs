@@ -131,8 +131,8 @@ impl Records {
         let length = |length: usize| u32::try_from(length).unwrap_or(NULL_LENGTH - 1);
         let value = if has_value { length(self.bytes.len() - key_end) } else { NULL_LENGTH };
         let lengths = [length(key_end - start - PREFIX_SIZE), value].map(u32::to_ne_bytes);
-        if let Some(header) = self.bytes.get_mut(start..start + PREFIX_SIZE) {
-            header.copy_from_slice(lengths.as_flattened());
+        if let Some(prefix) = self.bytes.get_mut(start..start + PREFIX_SIZE) {
+            prefix.copy_from_slice(lengths.as_flattened());
         }
         self.count += 1;
         Ok(())
@@ -158,10 +158,10 @@ impl Records {
         self.put(|out| key.encode(out), put_value)?;
         let end = self.bytes.len();
         for fields in others {
-            let partition = self.bytes.len() + (key_end - start) - size_of::<i32>();
+            let position = self.bytes.len() + (key_end - start) - size_of::<i32>();
             self.bytes.extend_from_within(start..end);
-            if let Some(bytes) = self.bytes.get_mut(partition..).and_then(<[u8]>::first_chunk_mut) {
-                fields.replace(value.version(), bytes);
+            if let Some(bytes) = self.bytes.get_mut(position..).and_then(<[u8]>::first_chunk_mut) {
+                fields.overwrite(value.version(), bytes);
             }
             self.count += 1;
         }

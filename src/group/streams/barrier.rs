@@ -41,7 +41,7 @@ impl Default for TopologyEpochs {
     }
 }
 
-/// An event for the topology description barrier, from
+/// A change of a group's topology epochs, or the result of writing them, from
 /// [`poll_description_event`](crate::group::GroupCoordinator::poll_description_event).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

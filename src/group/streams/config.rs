@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 use super::assignor::{StickyTaskAssignor, TaskAssignor};
 use super::configure::has_duplicates;
 use crate::group::config_error::GroupConfigError;
-use crate::group::modern::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
+use crate::group::modern::{
+    BoundedValue, ModernConfig, ModernSettings, NamedAssignor, config_names,
+};
 use crate::group_record::AssignmentConfig;
 
 /// The keys of the assignment configs in a group's record.
@@ -30,8 +32,8 @@ pub(super) const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 pub struct StreamsConfig {
     modern: ModernConfig,
     initial_rebalance_delay_ms: i32,
-    standby_replicas: Bounded,
-    task_offset_interval_ms: Bounded,
+    standby_replicas: BoundedValue,
+    task_offset_interval_ms: BoundedValue,
     acceptable_recovery_lag: i64,
     rack_aware_tags: Vec<String>,
     assignors: Vec<SharedAssignor>,
@@ -49,8 +51,8 @@ impl Default for StreamsConfig {
         Self {
             modern: ModernConfig::default(),
             initial_rebalance_delay_ms: 3_000,
-            standby_replicas: Bounded { value: 0, bounds: (0, 2) },
-            task_offset_interval_ms: Bounded { value: 60_000, bounds: (15_000, i32::MAX) },
+            standby_replicas: BoundedValue { value: 0, bounds: (0, 2) },
+            task_offset_interval_ms: BoundedValue { value: 60_000, bounds: (15_000, i32::MAX) },
             acceptable_recovery_lag: 10_000,
             rack_aware_tags: Vec::new(),
             assignors: vec![with_name(Arc::new(StickyTaskAssignor))],
@@ -63,14 +65,14 @@ impl StreamsConfig {
     /// `session.timeout.ms`, with its minimum and maximum. By default 45000, and 45000 to 60000.
     #[must_use]
     pub const fn with_session_timeout_ms(mut self, value: i32, bounds: (i32, i32)) -> Self {
-        self.modern.session_timeout_ms = Bounded { value, bounds };
+        self.modern.session_timeout_ms = BoundedValue { value, bounds };
         self
     }
 
     /// `heartbeat.interval.ms`, with its minimum and maximum. By default 5000, and 5000 to 15000.
     #[must_use]
     pub const fn with_heartbeat_interval_ms(mut self, value: i32, bounds: (i32, i32)) -> Self {
-        self.modern.heartbeat_interval_ms = Bounded { value, bounds };
+        self.modern.heartbeat_interval_ms = BoundedValue { value, bounds };
         self
     }
 
@@ -78,7 +80,7 @@ impl StreamsConfig {
     /// and maximum. By default 1000, and 0 to 15000.
     #[must_use]
     pub const fn with_assignment_interval_ms(mut self, value: i32, bounds: (i32, i32)) -> Self {
-        self.modern.assignment_interval_ms = Bounded { value, bounds };
+        self.modern.assignment_interval_ms = BoundedValue { value, bounds };
         self
     }
 
@@ -94,7 +96,7 @@ impl StreamsConfig {
     /// default 0, and at most 2.
     #[must_use]
     pub const fn with_standby_replicas(mut self, value: i32, max: i32) -> Self {
-        self.standby_replicas = Bounded { value, bounds: (0, max) };
+        self.standby_replicas = BoundedValue { value, bounds: (0, max) };
         self
     }
 
@@ -102,7 +104,7 @@ impl StreamsConfig {
     /// default 60000, and at least 15000.
     #[must_use]
     pub const fn with_task_offset_interval_ms(mut self, value: i32, min: i32) -> Self {
-        self.task_offset_interval_ms = Bounded { value, bounds: (min, i32::MAX) };
+        self.task_offset_interval_ms = BoundedValue { value, bounds: (min, i32::MAX) };
         self
     }
 
@@ -170,11 +172,11 @@ impl StreamsConfig {
             overrides.rack_aware_tags.unwrap_or_else(|| self.rack_aware_tags.clone());
         let config = |key: &str, value| AssignmentConfig { key: key.into(), value };
         let standbys = self.standby_replicas.effective(overrides.standby_replicas);
-        let mut assignment = vec![config(STANDBY_REPLICAS, standbys.to_string())];
+        let mut assignment_configs = vec![config(STANDBY_REPLICAS, standbys.to_string())];
         if !rack_aware_tags.is_empty() {
-            assignment.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
+            assignment_configs.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
         }
-        let configured =
+        let chosen =
             self.assignors.iter().find(|it| Some(&*it.name) == overrides.assignor.as_deref());
         EffectiveConfig {
             modern: self.modern.with_overrides(
@@ -191,8 +193,8 @@ impl StreamsConfig {
             acceptable_recovery_lag: { overrides.acceptable_recovery_lag }
                 .map_or(self.acceptable_recovery_lag, |lag| lag.max(0)),
             rack_aware_tags,
-            assignment,
-            assignor: configured.or_else(|| self.assignors.first()).cloned(),
+            assignment_configs,
+            assignor: chosen.or_else(|| self.assignors.first()).cloned(),
         }
     }
 }
@@ -233,6 +235,6 @@ pub(in crate::group) struct EffectiveConfig {
     pub(super) acceptable_recovery_lag: i64,
     pub(super) rack_aware_tags: Vec<String>,
     /// The assignment configs, sorted by key as in the group's record.
-    pub(super) assignment: Vec<AssignmentConfig>,
+    pub(super) assignment_configs: Vec<AssignmentConfig>,
     pub(super) assignor: Option<SharedAssignor>,
 }

@@ -286,10 +286,10 @@ impl<'t> PartitionPlanner<'t> {
                 }
             }
         }
-        let mut visits = BTreeSet::new();
-        visits.extend((0..self.subtopologies.len()).map(|index| (0_usize, index)));
+        let mut queue = BTreeSet::new();
+        queue.extend((0..self.subtopologies.len()).map(|index| (0_usize, index)));
         let mut done = BTreeSet::new();
-        while let Some((round, index)) = visits.pop_first() {
+        while let Some((round, index)) = queue.pop_first() {
             let subtopology = self.subtopologies.get(index).filter(|_| !done.contains(&index));
             let Some(&subtopology) = subtopology else { continue };
             let sources =
@@ -301,7 +301,7 @@ impl<'t> PartitionPlanner<'t> {
             for sink in &subtopology.repartition_sink_topics {
                 self.planned.entry(sink).or_insert(largest);
                 let readers = readers.remove(&**sink).unwrap_or_default().into_iter();
-                visits.extend(readers.map(|reader| (round + usize::from(reader <= index), reader)));
+                queue.extend(readers.map(|reader| (round + usize::from(reader <= index), reader)));
             }
         }
         let is_unplanned = |name: &&String| !self.planned.contains_key(name.as_str());
@@ -328,13 +328,13 @@ impl<'t> PartitionPlanner<'t> {
             fixed.extend((topic.partitions != 0).then_some(&*topic.name));
         }
         let all_fixed: Vec<_> = fixed.iter().copied().collect();
-        let all_fixed = self.common_count(&all_fixed).ok().flatten();
+        let fixed_count = self.common_count(&all_fixed).ok().flatten();
         for group in groups {
             let (internal, sources): (Vec<_>, Vec<_>) =
                 group.into_iter().partition(|topic| repartitions.contains(topic));
             let group_fixed: Vec<_> =
                 internal.iter().copied().filter(|topic| fixed.contains(topic)).collect();
-            let required = match self.common_count(&sources)?.or(all_fixed) {
+            let required = match self.common_count(&sources)?.or(fixed_count) {
                 Some(count) => Some(count),
                 None => self.common_count(&group_fixed)?,
             };

@@ -135,7 +135,7 @@ impl StreamsGroup {
     fn subtopologies(&self) -> Vec<Subtopology> {
         let configuration = self.typed.transient.configuration.as_ref();
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
-        let counts =
+        let partition_counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
         let sorted_names = |names: &[String]| {
             let mut names = names.to_vec();
@@ -146,8 +146,8 @@ impl StreamsGroup {
         let sorted_topics = |topics: &[InternalTopic]| {
             let mut topics = topics.to_vec();
             for topic in &mut topics {
-                let index = counts.binary_search_by(|(name, _)| name.cmp(&topic.name));
-                let count = index.ok().and_then(|index| counts.get(index));
+                let index = partition_counts.binary_search_by(|(name, _)| name.cmp(&topic.name));
+                let count = index.ok().and_then(|index| partition_counts.get(index));
                 topic.partitions = count.map_or(topic.partitions, |&(_, count)| count);
                 sort(&mut topic.configs);
             }
@@ -200,7 +200,7 @@ pub struct InspectedStreamsGroup {
     pub members: Vec<InspectedStreamsMember>,
 }
 
-/// The state of a member that its description omits.
+/// What a member's description omits: its current tasks, and its session and rebalance deadlines.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -22,7 +22,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, FIRST_EPOCH, GroupType, Member, ModernGroup, ModernGroupMut};
 use crate::group::runtime::{Records, Timer, TimerKey, Timers};
 use crate::group::shared_list::SharedList;
-use crate::group::subscriptions::{Subscriptions, UnusedHash};
+use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{AssignmentConfig, StreamsGroupMetadataValue};
 use crate::metadata::TopicView;
@@ -202,18 +202,18 @@ impl Streams {
         }
     }
 
-    fn update_misaligned(&mut self, member: &Member<Self>, did_differ: bool) {
+    fn update_misaligned(&mut self, member: &Member<Self>, was_misaligned: bool) {
         self.misaligned += usize::from(member.assignment().assigned.tasks != *member.target());
-        self.misaligned -= usize::from(did_differ);
+        self.misaligned -= usize::from(was_misaligned);
     }
 }
 
 fn held_tasks<'a>(
-    member: &'a CurrentTasks,
+    assignment: &'a CurrentTasks,
     process: &str,
 ) -> impl Iterator<Item = HeldTask> + use<'a> {
     let process = Arc::<str>::from(process);
-    let tasks = member.assigned.tasks.iter().chain(member.pending.tasks.iter());
+    let tasks = assignment.assigned.tasks.iter().chain(assignment.pending.tasks.iter());
     tasks.flat_map(move |(role, task)| {
         [None, Some(Arc::clone(&process))].map(|process| (task.clone(), role, process))
     })
@@ -307,9 +307,14 @@ impl GroupType for Streams {
         self.topology.iter().flat_map(|topology| &topology.required_topics)
     }
 
-    fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, mode: UnusedHash) {
+    fn sync_subscription(
+        &mut self,
+        id: &str,
+        subscriptions: &mut Subscriptions,
+        retention: HashRetention,
+    ) {
         if !mem::replace(&mut self.is_synced, true) {
-            subscriptions.replace(id, self.topics(), mode);
+            subscriptions.replace(id, self.topics(), retention);
         }
     }
 
@@ -364,13 +369,13 @@ impl StreamsGroup {
     /// size).
     pub(in crate::group) fn task_epoch(
         &self,
-        member: &CurrentTasks,
+        assignment: &CurrentTasks,
         topic: &str,
         partition: i32,
     ) -> Option<i32> {
         let subtopology = self.typed.topology.as_ref()?.subtopology_reading(topic)?;
-        let assigned = member.assigned.epoch_of(subtopology, partition);
-        assigned.or_else(|| member.pending.epoch_of(subtopology, partition))
+        let assigned = assignment.assigned.epoch_of(subtopology, partition);
+        assigned.or_else(|| assignment.pending.epoch_of(subtopology, partition))
     }
 
     /// Adds the tombstones of a group without members, and does not apply them: the caller removes

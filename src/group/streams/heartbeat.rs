@@ -45,8 +45,8 @@ impl StreamsGroupMut<'_> {
         let max_size = if is_join { self.context.max_size } else { usize::MAX };
         let requester = self.group.requester(id, request.instance_id, is_join, max_size)?;
         if let Requester::Member(key) = requester {
-            self.group.check_epoch(key, request.member_epoch, |member| {
-                owned.is_some_and(|owned| owned.is_within(&member.assigned.tasks))
+            self.group.check_epoch(key, request.member_epoch, |assignment| {
+                owned.is_some_and(|owned| owned.is_within(&assignment.assigned.tasks))
             })?;
         }
         let state = Streams::state(self.group).state;
@@ -130,17 +130,17 @@ impl StreamsGroupMut<'_> {
     ) -> Result<RebalanceOutcome, StreamsGroupError> {
         let (typed, config) = (&self.group.typed, self.context);
         let topology = typed.topology.as_ref().filter(|_| configured.is_ready());
-        let ready_epoch = topology.map_or(-1, |topology| topology.value.epoch);
+        let validated_epoch = topology.map_or(-1, |topology| topology.value.epoch);
         let record = typed.record.as_deref();
         let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
         let bump_reason = if update.bump_reason.is_some() {
             update.bump_reason
         } else if hash != self.group.metadata.metadata_hash() {
             Some("topic metadata changed")
-        } else if record.is_none_or(|record| record.validated_topology_epoch != ready_epoch) {
+        } else if record.is_none_or(|record| record.validated_topology_epoch != validated_epoch) {
             Some("topology validated")
         } else {
-            (configs != Some(&config.assignment)).then_some("assignment configs changed")
+            (configs != Some(&config.assignment_configs)).then_some("assignment configs changed")
         };
         // Only with an inconsistent log can a member of a stable group have tasks other than its
         // target. An epoch bump that keeps the targets makes it reconcile.
@@ -155,8 +155,8 @@ impl StreamsGroupMut<'_> {
         if let Some(reason) = reason {
             self.bump_epoch(reason, |record| {
                 (record.metadata_hash, record.validated_topology_epoch) =
-                    (hash.as_i64(), ready_epoch);
-                record.last_assignment_configs = Some(config.assignment.clone());
+                    (hash.as_i64(), validated_epoch);
+                record.last_assignment_configs = Some(config.assignment_configs.clone());
             })?;
         }
         if state == StreamsGroupState::Empty {
@@ -230,7 +230,7 @@ impl StreamsGroupMut<'_> {
         let id = Box::<str>::from(member.id());
         debug!(group = self.id, member = &*id, next.epoch, state = ?next.state, "member reconciled");
         self.write(Change::Assignment(&id, Some(next)));
-        self.sync_revocation_timer(key, true);
+        self.derive_rebalance_timer(key, true);
         Ok(has_new_tasks)
     }
 

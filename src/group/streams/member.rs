@@ -22,7 +22,7 @@ use crate::sort::{sort, sort_by_key};
 pub(super) type MemberMetadata = crate::group_record::StreamsGroupMemberMetadataValue;
 
 impl MetadataRecord for MemberMetadata {
-    fn blank() -> Self {
+    fn initial() -> Self {
         Self {
             instance_id: None,
             rack_id: None,
@@ -180,17 +180,17 @@ impl StreamsGroupMut<'_> {
             Requester::Member(key) => (Some(key), None),
             Requester::New => (None, None),
             Requester::Replaces(previous) => {
-                let has_removed_other = self.replace_member(previous, id, |_, _| {})?;
+                let is_id_taken = self.replace_member(previous, id, |_, _| {})?;
                 if self.group.len() == 1 {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
                     self.group.typed.transient.shutdown = None;
                 }
-                (self.group.find(id), has_removed_other.then_some("member replaced"))
+                (self.group.find(id), is_id_taken.then_some("member replaced"))
             }
         };
-        let blank = MemberMetadata::blank();
-        let before = key.and_then(|key| self.group.member(key)).map_or(&blank, Member::metadata);
+        let initial = MemberMetadata::initial();
+        let before = key.and_then(|key| self.group.member(key)).map_or(&initial, Member::metadata);
         let mut has_new_endpoint = false;
         if let Some(metadata) = updated_metadata(before, request)? {
             let bytes = metadata.heap_size().saturating_sub(before.heap_size());
@@ -230,12 +230,12 @@ impl StreamsGroupMut<'_> {
         let stored =
             self.group.typed.transient.task_offsets(request.member_id).cloned().unwrap_or_default();
         let stored_bytes = stored.heap_size();
-        let list = |field, reported: Option<_>, stored| {
+        let updated = |field, reported: Option<_>, stored| {
             reported.map_or(Ok(stored), |it| sort_offsets(field, it))
         };
         let offsets = TaskOffsets {
-            offsets: list("TaskOffsets", request.task_offsets, stored.offsets)?,
-            end_offsets: list("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,
+            offsets: updated("TaskOffsets", request.task_offsets, stored.offsets)?,
+            end_offsets: updated("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,
         };
         let mut quota = self.quota();
         // Task offsets are not persisted, so a backlog of writes does not matter.

@@ -159,4 +159,4 @@ pub use tasks::{CurrentTasks, OwnedTasks, Task, TaskList, TaskReport, TaskRole, 
 
 pub(super) use config::EffectiveConfig;
 pub(super) use group::{Streams, StreamsGroup};
-pub(super) use records::change_of;
+pub(super) use records::to_change;

@@ -69,7 +69,7 @@ pub fn reconcile(
     let revocation_epoch = match member.state {
         MemberState::Stable if member.epoch == target.epoch => return Ok(None),
         MemberState::Stable | MemberState::Unreleased => member.epoch,
-        MemberState::Unrevoked if target.may_run(&member.pending.tasks) => return Ok(None),
+        MemberState::Unrevoked if target.may_own(&member.pending.tasks) => return Ok(None),
         MemberState::Unrevoked => member.epoch.saturating_add(1),
         MemberState::Unknown if target.owned.is_some_and(|it| it.entries().next().is_none()) => {
             target.epoch
@@ -82,7 +82,7 @@ pub fn reconcile(
 
 impl TaskTarget<'_> {
     /// Whether the client may still own one of these tasks.
-    fn may_run(&self, tasks: &Tasks) -> bool {
+    fn may_own(&self, tasks: &Tasks) -> bool {
         self.owned.is_none_or(|owned| owned.has_any(tasks))
     }
 }
@@ -94,19 +94,19 @@ fn is_blocked(
     task: &Task,
     holder: &dyn Fn(TaskRole, &Task) -> Holder,
 ) -> bool {
-    let is_in_process =
+    let process_holds =
         |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
     // The member can change the role of a task that is assigned to itself.
-    let is_unreleased = |role| is_in_process(role) && !member.assigned.tasks.contains(role, task);
+    let is_unreleased = |role| process_holds(role) && !member.assigned.tasks.contains(role, task);
     match role {
         Active => {
-            is_in_process(Active)
+            process_holds(Active)
                 || holder(Active, task) != Holder::None
                 || is_unreleased(Standby)
                 || is_unreleased(Warmup)
         }
-        Standby => is_in_process(Standby) || is_unreleased(Active) || is_unreleased(Warmup),
-        Warmup => is_in_process(Warmup) || is_in_process(Active) || is_unreleased(Standby),
+        Standby => process_holds(Standby) || is_unreleased(Active) || is_unreleased(Warmup),
+        Warmup => process_holds(Warmup) || process_holds(Active) || is_unreleased(Standby),
     }
 }
 
@@ -142,7 +142,7 @@ fn next_assignment(
     let revoked = to_tasks(assigned.iter().filter(|held @ &(role, task)| {
         !target.tasks.contains(role, task) && !converted.contains(role, task) && !is_promoted(held)
     }));
-    let is_revoking = !revoked.is_empty() && target.may_run(&revoked);
+    let is_revoking = !revoked.is_empty() && target.may_own(&revoked);
     // A task stays in its old role until it is promoted, so that its state stays open.
     let promoted = assigned.iter().filter(is_promoted);
     kept.extend(promoted.filter(|(_, task)| is_revoking || !assignable.contains(Active, task)));

@@ -23,7 +23,7 @@ use crate::group_record::{
 use crate::sort::sort;
 
 /// The change that a record makes.
-pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
+pub(in crate::group) fn to_change(value: Value<'_>) -> Change<'_, Streams> {
     match value {
         Value::Metadata(mut value) => {
             if let Some(value) = &mut value {
@@ -101,7 +101,7 @@ fn read_tasks(lists: [Vec<TaskIds>; 3], default_epoch: i32) -> OwnedTasks {
         }
     }
     sort(&mut all);
-    all.dedup_by(|next, first| next.0 == first.0);
+    all.dedup_by(|next, previous| next.0 == previous.0);
     let active = all.iter().filter(|((role, _), _)| *role == TaskRole::Active);
     let active_epochs = active.map(|&(_, epoch)| epoch).collect();
     OwnedTasks { tasks: all.into_iter().map(|(task, _)| task).collect(), active_epochs }
@@ -143,7 +143,7 @@ fn assignment_value(member: &CurrentTasks) -> AssignmentValue {
     AssignmentValue {
         epoch: member.epoch,
         previous_epoch: member.previous_epoch,
-        // Saturates, because the unknown state already has the largest code.
+        // Streams state codes start at 1. Saturates: the unknown state has the largest code.
         state: member.state.number().saturating_add(1),
         active_tasks: to_task_ids(&assigned.tasks.active, Some(&assigned.active_epochs)),
         standby_tasks: to_task_ids(&assigned.tasks.standby, None),
@@ -205,7 +205,7 @@ impl HeapSize for CurrentTasks {
 }
 
 impl AssignmentRecord for CurrentTasks {
-    fn blank() -> &'static Self {
+    fn initial() -> &'static Self {
         static NEW: CurrentTasks = CurrentTasks::NEW;
         &NEW
     }

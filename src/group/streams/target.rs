@@ -172,9 +172,9 @@ fn member_target(
 struct MemberInput<'g> {
     member: &'g Member<Streams>,
     tags: Vec<(&'g str, &'g str)>,
-    /// The member's assigned tasks by role, without tasks pending revocation.
+    /// The member's active, standby and warm-up tasks, without tasks pending revocation.
     tasks: [Vec<TaskId>; 3],
-    offsets: [Vec<(TaskId, i64)>; 2],
+    offsets_and_ends: [Vec<(TaskId, i64)>; 2],
 }
 
 impl<'g> MemberInput<'g> {
@@ -194,7 +194,7 @@ impl<'g> MemberInput<'g> {
             member,
             tags: tags.iter().map(|(key, value)| (&**key, &**value)).collect(),
             tasks: TaskRole::ALL.map(|role| assigned.of(role).iter().filter_map(id).collect()),
-            offsets: [reported.offsets, reported.end_offsets]
+            offsets_and_ends: [reported.offsets, reported.end_offsets]
                 .map(|list| list.iter().filter_map(|(task, it)| Some((id(task)?, *it))).collect()),
         }
     }
@@ -202,7 +202,7 @@ impl<'g> MemberInput<'g> {
     fn spec(&self) -> TaskMemberSpec<'_> {
         let metadata = self.member.metadata();
         let ([active, standby, warmup], [task_offsets, task_end_offsets]) =
-            (&self.tasks, &self.offsets);
+            (&self.tasks, &self.offsets_and_ends);
         TaskMemberSpec {
             id: self.member.id(),
             process_id: &metadata.process_id,

@@ -7,7 +7,7 @@ use crate::group::modern::MemberState;
 use crate::group::shared_list::SharedList;
 use crate::sort::sort;
 
-/// The unit of work of a streams group: one partition of each input of a subtopology.
+/// A task, a streams group's unit of work: one partition of each input of a subtopology.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_structs, reason = "the fields that identify a task")]
 pub struct Task {

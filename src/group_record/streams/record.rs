@@ -8,7 +8,7 @@ use super::member::{
     StreamsGroupTargetAssignmentMemberValue,
 };
 use super::topology::StreamsTopology;
-use crate::codec::{Flexible, Reader, Text, TextTooLong, put_short_string};
+use crate::codec::{Flexible, Reader, Text, TextTooLong, try_put_string};
 use crate::group_record::{
     ConsumerGroupTargetAssignmentMetadataValue, GroupRecordError, read_version,
 };
@@ -83,23 +83,23 @@ impl<'a> StreamsGroupRecord<'a> {
         use StreamsRecordValue as Value;
         let mut key = Reader::new(key);
         let key_type = key.int16("type")?;
-        let mut id = |field| {
+        let mut read_id = |field| {
             let id = Text::read(&mut key, false, field)?;
             id.as_str().ok_or(GroupRecordError::Text)
         };
-        let group_id = id("group id");
+        let group_id = read_id("group id");
         let value = match key_type {
             METADATA => Value::Metadata(value.map(StreamsGroupMetadataValue::read).transpose()?),
             TOPOLOGY => Value::Topology(read_value(value)?),
             TARGET_ASSIGNMENT_METADATA => Value::TargetAssignmentMetadata(
                 value.map(StreamsGroupTargetAssignmentMetadataValue::read).transpose()?,
             ),
-            MEMBER_METADATA => Value::MemberMetadata(id("member id")?, read_value(value)?),
+            MEMBER_METADATA => Value::MemberMetadata(read_id("member id")?, read_value(value)?),
             TARGET_ASSIGNMENT_MEMBER => {
-                Value::TargetAssignmentMember(id("member id")?, read_value(value)?)
+                Value::TargetAssignmentMember(read_id("member id")?, read_value(value)?)
             }
             CURRENT_MEMBER_ASSIGNMENT => {
-                Value::CurrentMemberAssignment(id("member id")?, read_value(value)?)
+                Value::CurrentMemberAssignment(read_id("member id")?, read_value(value)?)
             }
             key_type => return Err(GroupRecordError::KeyType { key_type }),
         };
@@ -122,7 +122,7 @@ impl<'a> StreamsGroupRecord<'a> {
         };
         let start = out.len();
         key_type.put(out);
-        let mut put = |id: &str, field| put_short_string(Some(id.as_bytes()), field, out);
+        let mut put = |id: &str, field| try_put_string(Some(id.as_bytes()), field, out);
         put(self.group_id, "a group id")
             .and_then(|()| member_id.map_or(Ok(()), |id| put(id, "a member id")))
             .inspect_err(|_| out.truncate(start))

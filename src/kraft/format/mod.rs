@@ -67,7 +67,7 @@ pub struct FormatRequest<'a> {
     /// The directory that holds the metadata log. If this is `None`, no bootstrap checkpoint is
     /// written.
     pub metadata_directory: Option<&'a str>,
-    /// What to do with directories that are formatted already.
+    /// What to do with directories that are formatted already: the option `--ignore-formatted`.
     pub formatted: Formatted,
 }
 
@@ -222,12 +222,12 @@ impl FormatRequest<'_> {
         let Some(level) = self.kraft_version else {
             return Ok(if is_dynamic { KRaftVersion::V1 } else { KRaftVersion::V0 });
         };
-        let known = KRaftVersion::from_level(level);
-        let known = known.map_err(|_| FormatError::UnknownKRaftVersion { level })?;
-        match known.is_reconfiguration_supported() {
+        let version = KRaftVersion::from_level(level);
+        let version = version.map_err(|_| FormatError::UnknownKRaftVersion { level })?;
+        match version.is_reconfiguration_supported() {
             false if is_dynamic => Err(FormatError::LevelZeroOfDynamicQuorum),
             true if !is_dynamic => Err(FormatError::LevelOfStaticQuorum { level }),
-            _ => Ok(known),
+            _ => Ok(version),
         }
     }
 

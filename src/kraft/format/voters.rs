@@ -33,17 +33,18 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let malformed = || AddressError::Malformed { text: text.into() };
-        let (before, port) = text.rsplit_once(':').ok_or_else(malformed)?;
+        let (prefix, port) = text.rsplit_once(':').ok_or_else(malformed)?;
         if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(malformed());
         }
         let port = port.parse().map_err(|_| AddressError::Port { text: text.into() })?;
-        let before = before.strip_suffix(']').unwrap_or(before);
+        let prefix = prefix.strip_suffix(']').unwrap_or(prefix);
         let is_host_char =
-            |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
+            |character: char| character.is_ascii_alphanumeric() || "-%._:".contains(character);
         // Everything up to the last character that is invalid in a host is a scheme, or the opening
         // bracket.
-        let (_, host) = before.rsplit_once(|letter| !is_host_char(letter)).unwrap_or(("", before));
+        let (_, host) =
+            prefix.rsplit_once(|character| !is_host_char(character)).unwrap_or(("", prefix));
         Ok(Self { host: host.into(), port })
     }
 }

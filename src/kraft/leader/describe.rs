@@ -107,8 +107,8 @@ impl Leader {
             _ if version < DescribeVersion::V1 => -1,
             _ if state.key.id == self.id() => timestamp.as_millis(),
             Some(time) => {
-                let (past, future) = (now.millis_since(time), time.millis_since(now));
-                timestamp.saturating_add(-past).saturating_add(future).as_millis()
+                let (ms_ago, ms_ahead) = (now.millis_since(time), time.millis_since(now));
+                timestamp.saturating_add(-ms_ago).saturating_add(ms_ahead).as_millis()
             }
             None => -1,
         };

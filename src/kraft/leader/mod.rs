@@ -273,8 +273,8 @@ impl Leader {
         end_offset: i64,
         voters: &VoterSet,
     ) -> Result<Option<i64>, LeaderError> {
-        let known = self.end_offset();
-        if let Some(from) = known.filter(|&from| end_offset < from) {
+        let previous = self.end_offset();
+        if let Some(from) = previous.filter(|&from| end_offset < from) {
             return Err(LeaderError::EndOffsetWentBack { from, to: end_offset });
         }
         if end_offset < 0 {

@@ -40,6 +40,7 @@ impl Leader {
 /// };
 /// assert_eq!([5, 3, 8, 4].map(wait), [0, 250, 500, 1_000]);
 /// ```
+#[doc(alias = "endEpochElectionBackoff")]
 pub fn end_quorum_backoff_ms(
     local: ReplicaKey,
     candidates: impl ExactSizeIterator<Item = ReplicaKey>,

@@ -234,7 +234,7 @@ pub fn encode_control_batch(
     })
 }
 
-/// A batch of control records that is being written.
+/// A builder that encodes one batch of control records.
 #[derive(Debug)]
 pub struct ControlBatch<'o> {
     encoder: Encoder<'o>,
@@ -332,8 +332,8 @@ pub fn encode_log_batch(
 
 fn check_offsets(batch: &LogBatch, count: usize) -> Result<(), EncodeError> {
     let &LogBatch { base_offset, last_offset, .. } = batch;
-    let offsets = last_offset.checked_sub(base_offset).and_then(|delta| delta.checked_add(1));
-    if i64::try_from(count).ok() == offsets {
+    let offset_count = last_offset.checked_sub(base_offset).and_then(|delta| delta.checked_add(1));
+    if i64::try_from(count).ok() == offset_count {
         return Ok(());
     }
     Err(EncodeError::Offsets { base_offset, count })

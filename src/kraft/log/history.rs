@@ -133,8 +133,8 @@ impl VoterHistory {
     /// # Errors
     /// [`HistoryError`].
     pub fn add_at(&mut self, offset: i64, voters: VoterSet) -> Result<(), HistoryError> {
-        let overlaps = self.last_entry().is_none_or(|(before, previous)| {
-            before < 0 || previous.has_overlapping_majority(&voters)
+        let overlaps = self.last_entry().is_none_or(|(previous_offset, previous)| {
+            previous_offset < 0 || previous.has_overlapping_majority(&voters)
         });
         self.history.add_at(offset, voters)?;
         if !overlaps {

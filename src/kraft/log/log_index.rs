@@ -239,6 +239,7 @@ impl LogIndex {
 
     /// Drops the records and the older snapshots before `snapshot`, if the snapshot exists and is
     /// in the committed part of the log. Returns whether they were dropped.
+    #[doc(alias = "deleteBeforeSnapshot")]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let offset = snapshot.offset;
         let allowed = self.snapshots.contains(&snapshot)

@@ -94,10 +94,10 @@ impl Replica {
         now: Monotonic,
     ) -> Result<Self, StartReplicaError> {
         let Storage { election, log, mut control } = storage;
-        let (read, end_offset) = (control.next_offset(), log.end_offset());
+        let (read_offset, end_offset) = (control.next_offset(), log.end_offset());
         let next = control.next_read(log.latest_snapshot(), log.start_offset(), end_offset);
         if next != NextRead::Nothing || control.next_offset() != end_offset {
-            return Err(StartReplicaError::ControlLog { read, end_offset });
+            return Err(StartReplicaError::ControlLog { read: read_offset, end_offset });
         }
         let bootstrap_servers = if config.bootstrap.is_empty() {
             let voters = control.static_voters().iter();
@@ -196,6 +196,7 @@ impl Replica {
                 return Ok(());
             }
             replica.expire_delayed_fetches(context);
+            // The generation changes with each state transition.
             let generation = replica.quorum.generation();
             let wait_ms = replica.poll_state(context)?;
             replica.update_listener()?;

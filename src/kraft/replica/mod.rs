@@ -128,7 +128,7 @@ struct Context<'a> {
 ///     log: Vec<LogBatch>,
 ///     snapshot: Vec<u8>,
 ///     /// The state machine: all committed batches.
-///     machine: Vec<LogBatch>,
+///     applied: Vec<LogBatch>,
 /// }
 ///
 /// impl Host {
@@ -152,13 +152,13 @@ struct Context<'a> {
 ///
 ///                 ReplicaEffect::Deliver { from, to } => {
 ///                     let is_new = |batch: &&LogBatch| (from..to).contains(&batch.base_offset);
-///                     self.machine.extend(self.log.iter().filter(is_new).cloned());
+///                     self.applied.extend(self.log.iter().filter(is_new).cloned());
 ///                     replica.applied(to, random, now);
 ///                 }
 ///                 // The snapshot replaces the state machine's content. The bootstrap checkpoint,
 ///                 // which comes first, has nothing for this state machine.
 ///                 ReplicaEffect::LoadSnapshot(id) => {
-///                     self.machine.clear();
+///                     self.applied.clear();
 ///                     replica.applied(id.offset, random, now);
 ///                 }
 ///
@@ -229,8 +229,8 @@ struct Context<'a> {
 ///
 /// let (mut random, now) = (SeededRandom::new(1), Monotonic::from_millis(0));
 /// let replica = Replica::start(config, storage, &mut random, now)?;
-/// let (log, snapshot, machine) = (Vec::new(), Vec::new(), Vec::new());
-/// let mut host = Host { replica, random, now, log, snapshot, machine };
+/// let (log, snapshot, applied) = (Vec::new(), Vec::new(), Vec::new());
+/// let mut host = Host { replica, random, now, log, snapshot, applied };
 /// host.run_due()?;
 ///
 /// // The only voter is the leader. It writes a batch after the linger time of 25 ms.
@@ -240,7 +240,7 @@ struct Context<'a> {
 /// host.now = host.now.saturating_add(25);
 /// host.run_due()?;
 /// assert_eq!(host.replica.log().high_watermark(), last_offset + 1, "it is committed");
-/// assert_eq!(host.machine.last().map(|batch| batch.last_offset), Some(last_offset));
+/// assert_eq!(host.applied.last().map(|batch| batch.last_offset), Some(last_offset));
 /// assert_eq!(host.replica.waits_for().next(), None);
 /// # Ok(())
 /// # }

@@ -238,7 +238,7 @@ impl Replica {
             Response::ApiVersions { .. } | Response::Broker => {
                 return Ok(self.handle_probe_response(correlation, &response, context.now));
             }
-            Response::Failed(_) if self.is_probe(correlation) => {
+            Response::Failed(_) if self.is_api_versions_probe(correlation) => {
                 return Ok(self.handle_probe_response(correlation, &response, context.now));
             }
             // The peer does not support pre-votes.
@@ -354,9 +354,9 @@ impl Replica {
                 tracing::warn!(epoch, ?leader_id, "a response names another leader of the epoch");
                 return Err(EarlyExit::Handled(Connection::BackOff));
             }
-            let generation = self.quorum.generation();
+            let transition_count = self.quorum.generation();
             self.maybe_transition(leader_id, epoch, endpoints, context)?;
-            let has_transitioned = generation != self.quorum.generation();
+            let has_transitioned = transition_count != self.quorum.generation();
             return Err(EarlyExit::Handled(if has_transitioned {
                 Connection::Free
             } else {

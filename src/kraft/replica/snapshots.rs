@@ -189,6 +189,7 @@ impl Replica {
     /// Reports that the host has created this snapshot and made it durable. Returns `false`, and
     /// ignores the snapshot, unless [`may_make_snapshot`](Self::may_make_snapshot) allows it. If it
     /// is accepted, the history of control records before the snapshot is dropped.
+    #[doc(alias = "onSnapshotFrozen")]
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let is_allowed = self.may_make_snapshot(snapshot);
         if is_allowed {

@@ -61,10 +61,10 @@ impl EffectSink for ReplicaSink<'_> {
     }
 
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
-        if let Some(last) = self.probe.take() {
+        if let Some(previous_probe) = self.probe.take() {
             // The change that sent the previous probe has ended, so free its connection. The voter
             // may not even be reachable at the probed address.
-            self.connections.on_response(last, Connection::Free, self.now);
+            self.connections.on_response(previous_probe, Connection::Free, self.now);
         }
         // Each probed node id gets a connection entry, so prune the idle entries.
         self.connections.remove_idle(self.now);
@@ -75,9 +75,9 @@ impl EffectSink for ReplicaSink<'_> {
     }
 
     fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64> {
-        let queued = self.accumulator.append_control(records);
-        self.has_failed |= queued.is_err();
-        queued.ok()
+        let appended = self.accumulator.append_control(records);
+        self.has_failed |= appended.is_err();
+        appended.ok()
     }
 }
 
@@ -240,7 +240,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn is_probe(&self, correlation: Correlation) -> bool {
+    pub(super) fn is_api_versions_probe(&self, correlation: Correlation) -> bool {
         self.leader_state.as_ref().is_some_and(|state| state.probe == Some(correlation))
     }
 
@@ -252,7 +252,7 @@ impl Replica {
         response: &Response,
         now: Monotonic,
     ) -> Connection {
-        if !self.is_probe(correlation) {
+        if !self.is_api_versions_probe(correlation) {
             return Connection::Free;
         }
         let outcome = match *response {
@@ -269,7 +269,7 @@ impl Replica {
             if let Some(outcome) = outcome {
                 return change_handler.handle_probe_outcome(outcome, leader, log, now, sink);
             }
-            change_handler.handle_probed_broker(leader, now, sink);
+            change_handler.reject_broker_as_voter(leader, now, sink);
             Connection::Free
         });
         connection.unwrap_or(Connection::Free)
@@ -329,11 +329,11 @@ impl Replica {
         if self.fatal.is_some() {
             return Err(UpgradeError::NotLeader);
         }
-        let upgraded = self.with_change_handler(now, |change_handler, leader, log, sink| {
+        let result = self.with_change_handler(now, |change_handler, leader, log, sink| {
             change_handler.upgrade(epoch, level, mode, leader, log, sink)
         });
-        let is_upgrade = upgraded.unwrap_or(Err(UpgradeError::NotLeader))?;
+        let is_upgrade_needed = result.unwrap_or(Err(UpgradeError::NotLeader))?;
         self.next_poll = Some(now);
-        Ok(is_upgrade)
+        Ok(is_upgrade_needed)
     }
 }

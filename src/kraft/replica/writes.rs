@@ -299,27 +299,27 @@ impl Replica {
         Ok(wait_ms)
     }
 
-    /// Records an appended batch: its control records, and the new log end offset. Returns whether
-    /// the batch is valid.
+    /// Updates the control log and the log end offset for an appended batch. Returns whether the
+    /// batch is valid.
     pub(super) fn record_appended_batch(&mut self, batch: &LogBatch) -> bool {
-        let recorded = match &batch.content {
+        let is_valid = match &batch.content {
             BatchContent::Control(records)
             | BatchContent::Encoded { control: Some(records), .. } => {
                 let count = batch.last_offset.saturating_sub(batch.base_offset).saturating_add(1);
                 let previous_voters = self.control_log.voters().clone();
-                let recorded = i64::try_from(records.len()) == Ok(count)
+                let is_valid = i64::try_from(records.len()) == Ok(count)
                     && self.control_log.on_control_batch(batch.base_offset, records).is_ok();
                 self.log_if_voters_changed(&previous_voters);
-                recorded
+                is_valid
             }
             BatchContent::Records(_) | BatchContent::Encoded { control: None, .. } => {
                 self.control_log.on_data(batch.base_offset, batch.last_offset).is_ok()
             }
         };
-        if recorded {
+        if is_valid {
             self.log.append(batch.last_offset, batch.epoch);
         }
-        recorded
+        is_valid
     }
 
     /// Queues a `Flush` effect if the log has unflushed records.
@@ -363,8 +363,8 @@ impl Replica {
         self.run_handler(now, random, |replica, context| {
             let (old_end_offset, previous_voters) =
                 (replica.log.end_offset(), replica.control_log.voters().clone());
-            if let Err(below) = replica.log.truncate_to(end_offset) {
-                let (offset, high_watermark) = (below.offset, below.high_watermark);
+            if let Err(error) = replica.log.truncate_to(end_offset) {
+                let (offset, high_watermark) = (error.offset, error.high_watermark);
                 return Err(Fatal::Diverged { offset, high_watermark });
             }
             // Truncation may revert the voter set, and so change whether this replica is a voter.

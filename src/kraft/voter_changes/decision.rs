@@ -342,8 +342,8 @@ fn check_supports_kraft_version(
     id: i32,
     supported: Option<SupportedVersions>,
 ) -> Result<SupportedVersions, ChangeError> {
-    let supports = supported.filter(|supported| supported.contains(level));
-    supports.ok_or(ChangeError::LevelUnsupported { id, level, supported })
+    let matching_range = supported.filter(|supported| supported.contains(level));
+    matching_range.ok_or(ChangeError::LevelUnsupported { id, level, supported })
 }
 
 /// Whether a `kraft.version` upgrade is applied or only validated.

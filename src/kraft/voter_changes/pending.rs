@@ -238,24 +238,24 @@ impl ChangeHandler {
     ) -> Connection {
         let Some(probed) = self.pending_probe(leader, now, sink) else { return Connection::Free };
         let id = probed.voter_id();
-        let (resumed, connection) = match outcome {
+        let (result, connection) = match outcome {
             ProbeOutcome::Supports(supported) => {
-                let resumed = self.resume_after_probe(probed, supported, leader, log, now, sink);
-                (resumed, Connection::Free)
+                let result = self.resume_after_probe(probed, supported, leader, log, now, sink);
+                (result, Connection::Free)
             }
             ProbeOutcome::NotSent => (Err(ChangeError::Unreachable { id }), Connection::Free),
             ProbeOutcome::Failed(error) => {
                 (Err(ChangeError::ProbeFailed { id, error }), Connection::BackOff)
             }
         };
-        if let Err(error) = resumed {
+        if let Err(error) = result {
             self.finish_change(Err(error), leader, sink);
         }
         connection
     }
 
     /// Fails the change in progress, because the probed node is a broker.
-    pub(in crate::kraft) fn handle_probed_broker(
+    pub(in crate::kraft) fn reject_broker_as_voter(
         &mut self,
         leader: &Leader,
         now: Monotonic,

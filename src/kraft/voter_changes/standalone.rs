@@ -110,7 +110,7 @@ pub enum ChangeEffect {
     },
 }
 
-/// The outcome of a [`ChangeEffect::Probe`].
+/// The outcome of the `ApiVersions` request of a [`ChangeEffect::Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum ProbeOutcome {
@@ -432,7 +432,7 @@ impl VoterChanges {
         if self.effect_queue.pending_probe != Some(id) {
             return self.handle_timeout(leader, now);
         }
-        self.change_handler.handle_probed_broker(leader, now, &mut self.effect_queue);
+        self.change_handler.reject_broker_as_voter(leader, now, &mut self.effect_queue);
     }
 
     /// Reports the last offset of a queued append. Ignored unless it is the append of the latest

@@ -80,6 +80,7 @@ pub struct UnknownKRaftVersion {
 
 /// The levels of `kraft.version` that a replica supports. Invariant: 0 ≤ min ≤ max.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(alias = "SupportedVersionRange")]
 pub struct SupportedVersions {
     min: i16,
     max: i16,

@@ -43,6 +43,7 @@ pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
 /// The client on whose behalf a request is forwarded. Kafka: `KafkaPrincipal`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of DefaultPrincipalData")]
+#[doc(alias = "KafkaPrincipal")]
 pub struct Principal<'a> {
     /// Usually `User`.
     pub principal_type: &'a str,

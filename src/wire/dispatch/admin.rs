@@ -38,11 +38,11 @@ pub(super) struct IdsByPartition {
 impl IdsByPartition {
     fn new<'a>(
         ids: impl IntoIterator<Item = &'a str>,
-        route: impl Fn(&str) -> Result<u32, ErrorCode>,
+        partition_for: impl Fn(&str) -> Result<u32, ErrorCode>,
     ) -> Self {
         let (mut unauthorized, mut by_partition) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for id in ids {
-            match route(id) {
+            match partition_for(id) {
                 Ok(partition) => by_partition.entry(partition).or_default().push(id.into()),
                 Err(code) => unauthorized.push((id.into(), code)),
             }

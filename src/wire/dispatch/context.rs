@@ -63,6 +63,7 @@ pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 /// invokes the callbacks only when it is created and when it builds the response, never under a
 /// coordinator shard's lock.
 #[derive(Clone, Copy)]
+#[doc(alias = "RequestContext")]
 pub struct Context<'a> {
     pub(super) header: &'a RequestHeader,
     pub(super) client_address: IpAddr,

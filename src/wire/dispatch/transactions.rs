@@ -217,6 +217,7 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
         .authorize(Operation::Alter, Resource::Cluster)
         .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
     let (mut calls, mut partitions) = (Vec::new(), Vec::new());
+    // A topic key is a number that stands for the topic name in `seen`.
     let (mut seen, mut topic_keys) = (BTreeSet::new(), BTreeMap::new());
     let (mut last_topic, mut topic_key, mut name) = ("", 0, TopicName::from(""));
     for (marker, topic, index) in markers(request) {

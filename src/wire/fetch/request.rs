@@ -166,7 +166,7 @@ impl RequestBuilder {
         name: &str,
         partitions: impl IntoIterator<Item = PartitionRequest>,
     ) {
-        let (topic_id, topic) = self.topic_key(id, name);
+        let (topic_id, topic) = self.topic_id_or_name(id, name);
         let partitions = partitions.into_iter().map(|request| self.partition(request));
         let topic = fetch_request::FetchTopic::default()
             .with_topic_id(topic_id)
@@ -180,7 +180,7 @@ impl RequestBuilder {
         if self.version < SESSIONS_VERSION {
             return;
         }
-        let (topic_id, topic) = self.topic_key(id, name);
+        let (topic_id, topic) = self.topic_id_or_name(id, name);
         let topic = fetch_request::ForgottenTopic::default()
             .with_topic_id(topic_id)
             .with_topic(topic)
@@ -193,7 +193,7 @@ impl RequestBuilder {
         self.message
     }
 
-    fn topic_key(&self, id: TopicId, name: &str) -> (Uuid, WireTopicName) {
+    fn topic_id_or_name(&self, id: TopicId, name: &str) -> (Uuid, WireTopicName) {
         if self.version >= TOPIC_IDS_VERSION {
             (Uuid::from_u128(id.as_u128()), WireTopicName::default())
         } else {

@@ -183,9 +183,9 @@ fn partition_error(result: &Result<RefusedPartitions, ErrorCode>, position: usiz
 
 fn commit_response(
     topics: RequestedTopics<CommittedOffset>,
-    code: impl Fn(usize) -> ErrorCode,
+    code_at: impl Fn(usize) -> ErrorCode,
 ) -> OffsetCommitResponse {
-    let topics = topics.results(code).into_iter().map(|topic| {
+    let topics = topics.results(code_at).into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|(partition, code)| {
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition)
@@ -308,14 +308,14 @@ impl PendingTxnCommit {
 fn txn_commit_response(
     topics: RequestedTopics<CommittedOffset>,
     version: i16,
-    code: impl Fn(usize) -> ErrorCode,
+    code_at: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
     let compatible_code = |code| {
         let is_unknown_to_client = version < LOAD_IN_PROGRESS_VERSION
             && code == ErrorCode::CoordinatorLoadInProgress.code();
         if is_unknown_to_client { ErrorCode::CoordinatorNotAvailable.code() } else { code }
     };
-    let topics = topics.results(code).into_iter().map(|topic| {
+    let topics = topics.results(code_at).into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|(partition, code)| {
             TxnOffsetCommitResponsePartition::default()
                 .with_partition_index(partition)

@@ -68,15 +68,15 @@ pub fn consumer_heartbeat_response(
     result: Result<ConsumerHeartbeatAnswer, ConsumerGroupError>,
 ) -> ConsumerGroupHeartbeatResponse {
     let response = ConsumerGroupHeartbeatResponse::default();
-    let outcome = match result {
-        Ok(outcome) => outcome,
+    let heartbeat = match result {
+        Ok(heartbeat) => heartbeat,
         Err(error) => {
             return response
                 .with_error_code(error.code().code())
                 .with_error_message(error_message(error));
         }
     };
-    let assignment = outcome.assignment.map(|partitions| {
+    let assignment = heartbeat.assignment.map(|partitions| {
         let is_same_topic = |one: &OwnedPartition, next: &OwnedPartition| {
             one.partition.topic_id == next.partition.topic_id
         };
@@ -89,9 +89,9 @@ pub fn consumer_heartbeat_response(
         Assignment::default().with_topic_partitions(topics.collect())
     });
     response
-        .with_member_id(Some(str_bytes(outcome.new_member_id.as_deref().unwrap_or(member_id))))
-        .with_member_epoch(outcome.member_epoch)
-        .with_heartbeat_interval_ms(outcome.heartbeat_interval_ms)
+        .with_member_id(Some(str_bytes(heartbeat.new_member_id.as_deref().unwrap_or(member_id))))
+        .with_member_epoch(heartbeat.member_epoch)
+        .with_heartbeat_interval_ms(heartbeat.heartbeat_interval_ms)
         .with_assignment(assignment)
 }
 

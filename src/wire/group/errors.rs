@@ -40,16 +40,16 @@ pub fn error_response(
     version: i16,
     error: ErrorCode,
 ) -> Option<ResponseKind> {
-    let classic = ClassicGroupError::Coordinator { code: error };
+    let classic_error = ClassicGroupError::Coordinator { code: error };
     let code = error.code();
     Some(match request {
         RequestKind::JoinGroup(_) => join_error_response(error, version).into(),
-        RequestKind::SyncGroup(_) => sync_group_response(Err(classic)).into(),
+        RequestKind::SyncGroup(_) => sync_group_response(Err(classic_error)).into(),
         RequestKind::Heartbeat(_) if error == ErrorCode::CoordinatorLoadInProgress => {
             heartbeat_response(Ok(())).into()
         }
-        RequestKind::Heartbeat(_) => heartbeat_response(Err(classic)).into(),
-        RequestKind::LeaveGroup(_) => leave_group_response(Err(classic), version).into(),
+        RequestKind::Heartbeat(_) => heartbeat_response(Err(classic_error)).into(),
+        RequestKind::LeaveGroup(_) => leave_group_response(Err(classic_error), version).into(),
         RequestKind::ConsumerGroupHeartbeat(_) => {
             let error = ConsumerGroupError::Unavailable { code: error };
             consumer_heartbeat_response("", Err(error)).into()
@@ -65,7 +65,8 @@ pub fn error_response(
         }
         RequestKind::OffsetDelete(_) => PendingDelete::error_response(error).into(),
         RequestKind::DescribeGroups(request) => {
-            let groups = request.groups.iter().map(|id| described_group(id, Err(classic), version));
+            let groups =
+                request.groups.iter().map(|id| described_group(id, Err(classic_error), version));
             DescribeGroupsResponse::default().with_groups(groups.collect()).into()
         }
         RequestKind::ConsumerGroupDescribe(request) => {

@@ -14,6 +14,7 @@ use crate::kraft::message::{Answer, BeginQuorumEpochRequest, Node, RequestHeader
 use crate::kraft::voters::{BlankListenerName, Endpoints, Host, ReplicaKey};
 use crate::wire::str_bytes;
 
+// Defines `endpoints` and `nodes`, which convert nodes to and from `NodeEndpoint`.
 node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(

@@ -174,13 +174,13 @@ fn fetched_records(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBa
     let diverging = OffsetAndEpoch::new(diverging.end_offset, diverging.epoch);
     // A snapshot id with only one of its fields set is invalid. It is kept, so that the replica
     // rejects it.
-    let is_snapshot = snapshot.end_offset >= 0 || snapshot.epoch >= 0;
+    let has_snapshot_id = snapshot.end_offset >= 0 || snapshot.epoch >= 0;
     let snapshot = OffsetAndEpoch::new(snapshot.end_offset, snapshot.epoch);
     Ok(FetchedRecords {
         high_watermark: Some(partition.high_watermark).filter(|offset| *offset >= 0),
         log_start_offset: partition.log_start_offset,
         diverging: Some(diverging).filter(|end| end.epoch >= 0),
-        snapshot: is_snapshot.then_some(snapshot),
+        snapshot: has_snapshot_id.then_some(snapshot),
         records: partition.records.as_ref().map(log_batches).transpose()?.unwrap_or_default(),
     })
 }

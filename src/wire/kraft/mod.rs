@@ -42,7 +42,7 @@
 //!     is_pre_vote: true,
 //! });
 //! let sender = RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
-//! let (_sent, bytes) = encode_request(&request, &sender, &peer, 7)?;
+//! let (_preamble, bytes) = encode_request(&request, &sender, &peer, 7)?;
 //!
 //! // On the receiver, after it has stripped the length prefix.
 //! let received = Received::decode(bytes)?;

@@ -71,8 +71,8 @@ pub fn encode_request(
         }
         Request::UpdateVoter(update) => {
             let UpdateVoterRequest { leader_epoch, voter, endpoints, supported_versions } = update;
-            let levels = (supported_versions.min(), supported_versions.max());
-            let message = update_voter_message(*leader_epoch, *voter, endpoints, levels);
+            let kraft_versions = (supported_versions.min(), supported_versions.max());
+            let message = update_voter_message(*leader_epoch, *voter, endpoints, kraft_versions);
             let message = message.with_cluster_id(Some(str_bytes(cluster_id)));
             encoder_for(ApiKey::UpdateRaftVoter, 0)?.encode(&message)
         }

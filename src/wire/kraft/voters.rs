@@ -27,7 +27,7 @@ use uuid::Uuid;
 /// # Errors
 /// [`BlankListenerName`]: respond with `INVALID_REQUEST`.
 ///
-/// `Deviation:` such a request terminates Kafka's controller.
+/// Deviation: such a request terminates Kafka's controller.
 pub fn add_voter(
     request: &AddRaftVoterRequest,
     acknowledge: Acknowledge,

@@ -36,6 +36,7 @@ pub enum StreamsRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "owned copies of the fields of `StreamsHeartbeat`")]
+#[doc(alias = "StreamsGroupHeartbeatRequest")]
 pub struct HeartbeatRequest {
     pub group_id: String,
     pub member_id: String,
@@ -59,6 +60,7 @@ pub struct HeartbeatRequest {
 /// `StreamsGroupDescribe`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "StreamsGroupDescribeRequest")]
 pub struct DescribeRequest {
     /// The group ids.
     pub group_ids: Vec<String>,
@@ -71,6 +73,7 @@ pub struct DescribeRequest {
 /// `StreamsGroupTopologyDescriptionUpdate`: a member pushes the description of its topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "StreamsGroupTopologyDescriptionUpdateRequest")]
 pub struct DescriptionUpdateRequest {
     /// The group id.
     pub group_id: String,

@@ -104,12 +104,12 @@ pub fn add_offsets_response(
 
 /// Converts an `EndTxn` request of this version for the coordinator.
 pub fn end_transaction(request: &EndTxnRequest, version: i16) -> EndTransaction<'_> {
-    let has_new_epoch = version >= EPOCH_BUMP_VERSION;
+    let bumps_epoch = version >= EPOCH_BUMP_VERSION;
     EndTransaction {
         transactional_id: &request.transactional_id,
         producer: ProducerKey::new(*request.producer_id, request.producer_epoch),
         commit: request.committed,
-        client_version: if has_new_epoch { TransactionVersion::V2 } else { TransactionVersion::V0 },
+        client_version: if bumps_epoch { TransactionVersion::V2 } else { TransactionVersion::V0 },
     }
 }
 

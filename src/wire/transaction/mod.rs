@@ -123,7 +123,7 @@ fn error_from_code(code: i16) -> ErrorCode {
 /// The error code for a request of this version. Below `fenced_version`, `PRODUCER_FENCED` becomes
 /// `INVALID_PRODUCER_EPOCH`.
 fn error_code_for_version(error: ErrorCode, version: i16, fenced_version: i16) -> i16 {
-    let is_known = version >= fenced_version || error != ErrorCode::ProducerFenced;
-    let error = if is_known { error } else { ErrorCode::InvalidProducerEpoch };
+    let is_supported = version >= fenced_version || error != ErrorCode::ProducerFenced;
+    let error = if is_supported { error } else { ErrorCode::InvalidProducerEpoch };
     error.code()
 }

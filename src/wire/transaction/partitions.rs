@@ -62,6 +62,7 @@ const INTERNAL_TOPICS: [&str; 3] =
 /// }
 /// ```
 #[derive(Clone, Copy, Debug)]
+#[doc(alias = "AddPartitionsToTxnTransaction")]
 pub struct AddedPartitions<'m> {
     transactional_id: &'m str,
     producer: ProducerKey,

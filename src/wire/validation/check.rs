@@ -76,6 +76,7 @@ impl Checker<'_, '_> {
         name: &'static str,
         fields: &'static [Field],
     ) -> Result<(), WireError> {
+        // `codec_version` is the API version at which `kafka-protocol` decodes the message.
         let Layout { version, codec_version, .. } = *self.layout;
         for field in fields {
             let is_untagged = field.is_untagged(version);

@@ -51,7 +51,7 @@ impl<'a> Cursor<'a> {
         if self.is_flexible && matches!(kind, FieldKind::String) {
             return self.compact_length(field);
         }
-        self.array(field).map(|bytes| i16::from_be_bytes(bytes).into())
+        self.take_chunk(field).map(|bytes| i16::from_be_bytes(bytes).into())
     }
 
     /// Like [`string_length`](Self::string_length), for bytes and arrays.
@@ -59,7 +59,7 @@ impl<'a> Cursor<'a> {
         if self.is_flexible {
             self.compact_length(field)
         } else {
-            self.array(field).map(i32::from_be_bytes)
+            self.take_chunk(field).map(i32::from_be_bytes)
         }
     }
 
@@ -72,7 +72,7 @@ impl<'a> Cursor<'a> {
         let offset = self.position;
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array(field)?;
+            let [byte] = self.take_chunk(field)?;
             value |= u32::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Ok(value);
@@ -82,10 +82,10 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn int8(&mut self, field: &'static str) -> Result<i8, WireError> {
-        self.array(field).map(i8::from_be_bytes)
+        self.take_chunk(field).map(i8::from_be_bytes)
     }
 
-    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], WireError> {
+    fn take_chunk<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], WireError> {
         let next = self.bytes.get(self.position..).and_then(<[u8]>::first_chunk);
         let Some(&chunk) = next else { return Err(self.truncated(field, N)) };
         self.position += N;

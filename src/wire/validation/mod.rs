@@ -63,6 +63,7 @@ struct CheckedHeaderOrBody {
     range: Range<usize>,
     /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
     is_canonical: bool,
+    /// The number of array elements and unknown tagged fields.
     elements: usize,
 }
 

@@ -87,7 +87,7 @@ impl MessageBuilder {
     fn structure(&mut self, fields: &'static [Field]) {
         let mut tagged = Vec::new();
         for field in fields {
-            let first = self.next_array;
+            let first_array = self.next_array;
             if field.is_untagged(self.version) {
                 self.value(&field.kind);
             } else if (0..8).any(|tag| self.has_tag(fields, tag, field))
@@ -97,7 +97,7 @@ impl MessageBuilder {
                 self.value(&field.kind);
                 tagged.push((field, core::mem::replace(&mut self.bytes, outer)));
             }
-            self.next_array = first + array_count_in(&field.kind);
+            self.next_array = first_array + array_count_in(&field.kind);
         }
         if self.flexible {
             self.varint(tagged.len());
@@ -129,7 +129,7 @@ impl MessageBuilder {
             FieldKind::Option(_) => self.bytes.push(u8::MAX),
             FieldKind::String if self.flexible => self.bytes.push(1),
             FieldKind::String | FieldKind::ShortString => self.bytes.extend([0, 0]),
-            FieldKind::Bytes => self.count(0),
+            FieldKind::Bytes => self.put_count(0),
             FieldKind::Struct(fields) => self.structure(fields),
             FieldKind::Array(element) => self.array(element),
         }
@@ -141,14 +141,14 @@ impl MessageBuilder {
         self.next_array += 1;
         match self.target {
             Some((target, ArrayContents::Elements(count))) if target == index => {
-                self.count(u32::try_from(count).unwrap());
+                self.put_count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next_array = inner.start;
                     self.value(element);
                 }
             }
             Some((target, ArrayContents::ElementsWithUnknownTag(count))) if target == index => {
-                self.count(u32::try_from(count).unwrap());
+                self.put_count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next_array = inner.start;
                     self.value(element);
@@ -159,18 +159,18 @@ impl MessageBuilder {
                 }
             }
             Some((target, ArrayContents::DeclaredCount(count))) if target == index => {
-                self.count(count);
+                self.put_count(count);
             }
             Some((target, _)) if inner.contains(&target) => {
-                self.count(1);
+                self.put_count(1);
                 self.value(element);
             }
-            _ => self.count(0),
+            _ => self.put_count(0),
         }
         self.next_array = inner.end;
     }
 
-    fn count(&mut self, count: u32) {
+    fn put_count(&mut self, count: u32) {
         if self.flexible {
             self.varint(usize::try_from(count).unwrap() + 1);
         } else {
@@ -281,8 +281,8 @@ fn oversized_counts_are_rejected_without_allocating() {
                 continue; // this version lacks the array
             }
             // The smallest count whose elements would not fit into the whole message.
-            let element = one_element.len() - empty.len();
-            let too_many = u32::try_from(empty.len() / element + 1).unwrap();
+            let element_len = one_element.len() - empty.len();
+            let too_many = u32::try_from(empty.len() / element_len + 1).unwrap();
             for declared in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
                 let contents = Some((index, ArrayContents::DeclaredCount(declared)));
                 let bytes =

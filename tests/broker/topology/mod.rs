@@ -88,14 +88,14 @@ fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) ->
     steps
 }
 
-fn with_request(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> Host {
-    begin(&mut host);
+fn after_sending(mut host: Host, send: impl FnOnce(&mut Host) -> RequestId) -> Host {
+    send(&mut host);
     host
 }
 
 #[test]
 fn a_push_survives_a_crash_at_every_step() {
-    let start = || with_request(group_with_member(), |host| host.push_description(description()));
+    let start = || after_sending(group_with_member(), |host| host.push_description(description()));
     let steps = crash_at_every_step(start, |host| {
         let is_stored = host.stored_epochs() == [Some(TOPOLOGY_EPOCH)];
         assert_eq!(host.heartbeat_response(0, 1).is_description_required, !is_stored);
@@ -112,7 +112,7 @@ fn a_push_survives_a_crash_at_every_step() {
 #[test]
 fn an_interrupted_push_is_cleaned_up_if_its_member_never_rejoins() {
     crash_at_every_step(
-        || with_request(group_with_member(), |host| host.push_description(description())),
+        || after_sending(group_with_member(), |host| host.push_description(description())),
         |host| {
             for _ in 0..3 {
                 host.advance_clock(CLEANUP_MS);
@@ -125,7 +125,7 @@ fn an_interrupted_push_is_cleaned_up_if_its_member_never_rejoins() {
 
 #[test]
 fn a_deletion_survives_a_crash_at_every_step() {
-    let start = || with_request(empty_group(), |host| host.delete(&[GROUP]));
+    let start = || after_sending(empty_group(), |host| host.delete(&[GROUP]));
     let steps = crash_at_every_step(start, |host| {
         let exists = host.stored_epochs() != [None];
         let deletion = host.delete(&[GROUP]);
@@ -137,7 +137,7 @@ fn a_deletion_survives_a_crash_at_every_step() {
 
 #[test]
 fn a_conversion_to_a_classic_group_survives_a_crash_at_every_step() {
-    let start = || with_request(empty_group(), |host| host.classic_join(""));
+    let start = || after_sending(empty_group(), |host| host.classic_join(""));
     let steps = crash_at_every_step(start, |host| {
         let join = host.classic_join("");
         host.run_until_idle();
@@ -150,7 +150,7 @@ fn a_conversion_to_a_classic_group_survives_a_crash_at_every_step() {
 #[test]
 fn a_member_that_rejoins_during_an_interrupted_deletion_pushes_again() {
     crash_at_every_step(
-        || with_request(empty_group(), |host| host.delete(&[GROUP])),
+        || after_sending(empty_group(), |host| host.delete(&[GROUP])),
         |host| {
             if host.heartbeat_response(0, 1).is_description_required {
                 host.push_description(description());
@@ -164,7 +164,7 @@ fn a_member_that_rejoins_during_an_interrupted_deletion_pushes_again() {
 #[test]
 #[should_panic(expected = "a description is leaked")]
 fn the_invariants_detect_a_plugin_that_ignores_fencing_tokens() {
-    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
+    let mut host = after_sending(group_with_member(), |host| host.push_description(description()));
     host.commit_next_batch();
     host.crash(true);
     host.heartbeat_response(-1, 1);
@@ -210,7 +210,7 @@ fn a_description_is_normalized_and_an_unknown_node_type_is_rejected() {
 
 #[test]
 fn a_description_that_the_plugin_has_lost_is_requested_again() {
-    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
+    let mut host = after_sending(group_with_member(), |host| host.push_description(description()));
     host.run_until_idle();
     let request = host.describe();
     host.fail_next_call(Ending::Failed(None));
@@ -273,7 +273,7 @@ fn a_rejected_join_or_deletion_keeps_the_description() {
 
 #[test]
 fn a_push_gets_a_retriable_error_while_the_coordinator_is_loading() {
-    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
+    let mut host = after_sending(group_with_member(), |host| host.push_description(description()));
     host.crash(true);
     let push = host.push_description(description());
     assert_eq!(error_code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);

@@ -130,7 +130,8 @@ pub(super) struct BugState {
     fetches: BTreeMap<(TopicIdPartition, i32), (i64, FetchParams)>,
     /// The leader epoch and the fetch offset of each partition in the last request to a leader.
     positions: BTreeMap<(i32, TopicIdPartition), (i32, i64)>,
-    changes: BTreeMap<TopicIdPartition, ReplicaChange>,
+    /// The last partition registration of each replica, with which `reopen` opens its log.
+    last_changes: BTreeMap<TopicIdPartition, ReplicaChange>,
 }
 
 pub(super) fn fetch_request<'a>(request: &'a FetchRequest, cx: &Context) -> Cow<'a, FetchRequest> {
@@ -172,18 +173,18 @@ impl Broker {
         let old = self.replica(id).unwrap();
         let (is_now_leader, was_leader) = (new.leader() == Some(self.id), old.is_leader());
         let skipped_epochs = new.leader_epoch() - old.leader_epoch() - 1;
-        let is_older = new.partition_epoch() < old.partition_epoch();
-        let is_equal =
+        let has_older_epoch = new.partition_epoch() < old.partition_epoch();
+        let is_same_epoch =
             new.partition_epoch() == old.partition_epoch() && old.has_pending_isr_change();
         let high_watermark = old.log().high_watermark();
         cx.coverage.reach_if(
             is_now_leader && was_leader && skipped_epochs > 0,
             RareState::LeaderSkippedAnEpoch,
         );
-        cx.coverage.reach_if(is_older, RareState::MetadataOlderThanAlterPartitionResponse);
-        cx.coverage.reach_if(is_equal, RareState::MetadataUpdateDuringNextIsrChange);
+        cx.coverage.reach_if(has_older_epoch, RareState::MetadataOlderThanAlterPartitionResponse);
+        cx.coverage.reach_if(is_same_epoch, RareState::SameEpochDuringPendingIsrChange);
 
-        self.bugs.changes.insert(id, change.clone());
+        self.bugs.last_changes.insert(id, change.clone());
         self.replication.update(change, self.logs.get_mut(&id).unwrap(), cx.now).unwrap();
         match cx.bug {
             Some(Bug::FollowerTruncatesToHighWatermark)
@@ -191,8 +192,8 @@ impl Broker {
             {
                 self.reopen(id, |storage| storage.truncate_to(high_watermark), cx);
             }
-            Some(Bug::OlderRegistrationIsApplied) if is_older => self.reopen(id, |_| {}, cx),
-            Some(Bug::EqualRegistrationDropsProposal) if is_equal => {
+            Some(Bug::OlderRegistrationIsApplied) if has_older_epoch => self.reopen(id, |_| {}, cx),
+            Some(Bug::EqualRegistrationDropsProposal) if is_same_epoch => {
                 for in_flight in self.in_flight.values() {
                     if let InFlightRequest::AlterPartition(request) = in_flight {
                         let results = Ok([(id, Err(ErrorCode::IneligibleReplica))]);
@@ -227,7 +228,7 @@ impl Broker {
         self.write_high_watermarks();
         self.replication.remove(self.logs.get_mut(&id).unwrap(), RemovalReason::NotReplica);
         change(self.disk.logs.get_mut(&id).unwrap());
-        self.open(self.bugs.changes[&id].clone(), cx);
+        self.open(self.bugs.last_changes[&id].clone(), cx);
     }
 
     fn replay_follower_fetches(&mut self, id: TopicIdPartition, cx: &mut Context) {
@@ -316,7 +317,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn alter_fetch_response(
+    pub(super) fn inject_fetch_response_bug(
         &mut self,
         leader_id: i32,
         response: &mut FetchResponse,
@@ -326,12 +327,12 @@ impl Broker {
         {
             for data in topic.partitions.iter_mut().filter(|data| data.error_code == 0) {
                 let id = TopicIdPartition::new(topic.topic_id.into(), data.partition_index);
-                self.alter_fetched(leader_id, id, data, cx);
+                self.inject_partition_data_bug(leader_id, id, data, cx);
             }
         }
     }
 
-    fn alter_fetched(
+    fn inject_partition_data_bug(
         &mut self,
         leader_id: i32,
         id: TopicIdPartition,
@@ -402,11 +403,11 @@ impl Broker {
 
     pub(super) fn acknowledge_early(&mut self, cx: &mut Context) {
         if cx.has_bug(Bug::WriteIsAcknowledgedOneOffsetEarly) {
-            let reached = self.delayed_writes.iter().find(|(_, write)| {
+            let almost_committed = self.delayed_writes.iter().find(|(_, write)| {
                 self.replica(write.id)
                     .is_some_and(|it| it.log().high_watermark() >= write.last_offset)
             });
-            if let Some((&request, _)) = reached {
+            if let Some((&request, _)) = almost_committed {
                 self.complete_write(request, ErrorCode::None, cx);
             }
         }

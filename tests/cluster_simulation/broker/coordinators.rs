@@ -129,8 +129,8 @@ impl Broker {
             let config = TransactionConfig::default().with_write_timeout_ms(500);
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
-        let load_at =
-            (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.scenario.latency_ms));
+        let load_at = (self.logs[&id].end_offset() > 0)
+            .then(|| cx.random_time(0, cx.scenario.max_latency_ms));
         let hosted =
             HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
@@ -153,17 +153,17 @@ impl Broker {
     }
 
     pub(super) fn check_coordinators(&self, cx: &mut Context) {
-        let transactions =
+        let txn_partitions =
             (0..TRANSACTION_PARTITIONS as i32).map(|index| (TRANSACTION_STATE_TOPIC, index));
-        for (topic_id, index) in transactions.chain([(OFFSETS_PARTITION.topic_id, 0)]) {
+        for (topic_id, index) in txn_partitions.chain([(OFFSETS_PARTITION.topic_id, 0)]) {
             let id = TopicIdPartition::new(topic_id, index);
             let led_partition = self.loader.image().partition(topic_id, index);
             let led_partition = led_partition
                 .filter(|it| it.leader() == Some(self.id) && self.logs.contains_key(&id));
-            let hosted = self.coordinators.shards.get(&id).map(|it| it.leader_epoch);
-            if hosted != led_partition.map(PartitionRegistration::leader_epoch) {
+            let shard_epoch = self.coordinators.shards.get(&id).map(|it| it.leader_epoch);
+            if shard_epoch != led_partition.map(PartitionRegistration::leader_epoch) {
                 let detail =
-                    format!("broker {} has epoch {hosted:?} of {led_partition:?}", self.id);
+                    format!("broker {} has epoch {shard_epoch:?} of {led_partition:?}", self.id);
                 cx.checker.fail(Invariant::CoordinatorsMatchLeadership, detail);
             }
         }

@@ -48,8 +48,10 @@ impl Broker {
             self.fetch_sessions.begin(request, self.loader.image(), cx.now)
         });
         let follower = (replica_id(request, FETCH_VERSION), request.replica_state.replica_epoch);
-        let registered = self.loader.image().broker(follower.0).map(BrokerRegistration::epoch);
-        cx.coverage.reach_if(registered > Some(follower.1), RareState::FetchOfEarlierIncarnation);
+        let registered_epoch =
+            self.loader.image().broker(follower.0).map(BrokerRegistration::epoch);
+        cx.coverage
+            .reach_if(registered_epoch > Some(follower.1), RareState::FetchOfEarlierIncarnation);
         cx.coverage.reach_if(context.kind() == ContextKind::Error, RareState::FetchSessionError);
         let deadline = cx.now.saturating_add(request.max_wait_ms.into());
         let follower = Some(follower).filter(|(id, _)| *id >= 0);
@@ -194,7 +196,7 @@ impl Broker {
         cx: &mut Context,
     ) {
         let Ok(mut response) = response else { return self.replication.fail_fetch(fetch, cx.now) };
-        self.alter_fetch_response(fetch.leader_id(), &mut response, cx);
+        self.inject_fetch_response_bug(fetch.leader_id(), &mut response, cx);
         if replica_fetch_response(&mut self.replication, &mut fetch, &response, FETCH_VERSION) {
             for (id, records) in fetched_partitions(&response) {
                 let Some(log) = self.logs.get_mut(&id) else { continue };
@@ -213,7 +215,7 @@ impl Broker {
             _ if storage.is_disk_full => RareState::FollowerDiskFull,
             LogOperation::Append { .. } => RareState::FetchedBatchAppended,
             LogOperation::Truncate { end_offset } if end_offset == log.end_offset() => {
-                RareState::TruncationOfEmptyEpoch
+                RareState::TruncationToLogEndOffset
             }
             LogOperation::Truncate { .. } if storage.checkpoints.is_empty() => {
                 RareState::Truncation

@@ -101,8 +101,8 @@ impl Broker {
         registration.listeners.push(listener);
         registration.directories.push(LogDirectoryId::random(&mut cx.rng.0));
         registration.previous_epoch = CleanShutdown::previous_epoch([disk.clean_shutdown]);
-        let mut lifecycle = LifecycleConfig::new(registration);
-        lifecycle.heartbeat_interval_ms = 200;
+        let mut lifecycle_config = LifecycleConfig::new(registration);
+        lifecycle_config.heartbeat_interval_ms = 200;
 
         let mut config = ReplicationConfig::default();
         config.replica_lag_time_max_ms = REPLICA_LAG_MAX_MS;
@@ -125,7 +125,7 @@ impl Broker {
             alter_partition_lost_until: cx.now,
             loses_only_responses: false,
             disk_full_until: cx.now,
-            lifecycle: BrokerLifecycle::start(lifecycle, cx.now).unwrap(),
+            lifecycle: BrokerLifecycle::start(lifecycle_config, cx.now).unwrap(),
             loader: MetadataLoader::new(),
             loaded_batches: 0,
             last_update: None,
@@ -174,11 +174,11 @@ impl Broker {
             self.stop(cx);
         }
         for (id, storage) in &mut self.disk.logs {
-            let last = cx.checker.committed_offset(*id) - 1;
-            let before = storage.batch_at(last);
+            let last_committed = cx.checker.committed_offset(*id) - 1;
+            let before = storage.batch_at(last_committed);
             storage.lose_unflushed_batches(&mut cx.rng);
-            cx.coverage
-                .reach_if(storage.batch_at(last) != before, RareState::CommittedRecordsLostInCrash);
+            let is_lost = storage.batch_at(last_committed) != before;
+            cx.coverage.reach_if(is_lost, RareState::CommittedRecordsLostInCrash);
         }
         self.exit(cx);
     }
@@ -265,7 +265,7 @@ impl Broker {
         self.lifecycle.handle_update(&update, cx.now);
         self.last_update = Some(update);
         if count < unread {
-            let at = cx.random_time(1, 3 * cx.scenario.latency_ms);
+            let at = cx.random_time(1, 3 * cx.scenario.max_latency_ms);
             cx.schedule(at, self.node(), Event::Metadata);
         }
     }
@@ -349,7 +349,7 @@ impl Broker {
     }
 
     fn receive(&mut self, in_flight: InFlightRequest, response: Response, cx: &mut Context) {
-        macro_rules! expect {
+        macro_rules! reply_as {
             ($variant:path) => {
                 response.map(|reply| match reply {
                     $variant(content) => content,
@@ -359,13 +359,13 @@ impl Broker {
         }
         match in_flight {
             InFlightRequest::Register(request) => {
-                let epoch = expect!(Reply::BrokerEpoch);
+                let epoch = reply_as!(Reply::BrokerEpoch);
                 self.lifecycle.handle_registration_response(request, epoch, cx.now);
             }
             InFlightRequest::Heartbeat(request) => {
                 self.lifecycle.handle_heartbeat_response(
                     request,
-                    expect!(Reply::Heartbeat),
+                    reply_as!(Reply::Heartbeat),
                     cx.now,
                 );
             }
@@ -374,14 +374,14 @@ impl Broker {
                 let results = if is_lost {
                     Err(ErrorCode::NetworkException)
                 } else {
-                    expect!(Reply::AlterPartition)
+                    reply_as!(Reply::AlterPartition)
                 };
                 let results = bugs::alter_partition_results(&request, results, cx);
                 self.replication.handle_alter_partition_response(request.id, results, cx.now);
             }
-            InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, expect!(Reply::Fetch), cx),
+            InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, reply_as!(Reply::Fetch), cx),
             InFlightRequest::ListOffsets(request) => {
-                let result = expect!(Reply::ListOffsets).and_then(|it| list_offsets_result(&it));
+                let result = reply_as!(Reply::ListOffsets).and_then(|it| list_offsets_result(&it));
                 let update = self.replication.handle_list_offsets_response(request, result, cx.now);
                 self.update_log(update, cx);
             }
@@ -451,8 +451,8 @@ impl Broker {
         let last_offset = appended.offsets.end - 1;
         if appended.is_duplicate {
             let epochs = self.replication.partition(log).unwrap().log().epochs();
-            let is_earlier = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
-            cx.coverage.reach_if(is_earlier, RareState::DuplicateOnNewLeader);
+            let is_earlier_epoch = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
+            cx.coverage.reach_if(is_earlier_epoch, RareState::DuplicateOnNewLeader);
             cx.coverage
                 .reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
         }

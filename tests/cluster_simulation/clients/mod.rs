@@ -42,7 +42,7 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn start(cx: &mut Context) -> Self {
         let mut count = 0;
-        let mut node = |cx: &mut Context| {
+        let mut client = |cx: &mut Context| {
             let node = Node::Client(count);
             count += 1;
             let at = cx.random_time(200, 600);
@@ -51,14 +51,15 @@ impl Clients {
         };
         let (mut producers, mut processors, mut verifier) = (Vec::new(), Vec::new(), None);
         for partition in 0..cx.scenario.event_partitions {
-            producers
-                .extend([-1, 1].map(|acks| Producer::for_events_topic(node(cx), partition, acks)));
+            producers.extend(
+                [-1, 1].map(|acks| Producer::for_events_topic(client(cx), partition, acks)),
+            );
         }
         if cx.scenario.workload == Workload::ExactlyOnce {
             producers
-                .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(node(cx), it)));
-            processors.extend(["a", "b", "c"].map(|id| Processor::new(node(cx), id)));
-            verifier = Some(Verifier::new(node(cx).node));
+                .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(client(cx), it)));
+            processors.extend(["a", "b", "c"].map(|id| Processor::new(client(cx), id)));
+            verifier = Some(Verifier::new(client(cx).node));
         }
         Self { producers, processors, verifier, history: TransactionHistory::default() }
     }

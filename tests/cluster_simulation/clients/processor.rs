@@ -167,8 +167,8 @@ impl Processor {
             Ok(Reply::Assignment { epoch, partitions }) => {
                 self.member.epoch = epoch;
                 let partitions = partitions.expect("the response to a full request");
-                let has_lost = self.assigned.iter().any(|id| !partitions.contains(id));
-                cx.coverage.reach_if(has_lost, RareState::PartitionMovedBetweenConsumers);
+                let any_revoked = self.assigned.iter().any(|id| !partitions.contains(id));
+                cx.coverage.reach_if(any_revoked, RareState::PartitionMovedBetweenConsumers);
                 self.assigned = partitions;
                 for id in &self.assigned {
                     if !self.owned.contains(id) {

@@ -66,12 +66,12 @@ impl Producer {
         if self.in_flight_request.take_if(|it| *it == correlation_id).is_none() {
             return;
         }
-        let mut max_ms = 100;
+        let mut max_delay_ms = 100;
         match response {
             Ok(_) => {
                 self.sequence += self.batch.take().unwrap().1 as i32;
                 self.remaining_batches -= self.remaining_batches.min(1);
-                max_ms = if self.id.topic_id == INPUT_TOPIC {
+                max_delay_ms = if self.id.topic_id == INPUT_TOPIC {
                     600
                 } else {
                     cx.scenario.write_interval_ms
@@ -95,7 +95,7 @@ impl Producer {
                 }
             }
         }
-        let at = cx.random_time(1, max_ms);
+        let at = cx.random_time(1, max_delay_ms);
         cx.schedule(at, self.connection.node, Event::Timer);
     }
 
@@ -108,7 +108,7 @@ impl Producer {
     fn send(&mut self, controller: &Controller, cx: &mut Context) {
         let is_input = self.id.topic_id == INPUT_TOPIC;
         if self.in_flight_request.is_some()
-            || self.remaining_batches == 0 && (is_input || !cx.has_faults())
+            || self.remaining_batches == 0 && (is_input || !cx.injects_faults())
         {
             return;
         }

@@ -60,17 +60,17 @@ impl Verifier {
                 return;
             }
             let session = &mut self.session.as_mut().unwrap().1;
-            let mut is_valid = false;
+            let mut has_succeeded = false;
             if let Ok(Reply::Fetch(response)) = response {
                 let head = response_head(&response, FETCH_VERSION);
-                is_valid =
+                has_succeeded =
                     session.handle_response(head, answered_topics(&response)).is_processable();
                 for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-                    is_valid &= data.error_code == 0;
+                    has_succeeded &= data.error_code == 0;
                     self.consume(data, history, cx);
                 }
             }
-            self.session.take_if(|_| !is_valid);
+            self.session.take_if(|_| !has_succeeded);
         }
         let (broker, session) = self.session.get_or_insert_with(|| {
             (
@@ -90,10 +90,10 @@ impl Verifier {
             let header = batch.header();
             assert_eq!(header.base_offset, self.offset);
             self.offset += 1;
-            let abort = aborted.iter().position(|it| {
+            let aborted_index = aborted.iter().position(|it| {
                 it.producer_id.0 == header.producer_id && it.first_offset <= header.base_offset
             });
-            match abort {
+            match aborted_index {
                 Some(index) if header.is_control => drop(aborted.remove(index)),
                 Some(_) => cx.coverage.reach(RareState::AbortedRecordSkipped),
                 None if header.is_control => {}

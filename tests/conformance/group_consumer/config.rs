@@ -67,14 +67,14 @@ pub(super) fn config_of(
     assignor_calls: &AssignorCalls,
 ) -> Result<GroupConfig, String> {
     let config_value = |name: &str| configs.find(&format!("group.consumer.{name}")).map(integer);
-    let bounded = |name: &str, value: i32, min: i32, max: i32| -> Result<_, String> {
+    let with_bounds = |name: &str, value: i32, min: i32, max: i32| -> Result<_, String> {
         let min = config_value(&format!("min.{name}")).transpose()?.unwrap_or(min);
         let max = config_value(&format!("max.{name}")).transpose()?.unwrap_or(max);
         Ok((config_value(name).transpose()?.unwrap_or(value), (min, max)))
     };
-    let (session, session_bounds) = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
-    let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
-    let (assignment, assignment_bounds) = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
+    let (session, session_bounds) = with_bounds("session.timeout.ms", 45_000, 45_000, 60_000)?;
+    let (interval, interval_bounds) = with_bounds("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
+    let (assignment, assignment_bounds) = with_bounds("assignment.interval.ms", 1_000, 0, 15_000)?;
     let max_size: Option<i32> = config_value("max.size").transpose()?;
     configs.check_all_read()?;
     let stub = |name| {

@@ -52,17 +52,17 @@ impl Replay {
         let members = group["members"].as_object()?;
         let target_has_unsubscribed_topic = |member: &Value| {
             let regex = member["subscribed_topic_regex"].as_str().unwrap_or_default();
-            let Some(matches) = step["topics"].get(regex) else { return false };
+            let Some(matched_topics) = step["topics"].get(regex) else { return false };
             let mut assigned = member["target_assignment"].as_object().into_iter().flatten();
             assigned.any(|(topic, _)| {
-                array_items(matches)
+                array_items(matched_topics)
                     .chain(array_items(&member["subscribed_topic_names"]))
                     .all(|it| it != topic)
             })
         };
-        let is_stale = step["op"] == "resolved"
+        let is_target_stale = step["op"] == "resolved"
             && group["group_epoch"] == group["assignment_epoch"]
             && members.values().any(target_has_unsubscribed_topic);
-        is_stale.then_some("regex_matches_nothing")
+        is_target_stale.then_some("regex_matches_nothing")
     }
 }

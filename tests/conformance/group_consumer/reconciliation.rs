@@ -10,30 +10,30 @@ use serde_json::Value;
 
 const TOPICS: [&str; 4] = ["a", "b", "c", "gone"];
 
-fn named_topic(name: &str) -> Result<TopicId, String> {
+fn topic_id_of(name: &str) -> Result<TopicId, String> {
     let index = TOPICS.iter().position(|topic| *topic == name);
     let index = index.ok_or_else(|| format!("unknown topic {name}"))?;
     Ok(TopicId::from_u128(index as u128 + 1))
 }
 
-fn named_partitions(value: &Value) -> Result<Vec<TopicIdPartition>, String> {
+fn partitions_of(value: &Value) -> Result<Vec<TopicIdPartition>, String> {
     let mut partitions = Vec::new();
     for (topic, indexes) in value.as_object().ok_or("no partitions")? {
         for index in indexes.as_array().ok_or("no partitions")? {
-            partitions.push(TopicIdPartition::new(named_topic(topic)?, integer(index)?));
+            partitions.push(TopicIdPartition::new(topic_id_of(topic)?, integer(index)?));
         }
     }
     partitions.sort_unstable();
     Ok(partitions)
 }
 
-fn member_of(member: &Fields<'_>) -> Result<CurrentAssignment, String> {
+fn assignment_of(member: &Fields<'_>) -> Result<CurrentAssignment, String> {
     let owned = |key| {
         let mut owned = Vec::new();
         for (topic, partitions) in member.object(key)?.entries() {
             for (partition, epoch) in partitions.as_object().ok_or("no partitions")? {
                 let partition = partition.parse().map_err(|_| "no partition")?;
-                let partition = TopicIdPartition::new(named_topic(topic)?, partition);
+                let partition = TopicIdPartition::new(topic_id_of(topic)?, partition);
                 owned.push(OwnedPartition { partition, epoch: integer(epoch)? });
             }
         }
@@ -51,19 +51,19 @@ fn member_of(member: &Fields<'_>) -> Result<CurrentAssignment, String> {
 }
 
 pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let member = member_of(&scenario.object("member")?)?;
+    let member = assignment_of(&scenario.object("member")?)?;
     let subscribed: Vec<&str> =
         scenario.list("subscribed")?.iter().filter_map(Value::as_str).collect();
-    let partitions = named_partitions(scenario.value("target")?)?;
+    let partitions = partitions_of(scenario.value("target")?)?;
     let owned = scenario.value("owned")?;
-    let owned = if owned.is_null() { None } else { Some(named_partitions(owned)?) };
+    let owned = if owned.is_null() { None } else { Some(partitions_of(owned)?) };
     let indexes = owned
         .as_ref()
         .map(|owned| owned.iter().map(|it| (it.topic_id, [it.partition])).collect::<Vec<_>>());
     let owned = indexes.as_ref().map(|indexes| {
         indexes.iter().map(|(topic, index)| (*topic, &index[..])).collect::<Vec<_>>()
     });
-    let owned_by_others = named_partitions(scenario.value("owned_by_others")?)?;
+    let owned_by_others = partitions_of(scenario.value("owned_by_others")?)?;
     let target = MemberTarget {
         epoch: scenario.integer("target_epoch")?,
         partitions: &partitions,
@@ -72,7 +72,7 @@ pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, Str
         owned: owned.as_deref(),
     };
     let is_subscribed_to = |topic| {
-        ["a", "b"].into_iter().any(|it| named_topic(it) == Ok(topic) && subscribed.contains(&it))
+        ["a", "b"].into_iter().any(|it| topic_id_of(it) == Ok(topic) && subscribed.contains(&it))
     };
     let is_owned = |partition| member.owned().any(|owned| owned.partition == partition);
     let is_free = |partition| !owned_by_others.contains(&partition) && !is_owned(partition);
@@ -80,7 +80,7 @@ pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, Str
     match (next, scenario.find("expect_error")) {
         (Err(_), Some(code)) => check_eq("error", &integer(code)?, &110)?,
         (Ok(next), None) => {
-            let expected = member_of(&scenario.object("expect")?)?;
+            let expected = assignment_of(&scenario.object("expect")?)?;
             check_eq("member", &expected, &next.unwrap_or(member))?;
         }
         (next, _) => return Err(format!("unexpected {next:?}")),

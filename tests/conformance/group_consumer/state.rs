@@ -39,17 +39,17 @@ impl Replay {
             }
         }
         let mut ignored = BTreeSet::new();
-        let mut members = BTreeSet::new();
+        let mut member_timers = BTreeSet::new();
         for (group, description) in &self.groups {
             for (member, value) in description["members"].as_object().into_iter().flatten() {
-                members.insert(format!("session/{group}/{member}"));
-                members.insert(format!("rebalance/{group}/{member}"));
+                member_timers.insert(format!("session/{group}/{member}"));
+                member_timers.insert(format!("rebalance/{group}/{member}"));
                 if value["member_epoch"] == -2 {
                     ignored.insert(format!("rebalance/{group}/{member}"));
                 }
             }
         }
-        let is_compared = |name: &String| members.contains(name) && !ignored.contains(name);
+        let is_compared = |name: &String| member_timers.contains(name) && !ignored.contains(name);
         let mut expected = self.deadlines.clone();
         expected.retain(|name, _| is_compared(name));
         let mut actual = self.actual_deadlines();

@@ -20,11 +20,11 @@ pub(crate) fn partitions_of(value: &Value) -> Result<Vec<(TopicId, Vec<i32>)>, S
 /// Converts partitions to JSON, grouped by topic. Topics without a name are omitted.
 pub(crate) fn by_topic(
     partitions: impl Iterator<Item = TopicIdPartition>,
-    name: impl Fn(TopicId) -> Option<String>,
+    topic_name: impl Fn(TopicId) -> Option<String>,
 ) -> Value {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
-        if let Some(name) = name(partition.topic_id) {
+        if let Some(name) = topic_name(partition.topic_id) {
             topics.entry(name).or_default().push(partition.partition);
         }
     }
@@ -36,7 +36,7 @@ pub(crate) fn group_value(
     group: &ConsumerGroupDescription,
     image: &ClusterImage,
 ) -> Value {
-    let name = |id| image.topic_by_id(id).map(|topic| topic.name().to_owned());
+    let topic_name = |id| image.topic_by_id(id).map(|topic| topic.name().to_owned());
     let mut members = Map::new();
     for member in &group.members {
         let topics: Vec<&str> = member.topics.iter().map(TopicName::as_str).collect();
@@ -46,8 +46,8 @@ pub(crate) fn group_value(
             "client_host": member.client_host,
             "subscribed_topic_names": topics,
             "subscribed_topic_regex": member.expression,
-            "assignment": by_topic(member.assignment.iter().copied(), name),
-            "target_assignment": by_topic(member.target.iter().copied(), name),
+            "assignment": by_topic(member.assignment.iter().copied(), topic_name),
+            "target_assignment": by_topic(member.target.iter().copied(), topic_name),
             "member_type": i32::from(!member.is_classic),
         });
         for (key, string) in [("instance_id", &member.instance_id), ("rack_id", &member.rack_id)] {

@@ -4,6 +4,9 @@
 //! compared with a stored copy of its earlier outputs. A step may differ if it triggers a defect
 //! and its scenario has the defect's label, if one exists. Both conditions depend only on the
 //! vector.
+//!
+//! In the vectors, `order` lists the members of a classic group, a `held` write stays uncommitted,
+//! and `sweep` is the periodic expiration of offsets and empty groups.
 
 use super::kafka::KafkaState;
 use crate::group_deviations::{array_items, is_static_rejoin, uncommitted};
@@ -53,7 +56,7 @@ impl<'a> Step<'a> {
         let is_member =
             sender.is_object() || array_items(&group["order"]).any(|it| it == self.member_id());
         let has_instance_id = sender["instance_id"] == step["instance_id"];
-        let is_listed =
+        let has_protocol =
             array_items(&sender["classic"]["protocols"]).any(|it| *it == step["protocol_name"]);
         let types = self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]["type"]);
         let was_downgraded = types.rev().skip(1).any(|it| it == "consumer");
@@ -70,7 +73,7 @@ impl<'a> Step<'a> {
             ),
             (
                 "sync_crosses_upgrade",
-                self.is_op("sync") && is_listed && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
+                self.is_op("sync") && has_protocol && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
             ),
             (
                 "upgrade_frees_partitions_in_use",
@@ -116,10 +119,10 @@ impl<'a> Step<'a> {
     /// Whether the step triggers the protocol migration defect `label`.
     fn triggers_migration_defect(&self, label: &str) -> bool {
         let group = self.group();
-        let upgrades = self.is_op("consumer_heartbeat")
+        let tries_upgrade = self.is_op("consumer_heartbeat")
             && self.step()["member_epoch"] == 0
             && is_non_empty(&group["order"]);
-        let converts = upgrades && self.writes(GROUP_METADATA_KEY_PREFIX);
+        let converts = tries_upgrade && self.writes(GROUP_METADATA_KEY_PREFIX);
         match label {
             "downgrade_without_leader"
             | "downgrade_answers_generation_0"
@@ -131,9 +134,11 @@ impl<'a> Step<'a> {
             "upgrade_fails_in_first_rebalance"
             | "upgrade_fails_for_new_protocol"
             | "upgrade_fails_for_shared_partition" => {
-                upgrades && !converts && self.has_error("UNKNOWN_SERVER_ERROR")
+                tries_upgrade && !converts && self.has_error("UNKNOWN_SERVER_ERROR")
             }
-            "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting_member(group),
+            "refused_upgrade_ends_rebalance" => {
+                tries_upgrade && !converts && has_waiting_member(group)
+            }
             "upgrade_frees_partitions_in_use" => {
                 converts && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
             }

@@ -3,7 +3,7 @@
 use crate::group_classic::apply_patch;
 use crate::group_consumer::by_topic;
 use crate::group_driver::response_value;
-use crate::transaction_records::{bytes_of, hex};
+use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::protocol::{Assignment, HIGHEST_VERSION};
 use kafka_coordination::group::{
     GroupAnswer, InspectedClassicGroup, InspectedClassicMember, InspectedConsumerMember,
@@ -36,14 +36,14 @@ pub(super) fn topic_id_hex(id: TopicId) -> String {
 pub(super) fn without_defaults(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
-            let is_consumer = fields.contains_key("heartbeat_interval_ms");
+            let is_heartbeat = fields.contains_key("heartbeat_interval_ms");
             let is_default = |key: &str, value: &Value| {
                 value.is_null()
                     || value == ""
                     || value == false
                     || value.as_array().is_some_and(Vec::is_empty)
                     || (key == "generation_id" && value == -1)
-                    || (key == "member_id" && is_consumer)
+                    || (key == "member_id" && is_heartbeat)
             };
             let fields = fields.iter().filter(|(key, value)| !is_default(key, value));
             let fields = fields.map(|(key, value)| {
@@ -70,7 +70,7 @@ pub(super) fn without_defaults(value: &Value) -> Value {
 /// Decodes an assignment to JSON with sorted topics. Bytes that are not an assignment stay a
 /// hexadecimal string.
 fn assignment_value(bytes: &str) -> Value {
-    let raw = bytes_of(bytes).unwrap_or_default();
+    let raw = from_hex(bytes).unwrap_or_default();
     let Ok(assignment) = Assignment::decode(&raw) else { return bytes.into() };
     let topics = assignment.partitions.iter().map(|topic| {
         let partitions: Vec<i32> = topic.partitions.iter().collect();
@@ -96,12 +96,12 @@ pub(super) fn remove_duplicates(response: &mut Value) -> bool {
 /// of members that are removed together. Kafka writes them in hash table order.
 pub(super) fn sort_member_records(mut records: Vec<Value>) -> Vec<Value> {
     let key = |record: &Value| record["key"].as_str().unwrap_or_default().to_owned();
-    let kind = |record: &Value| key(record)[..4].to_owned();
-    for run in records.chunk_by_mut(|one, next| kind(one) == kind(next)) {
+    let key_type = |record: &Value| key(record)[..4].to_owned();
+    for run in records.chunk_by_mut(|one, next| key_type(one) == key_type(next)) {
         run.sort_by_key(key);
     }
     let is_member_tombstone = |record: &Value| {
-        record["value"].is_null() && ["0005", "0007", "0008"].contains(&&*kind(record))
+        record["value"].is_null() && ["0005", "0007", "0008"].contains(&&*key_type(record))
     };
     for run in
         records.chunk_by_mut(|one, next| is_member_tombstone(one) && is_member_tombstone(next))

@@ -10,16 +10,16 @@ use std::collections::BTreeMap;
 
 impl<'a> Replay<'a> {
     pub(super) fn compare_offsets(&mut self, expected: &'a Value) -> Result<(), String> {
-        for (name, columns) in [("offsets", 3), ("staged", 4)] {
+        for (name, key_length) in [("offsets", 3), ("staged", 4)] {
             let expected_offsets =
-                if columns == 3 { &mut self.committed } else { &mut self.pending_offsets };
+                if key_length == 3 { &mut self.committed } else { &mut self.pending_offsets };
             for change in expected[name].as_array().into_iter().flatten() {
                 let change = change.as_array().ok_or("not a list")?;
-                let key = json!(change[..columns]).to_string();
-                if change[columns].is_null() {
+                let key = json!(change[..key_length]).to_string();
+                if change[key_length].is_null() {
                     expected_offsets.remove(&key);
                 } else {
-                    expected_offsets.insert(key, &change[columns]);
+                    expected_offsets.insert(key, &change[key_length]);
                 }
             }
         }
@@ -27,9 +27,9 @@ impl<'a> Replay<'a> {
         let mut order = BTreeMap::new();
         let mut to_entry =
             |key: String, offset: &InspectedOffset, expected_offsets: &BTreeMap<String, &Value>| {
-                let record = expected_offsets.get(&key).map_or(&Value::Null, |value| &value[6]);
-                order.insert(offset.sequence, record.as_i64());
-                (key, offset_value(offset, record))
+                let log_offset = expected_offsets.get(&key).map_or(&Value::Null, |value| &value[6]);
+                order.insert(offset.sequence, log_offset.as_i64());
+                (key, offset_value(offset, log_offset))
             };
         let key =
             |offset: &InspectedOffset| json!([*offset.group_id, *offset.topic, offset.partition]);
@@ -56,7 +56,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-fn offset_value(offset: &InspectedOffset, record: &Value) -> Value {
+fn offset_value(offset: &InspectedOffset, log_offset: &Value) -> Value {
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) =
         GroupRecord::decode(&key, Some(&offset.value))
@@ -71,6 +71,6 @@ fn offset_value(offset: &InspectedOffset, record: &Value) -> Value {
         commit_time.as_millis(),
         offset.expires.map(Timestamp::as_millis),
         format!("{:032x}", topic_id.as_u128()),
-        record,
+        log_offset,
     ])
 }

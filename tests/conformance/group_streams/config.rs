@@ -72,17 +72,17 @@ pub(super) fn config_of(
 ) -> Result<GroupConfig, String> {
     let find = |name: &str| configs.find(&format!("group.streams.{name}"));
     let integer_config = |name: &str, default: i32| find(name).map_or(Ok(default), integer);
-    let bounded = |name: &str, value, min, max| -> Result<_, String> {
+    let with_bounds = |name: &str, value, min, max| -> Result<_, String> {
         let bounds = (
             integer_config(&format!("min.{name}"), min)?,
             integer_config(&format!("max.{name}"), max)?,
         );
         Ok((integer_config(name, value)?, bounds))
     };
-    let session = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
-    let heartbeat = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
-    let assignment = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
-    let offsets = bounded("task.offset.interval.ms", 60_000, 15_000, i32::MAX)?;
+    let session = with_bounds("session.timeout.ms", 45_000, 45_000, 60_000)?;
+    let heartbeat = with_bounds("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
+    let assignment = with_bounds("assignment.interval.ms", 1_000, 0, 15_000)?;
+    let task_offset = with_bounds("task.offset.interval.ms", 60_000, 15_000, i32::MAX)?;
     let assignor = |name| -> Arc<dyn TaskAssignor + Send + Sync> {
         Arc::new(RecordingAssignor { name, assignor_calls: assignor_calls.clone() })
     };
@@ -90,7 +90,7 @@ pub(super) fn config_of(
         .with_session_timeout_ms(session.0, session.1)
         .with_heartbeat_interval_ms(heartbeat.0, heartbeat.1)
         .with_assignment_interval_ms(assignment.0, assignment.1)
-        .with_task_offset_interval_ms(offsets.0, offsets.1.0)
+        .with_task_offset_interval_ms(task_offset.0, task_offset.1.0)
         .with_initial_rebalance_delay_ms(integer_config("initial.rebalance.delay.ms", 3_000)?)
         .with_standby_replicas(
             integer_config("num.standby.replicas", 0)?,

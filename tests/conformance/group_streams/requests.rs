@@ -152,7 +152,9 @@ pub(super) fn compare(
     expect: &Fields<'_>,
 ) -> Result<Vec<OutputPair>, String> {
     let code = match response {
-        GroupResponse::StreamsGroupHeartbeat(Ok(response)) => return heartbeat(response, expect),
+        GroupResponse::StreamsGroupHeartbeat(Ok(response)) => {
+            return compare_heartbeat(response, expect);
+        }
         GroupResponse::StreamsGroupHeartbeat(Err(error)) => {
             let mut expected = expect.value("response")?.clone();
             expected["error_message"] = json!(!expected["error_message"].is_null());
@@ -161,7 +163,7 @@ pub(super) fn compare(
             return Ok(vec![("response", expected, actual)]);
         }
         GroupResponse::Offsets(OffsetsAnswer::Delete(result)) => {
-            let is_subscribed = result.as_ref().is_ok_and(|refused| !refused.places().is_empty());
+            let is_subscribed = result.as_ref().is_ok_and(|errors| !errors.places().is_empty());
             return Ok(vec![("reads", expect.value("reads")?.clone(), is_subscribed.into())]);
         }
         GroupResponse::Offsets(
@@ -175,7 +177,7 @@ pub(super) fn compare(
     Ok(vec![("error", expect.value("error")?.clone(), json!(code.map_or(0, ErrorCode::code)))])
 }
 
-fn heartbeat(
+fn compare_heartbeat(
     response: &StreamsHeartbeatResponse,
     expect: &Fields<'_>,
 ) -> Result<Vec<OutputPair>, String> {
@@ -215,6 +217,7 @@ fn heartbeat(
     Ok(vec![
         ("response", expected, actual),
         ("create", field("create", json!([])), topics_value(&response.topics_to_create)),
+        // `gate` is the current, stored and failed topology epochs.
         ("gate", field("gate", json!([0, -1, -1])), topology_epochs),
     ])
 }

@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Replay {
-    /// Returns each timer that a group or member can have, with its deadline and whether firing it
-    /// changes anything.
+    /// Returns each timer that a group or member can have, with its deadline and whether to
+    /// compare it with the scenario: only if firing it changes anything.
     fn timers(&mut self) -> BTreeMap<String, (Option<i64>, bool)> {
         let mut timers = BTreeMap::new();
         let mut add = |name, at: Option<Monotonic>, is_compared| {

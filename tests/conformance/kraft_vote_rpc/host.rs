@@ -32,6 +32,7 @@ pub(super) struct Host {
     log: Vec<Batch>,
     now: Monotonic,
     outputs: Outputs,
+    /// The requests that were sent since the last `take_outputs`, with their destination ids.
     unreported_requests: Vec<(i32, Correlation, Value)>,
     /// The requests that were sent, in order.
     sent: Vec<Correlation>,
@@ -116,7 +117,7 @@ impl Host {
             match effect {
                 ReplicaEffect::Persist(persist) => self.outputs.persisted.push(persist),
                 ReplicaEffect::Send { correlation, to, request } => {
-                    let (api, data) = messages::sent(&request);
+                    let (api, data) = messages::request_value(&request);
                     let address = json!({"id": to.id, "host": to.host.as_str(), "port": to.port});
                     let value = json!({"to": address, "api": api, "data": data});
                     self.unreported_requests.push((to.id, correlation, value));

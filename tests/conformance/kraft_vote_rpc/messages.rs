@@ -52,7 +52,11 @@ pub(super) fn normalised_message(value: &Value) -> Value {
     }
 }
 
-fn key(fields: &Fields<'_>, id: &str, directory: &str) -> Result<Option<ReplicaKey>, String> {
+fn replica_key(
+    fields: &Fields<'_>,
+    id: &str,
+    directory: &str,
+) -> Result<Option<ReplicaKey>, String> {
     let Some(id) = fields.find(id) else { return Ok(None) };
     let bits = fields.find(directory).map_or(Ok(0), uuid)?;
     Ok(Some(ReplicaKey::from_wire(integer(id)?, bits)))
@@ -98,21 +102,21 @@ pub(super) fn request(
         RequestHeader { cluster_id, is_metadata_partition: found.is_some(), version, listener };
     let partition = found.unwrap_or_else(Fields::empty);
     let i32_field = |name: &str| partition.find(name).map_or(Ok(0), integer::<i32>);
-    let offset = |name: &str| partition.find(name).map_or(Ok(0), integer::<i64>);
-    let voter = key(&data, "voter_id", "")?.map(|voter| {
+    let i64_field = |name: &str| partition.find(name).map_or(Ok(0), integer::<i64>);
+    let voter = replica_key(&data, "voter_id", "")?.map(|voter| {
         let bits = partition.find("voter_directory_id").map_or(Ok(0), uuid)?;
         Ok::<_, String>(ReplicaKey::from_wire(voter.id, bits))
     });
     let voter = voter.transpose()?;
     match api {
         "VOTE" => {
-            let candidate = key(&partition, "replica_id", "replica_directory_id")?;
+            let candidate = replica_key(&partition, "replica_id", "replica_directory_id")?;
             let request = VoteRequest {
                 voter,
                 candidate: candidate.unwrap_or(ReplicaKey::without_directory(-1)),
                 epoch: i32_field("replica_epoch")?,
                 log_end: OffsetAndEpoch::new(
-                    offset("last_offset")?,
+                    i64_field("last_offset")?,
                     i32_field("last_offset_epoch")?,
                 ),
                 is_pre_vote: partition.find("pre_vote") == Some(&Value::Bool(true)),
@@ -133,7 +137,8 @@ pub(super) fn request(
             let values = |name: &str| partition.find(name).and_then(Value::as_array);
             for candidate in values("preferred_candidates").into_iter().flatten() {
                 let candidate = Fields::of(candidate)?;
-                candidates.extend(key(&candidate, "candidate_id", "candidate_directory_id")?);
+                let key = replica_key(&candidate, "candidate_id", "candidate_directory_id")?;
+                candidates.extend(key);
             }
             for candidate in values("preferred_successors").into_iter().flatten() {
                 candidates.push(ReplicaKey::without_directory(integer(candidate)?));
@@ -150,7 +155,7 @@ pub(super) fn request(
             let state = data.find("replica_state").map(Fields::of).transpose()?;
             let replica = state.map_or(Ok(-1), |state| state.integer("replica_id"))?;
             let directory = partition.find("replica_directory_id").map_or(Ok(0), uuid)?;
-            let fetch_offset = offset("fetch_offset")?;
+            let fetch_offset = i64_field("fetch_offset")?;
             partition.find("log_start_offset");
             let request = FetchRecordsRequest {
                 replica: ReplicaKey::from_wire(replica, directory),
@@ -164,8 +169,8 @@ pub(super) fn request(
                     Some(known) => KnownHighWatermark::At(known),
                 },
             };
-            let base = host.batch_base_offset(fetch_offset);
-            host.replica.handle_fetch(id, &header, &request, base, random, now);
+            let batch_base = host.batch_base_offset(fetch_offset);
+            host.replica.handle_fetch(id, &header, &request, batch_base, random, now);
         }
         api => return Err(format!("unknown request {api}")),
     }
@@ -191,7 +196,7 @@ fn voter_change(
             data.integer::<i32>("timeout_ms")?;
             let request = AddVoter {
                 cluster_id,
-                voter: key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?,
+                voter: replica_key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?,
                 endpoints: endpoints(data.list("listeners")?)?,
                 acknowledge: match data.find("ack_when_committed") {
                     Some(Value::Bool(false)) => Acknowledge::Appended,
@@ -201,7 +206,7 @@ fn voter_change(
             host.replica.handle_add_voter(id, &request, random, now);
         }
         "REMOVE_RAFT_VOTER" => {
-            let voter = key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?;
+            let voter = replica_key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?;
             let request = RemoveVoter { cluster_id, voter };
             host.replica.handle_remove_voter(id, &request, random, now);
         }
@@ -210,7 +215,7 @@ fn voter_change(
             let request = UpdateVoter {
                 cluster_id,
                 leader_epoch: data.integer("current_leader_epoch")?,
-                voter: key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?,
+                voter: replica_key(data, "voter_id", "voter_directory_id")?.ok_or("no voter")?,
                 endpoints: endpoints(data.list("listeners")?)?,
                 min_version: feature.integer("min_supported_version")?,
                 max_version: feature.integer("max_supported_version")?,
@@ -249,8 +254,8 @@ fn response_of<T>(
     body: impl FnOnce(&Fields<'_>) -> Result<T, String>,
 ) -> Result<Answer<T>, String> {
     let error = error(data)?;
-    let topics = data.find("topics").is_some();
-    let found = if topics { partition(data, "topics")? } else { None };
+    let has_topics = data.find("topics").is_some();
+    let found = if has_topics { partition(data, "topics")? } else { None };
     let partition = match found {
         Some(fields) => {
             let (leader_id, epoch) = leader(&fields)?;
@@ -276,7 +281,7 @@ pub(super) fn response(
         "VOTE" => Response::Vote(response_of(&data, |fields| fields.boolean("vote_granted"))?),
         "BEGIN_QUORUM_EPOCH" => Response::BeginQuorumEpoch(response_of(&data, |_| Ok(()))?),
         "END_QUORUM_EPOCH" => Response::EndQuorumEpoch(response_of(&data, |_| Ok(()))?),
-        "FETCH" => Response::Fetch(fetched(&data)?),
+        "FETCH" => Response::Fetch(fetch_response(&data)?),
         "API_VERSIONS" => {
             data.find("api_keys");
             let features = data.find("supported_features").and_then(Value::as_array);
@@ -297,7 +302,7 @@ pub(super) fn response(
     Ok(())
 }
 
-fn fetched(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, String> {
+fn fetch_response(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, String> {
     let error = error(data)?;
     let has_responses = data.find("responses").is_some();
     let found = if has_responses { partition(data, "responses")? } else { None };
@@ -305,7 +310,7 @@ fn fetched(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, S
         return Ok(Answer { error, partition: None, nodes: nodes(data)? });
     };
     let (leader_id, epoch) = leader(&fields.object("current_leader")?)?;
-    let end = |name: &str| -> Result<Option<OffsetAndEpoch>, String> {
+    let epoch_end = |name: &str| -> Result<Option<OffsetAndEpoch>, String> {
         let Some(value) = fields.find(name) else { return Ok(None) };
         let value = Fields::of(value)?;
         let end = OffsetAndEpoch::new(value.integer("end_offset")?, value.integer("epoch")?);
@@ -325,8 +330,8 @@ fn fetched(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, S
     let body = FetchedRecords {
         high_watermark: Some(high_watermark).filter(|offset| *offset >= 0),
         log_start_offset: fields.integer("log_start_offset")?,
-        diverging: end("diverging_epoch")?,
-        snapshot: end("snapshot_id")?,
+        diverging: epoch_end("diverging_epoch")?,
+        snapshot: epoch_end("snapshot_id")?,
         records: batches.collect::<Result<_, String>>()?,
     };
     let code = self::error(&fields)?;
@@ -340,7 +345,7 @@ fn directory(key: ReplicaKey) -> Value {
 }
 
 /// Returns the API name and the JSON fields of a request that the replica sends.
-pub(super) fn sent(request: &Request) -> (&'static str, Value) {
+pub(super) fn request_value(request: &Request) -> (&'static str, Value) {
     let topics = |partition: Value| json!([{"partitions": [partition]}]);
     match request {
         Request::Vote(vote) => {
@@ -443,7 +448,7 @@ fn response_value<T>(
 
 /// Converts a response of the replica to JSON.
 pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
-    let quorum = |partition: &PartitionAnswer<()>| {
+    let epoch_body = |partition: &PartitionAnswer<()>| {
         json!({
             "error_code": partition.error.code(),
             "leader_id": partition.leader_id.unwrap_or(-1),
@@ -460,11 +465,11 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
             })
         }),
         Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
-            response_value(response, "topics", quorum)
+            response_value(response, "topics", epoch_body)
         }
         Reply::Fetch(response) => response_value(response, "responses", |partition| {
             let body = &partition.body;
-            let end = |end: Option<OffsetAndEpoch>| {
+            let epoch_end = |end: Option<OffsetAndEpoch>| {
                 let end = end.unwrap_or(OffsetAndEpoch::new(-1, -1));
                 json!({"epoch": end.epoch, "end_offset": end.offset})
             };
@@ -476,8 +481,8 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
                     "leader_id": partition.leader_id.unwrap_or(-1),
                     "leader_epoch": partition.epoch,
                 },
-                "diverging_epoch": end(body.diverging),
-                "snapshot_id": end(body.snapshot),
+                "diverging_epoch": epoch_end(body.diverging),
+                "snapshot_id": epoch_end(body.snapshot),
                 "records": body.records.map_or_else(|| json!([]), |read| host.read(read.from)),
             })
         }),

@@ -68,7 +68,7 @@ pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, Stri
         current: group.current,
         belief: group.belief,
     };
-    let before = window(scenario.value("backoff_before")?)?;
+    let window_before = window(scenario.value("backoff_before")?)?;
     let has_plugin = scenario.boolean("plugin_present")?;
     let expect = scenario.object("expect")?;
     let expected =
@@ -76,16 +76,16 @@ pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, Stri
     expect.check_all_read()?;
 
     let mut backoff = Backoff::new(without_jitter(), 0);
-    if let Some(before) = before {
-        backoff.insert(GROUP.into(), before);
+    if let Some(window_before) = window_before {
+        backoff.insert(GROUP.into(), window_before);
     }
-    let requested = heartbeat.wanted().filter(|_| has_plugin);
-    let is_requested = requested
+    let wanted_epoch = heartbeat.wanted().filter(|_| has_plugin);
+    let is_requested = wanted_epoch
         .is_some_and(|epoch| backoff.arm_if_not_active(GROUP, epoch.get(), &mut NoJitter, now));
     check_eq("pure functions", &expected, &(is_requested, backoff.get(GROUP).copied()))?;
 
     let mut state = manager(has_plugin).export().expect("no effect is pending");
-    state.push_windows.extend(before.map(|before| (GROUP.into(), before)));
+    state.push_windows.extend(window_before.map(|window_before| (GROUP.into(), window_before)));
     let config = manager(has_plugin).config().clone();
     let mut manager = TopologyManager::import(config, &state).map_err(|it| it.to_string())?;
     let is_requested = manager.heartbeat(&heartbeat, &SingleGroupShard(group), &mut NoJitter, now);
@@ -134,13 +134,13 @@ fn plugin_result(behaviour: &str) -> Result<Ending, String> {
 pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
     // Without a plugin, no description is ever stored, and a deletion succeeds trivially.
-    let (set, delete) = match behaviour {
+    let (set_result, delete_result) = match behaviour {
         None => (Ending::NotCalled, Ending::Done),
         Some(behaviour) => (plugin_result(behaviour)?, plugin_result(behaviour)?),
     };
     let expect = scenario.object("expect")?;
 
-    let (kind, message) = match set.of_set() {
+    let (kind, message) = match set_result.of_set() {
         SetOutcome::Stored => ("success", None),
         SetOutcome::Permanent(message) => ("permanent", message),
         SetOutcome::Transient(message) => ("transient", message),
@@ -150,7 +150,7 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     check_eq("set", &expected_set, &(kind, message.as_deref()))?;
     expected.check_all_read()?;
 
-    let actual = if delete.is_done() {
+    let actual = if delete_result.is_done() {
         (ErrorCode::None, None)
     } else {
         (ErrorCode::GroupDeletionFailed, Some(DELETE_FAILED))

@@ -150,19 +150,19 @@ impl Replay {
             }
             _ => {}
         }
-        let response = match op {
+        let outcome = match op {
             "commit" | "rollback" => OperationResult::default(),
             _ => self.operation(op, step)?,
         };
-        let actual = response.error.unwrap_or(ErrorCode::None);
+        let actual = outcome.error.unwrap_or(ErrorCode::None);
         check_eq("error", &error(expect.string("error")?)?, &actual)?;
-        check_eq("result", expect.value("result")?, &response.result)?;
+        check_eq("result", expect.value("result")?, &outcome.result)?;
         if let Some(expected) = expect.find("records") {
-            let records: Result<_, _> = response.written.iter().map(|id| self.record(id)).collect();
+            let records: Result<_, _> = outcome.written.iter().map(|id| self.record(id)).collect();
             check_eq("records", expected, &Value::Array(records?))?;
         }
         if let Some(is_atomic) = expect.find("atomic") {
-            let expected = response.error.is_none().then_some(!response.is_non_atomic);
+            let expected = outcome.error.is_none().then_some(!outcome.is_non_atomic);
             check_eq("atomic", &is_atomic.as_bool(), &expected)?;
         }
         Ok(())
@@ -189,14 +189,15 @@ impl Replay {
                     ..OperationResult::of(marked.into_iter().collect::<Vec<_>>())
                 })
             }
-            "set_stored" | "set_failed" => self.record_push(op, step),
+            "set_stored" | "set_failed" => self.write_push_result(op, step),
             "finalize_after_delete" => {
-                let written = self.finalize(step.string("group_id")?);
+                let written = self.finalize_after_delete(step.string("group_id")?);
                 Ok(OperationResult { written, ..OperationResult::default() })
             }
             "finalize_after_delete_batch" => {
                 let group_ids = strings(step.list("group_ids")?)?;
-                let written = group_ids.into_iter().flat_map(|id| self.finalize(id)).collect();
+                let written =
+                    group_ids.into_iter().flat_map(|id| self.finalize_after_delete(id)).collect();
                 Ok(OperationResult { written, is_non_atomic: true, ..OperationResult::default() })
             }
             "groups_with_stored_description" => {
@@ -232,13 +233,17 @@ impl Replay {
         }
     }
 
-    fn finalize(&mut self, group_id: &str) -> Vec<String> {
+    fn finalize_after_delete(&mut self, group_id: &str) -> Vec<String> {
         let stored_epochs =
             streams(&self.latest, group_id).and_then(|group| after_delete(group.belief));
         stored_epochs.map(|stored_epochs| self.write(group_id, stored_epochs)).unwrap_or_default()
     }
 
-    fn record_push(&mut self, op: &str, step: &Fields<'_>) -> Result<OperationResult, String> {
+    fn write_push_result(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+    ) -> Result<OperationResult, String> {
         let group_id = step.string("group_id")?;
         let pushed = step.integer("pushed_epoch")?;
         let Some(group) = streams(&self.latest, group_id) else {
@@ -427,11 +432,11 @@ impl Replay {
 
     /// Checks that the manager defers a classic join exactly when Kafka does.
     fn check_join(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
-        let is_handled = step.boolean("topology_cleanup_handled")?;
+        let is_cleaned_up = step.boolean("topology_cleanup_handled")?;
         step.string("member_id")?;
         expect.value("response_error")?;
         let latest = ShardView(&self.latest);
-        let join = manager(!is_handled).classic_join(step.string("group_id")?, &latest, NOW);
+        let join = manager(!is_cleaned_up).classic_join(step.string("group_id")?, &latest, NOW);
         let must_wait = matches!(join, ClassicJoin::Pending(_));
         check_eq("must wait", expect.value("result")?, &Value::Bool(must_wait))
     }
@@ -532,9 +537,9 @@ fn strings(list: &[Value]) -> Result<Vec<&str>, String> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(digit).collect()
+    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(hex_digit).collect()
 }
 
-fn digit(number: u8) -> char {
+fn hex_digit(number: u8) -> char {
     char::from_digit(number.into(), 16).unwrap_or_default()
 }

@@ -9,7 +9,7 @@ use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
 use crate::runner::Outcome;
-use crate::transaction_records::{self, bytes_of, entry_of, hex};
+use crate::transaction_records::{self, entry_of, from_hex, hex};
 use crate::value::error_code;
 use kafka_coordination::transaction::{
     MarkOutcome, TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
@@ -117,6 +117,7 @@ impl Replay {
         Ok(outcome)
     }
 
+    /// Replays a step. `differs` is whether a known defect affects Kafka's outputs by this step.
     fn step(&mut self, step: &Fields<'_>, differs: bool) -> Result<(), String> {
         self.now = step.integer("now_ms")?;
         let allocated = step.find("producer_ids").and_then(Value::as_array);
@@ -131,9 +132,10 @@ impl Replay {
             },
         });
         self.run_operation(step)?;
-        let marker_requests = self.send();
-        let is_taken = allocated.is_some() || (kept_id.is_some() && step.find("writes").is_some());
-        let unused = (!is_taken).then_some(default_id);
+        let marker_requests = self.send_markers();
+        let is_allocated =
+            allocated.is_some() || (kept_id.is_some() && step.find("writes").is_some());
+        let expected_remaining_id = (!is_allocated).then_some(default_id);
         let remaining_id = self.next_producer_id.map(|id| id.unwrap_or(-1));
 
         let writes = self.assign_write_ids();
@@ -165,7 +167,7 @@ impl Replay {
                 merge_markers(or_nothing(expected_markers)),
                 merge_markers(Value::Array(marker_requests)),
             ),
-            ("producer id left", json!(unused), json!(remaining_id)),
+            ("producer id left", json!(expected_remaining_id), json!(remaining_id)),
             ("entries", expected_entries, entries),
         ];
         let [(_, expected, actual), others @ ..] = &outputs;
@@ -300,12 +302,12 @@ impl Replay {
                     }
                     self.appended.push((Origin { partition, epoch, local_id }, write));
                 }
-                TransactionEffect::Mark { mark, marker, partition: marked } => {
+                TransactionEffect::Mark { mark, marker, partition: data_partition } => {
                     let origin = Origin { partition, epoch, local_id: mark };
                     self.queued_markers.push(PendingMarker {
                         origin,
                         marker,
-                        partitions: vec![marked],
+                        partitions: vec![data_partition],
                     });
                 }
             }
@@ -346,8 +348,8 @@ impl Replay {
             return Ok(());
         }
         for record in records {
-            let key = bytes_of(record[0].as_str().unwrap_or_default())?;
-            let value = record[1].as_str().map(bytes_of).transpose()?;
+            let key = from_hex(record[0].as_str().unwrap_or_default())?;
+            let value = record[1].as_str().map(from_hex).transpose()?;
             // Malformed records are skipped.
             self.with_coordinator(partition, epoch, |coordinator, _| {
                 coordinator.replay(&key, value.as_deref()).ok();

@@ -48,7 +48,7 @@ impl Replay {
         let has_filter = !states.is_empty() || !unknown.is_empty();
         let duration: i64 = step.integer("duration_ms")?;
         let pattern = step.value("pattern")?.as_str().filter(|pattern| !pattern.is_empty());
-        let response = |error: &str, ids: Vec<Value>| json!({"error": error, "unknown_states": unknown, "transactions": ids});
+        let response = |error: &str, listed: Vec<Value>| json!({"error": error, "unknown_states": unknown, "transactions": listed});
         if self.coordinators.is_loading() {
             self.responses.push(json!({
                 "error": "COORDINATOR_LOAD_IN_PROGRESS", "unknown_states": [], "transactions": [],
@@ -67,14 +67,15 @@ impl Replay {
             longer_than_ms: (duration >= 0).then_some(duration),
             matches: Some(&matches),
         };
-        let mut ids = Vec::new();
+        let mut transactions = Vec::new();
         let now = Timestamp::from_millis(self.now);
         for (_, _, coordinator) in self.coordinators.ready() {
             let listed = coordinator.list(&filter, now).map_err(|error| error.to_string())?;
-            ids.extend(listed.map(|(id, producer, state)| json!([id, producer.id, state.name()])));
+            let rows = listed.map(|(id, producer, state)| json!([id, producer.id, state.name()]));
+            transactions.extend(rows);
         }
-        ids.sort_by_key(|it| it[0].as_str().map(str::to_owned));
-        self.responses.push(response("NONE", ids));
+        transactions.sort_by_key(|it| it[0].as_str().map(str::to_owned));
+        self.responses.push(response("NONE", transactions));
         Ok(())
     }
 }

@@ -76,7 +76,7 @@ impl Replay {
 
     /// Sends the markers whose leader is known, in one request per broker. Markers for deleted
     /// partitions complete immediately.
-    pub(super) fn send(&mut self) -> Vec<Value> {
+    pub(super) fn send_markers(&mut self) -> Vec<Value> {
         let mut brokers: BTreeMap<i64, Vec<PendingMarker>> = BTreeMap::new();
         let mut still_waiting = Vec::new();
         while let Some(pending_marker) = self.queued_markers.pop() {
@@ -121,21 +121,21 @@ impl Replay {
 
 /// Merges the markers of each request that differ only in their partitions.
 pub(super) fn merge_markers(mut marker_requests: Value) -> Value {
-    for send in marker_requests.as_array_mut().into_iter().flatten() {
+    for request in marker_requests.as_array_mut().into_iter().flatten() {
         let mut merged: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();
-        for marker in send["markers"].as_array().into_iter().flatten() {
-            let mut one = marker.clone();
-            let partitions = std::mem::take(&mut one["partitions"]);
+        for marker in request["markers"].as_array().into_iter().flatten() {
+            let mut shared = marker.clone();
+            let partitions = std::mem::take(&mut shared["partitions"]);
             let partitions = partitions.as_array().into_iter().flatten();
             let partitions = partitions.filter_map(Value::as_str).map(str::to_owned);
-            merged.entry(one.to_string()).or_insert((one, Vec::new())).1.extend(partitions);
+            merged.entry(shared.to_string()).or_insert((shared, Vec::new())).1.extend(partitions);
         }
         let markers = merged.into_values().map(|(mut marker, mut partitions)| {
             partitions.sort();
             marker["partitions"] = partitions.into();
             marker
         });
-        send["markers"] = markers.collect();
+        request["markers"] = markers.collect();
     }
     marker_requests
 }

@@ -26,7 +26,7 @@ impl Replay {
             keep_prepared: flag("keep_prepared"),
             expected,
         };
-        let found = match id {
+        let shard = match id {
             None => {
                 let id = self.next_producer_id.take().ok_or("no producer id")?;
                 let producer = id.map(|id| ProducerKey::new(id, 0));
@@ -37,7 +37,7 @@ impl Replay {
                 .map_err(|error| error.code())
                 .and_then(|()| self.find(id)),
         };
-        match found {
+        match shard {
             Ok((partition, epoch)) => {
                 self.with_coordinator(partition, epoch, |coordinator, env| {
                     coordinator.init_producer_id(request, &init, env);
@@ -69,22 +69,22 @@ impl Replay {
             partitions: &topics,
             client_version: TransactionVersion::new(client_version),
         };
-        let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
+        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
         if is_verify {
-            let found = found.and_then(|(partition, epoch)| {
+            let codes = shard.and_then(|(partition, epoch)| {
                 let coordinator = self.coordinators.at(partition, epoch);
                 let coordinator = coordinator.ok_or(ErrorCode::NotCoordinator)?;
                 let verified = coordinator.verify(&add).map_err(|error| error.code())?;
                 Ok(verified.map(|(_, _, result)| code_of(result)).collect::<Vec<_>>())
             });
-            let codes = found.unwrap_or_else(|error| vec![error; requested_partitions.len()]);
+            let codes = codes.unwrap_or_else(|error| vec![error; requested_partitions.len()]);
             let errors = requested_partitions.iter().zip(codes);
             let errors = errors.map(|(it, code)| (it.to_string(), Value::from(code.name())));
             let errors: Map<String, Value> = errors.collect();
             self.responses.push(json!({"request": request.0, "errors": errors}));
             return Ok(());
         }
-        match found {
+        match shard {
             Ok((partition, epoch)) => {
                 self.with_coordinator(partition, epoch, |coordinator, env| {
                     coordinator.add_partitions(request, &add, env);
@@ -109,8 +109,8 @@ impl Replay {
             commit: step.boolean("commit")?,
             client_version: TransactionVersion::new(step.integer("client_version")?),
         };
-        let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
-        match found {
+        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
+        match shard {
             Ok((partition, epoch)) => {
                 self.with_coordinator(partition, epoch, |coordinator, env| {
                     coordinator.end_transaction(request, &end, env);

@@ -128,9 +128,9 @@ fn adding_and_removing_partitions_allocates_only_topic_names() {
     };
     // The first rounds size the buffers.
     rounds(0..12);
-    let topic_names = u64::try_from(ROUNDS - 12).unwrap_or_default();
+    let round_count = u64::try_from(ROUNDS - 12).unwrap_or_default();
     let count = allocations(|| rounds(12..ROUNDS));
-    assert!(count <= topic_names, "{count}: at most the name of the added topic per round");
+    assert!(count <= round_count, "{count}: at most the name of the added topic per round");
 }
 
 #[test]

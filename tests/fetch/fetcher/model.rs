@@ -15,6 +15,7 @@ type PartitionData = (TopicId, FetchParams);
 /// The fetcher's side of a session.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
+    /// The session id and epoch of the next request.
     pub(crate) next: FetchMetadata,
     pub(crate) partitions: Vec<(NameKey, PartitionData)>,
     pub(crate) names: BTreeMap<TopicId, String>,
@@ -106,11 +107,11 @@ impl Model {
         throttle_time_ms: i32,
         topics: &[(TopicId, String, Vec<i32>)],
     ) -> bool {
-        let reset = metadata(self.next.session_id, 0);
+        let close_existing = metadata(self.next.session_id, 0);
         if error != ErrorCode::None {
             self.next = match error {
                 ErrorCode::FetchSessionIdNotFound => metadata(0, 0),
-                _ => reset,
+                _ => close_existing,
             };
             return false;
         }
@@ -134,7 +135,7 @@ impl Model {
                 (true, metadata(session_id, i32::from(session_id != 0)))
             }
         } else if has_extra {
-            (false, reset)
+            (false, close_existing)
         } else if session_id == 0 {
             (true, metadata(0, 0))
         } else {

@@ -18,7 +18,7 @@ enum Operation {
     /// Builds a request, adding one topic at a time.
     BuildByTopic(Vec<(TopicId, String, Vec<i32>)>),
     /// Builds the previous request again, in another order or with a small change.
-    Repeat {
+    RepeatBuild {
         rotation: usize,
         altered_index: usize,
         removed_index: usize,
@@ -81,7 +81,7 @@ fn operations() -> impl Strategy<Value = Operation> {
         2 => topics().prop_map(Operation::BuildByTopic),
         6 => (0..8_usize, 0..8_usize, 0..12_usize)
             .prop_map(|(rotation, altered_index, removed_index)| {
-                Operation::Repeat { rotation, altered_index, removed_index }
+                Operation::RepeatBuild { rotation, altered_index, removed_index }
             }),
         1 => requested_partitions().prop_map(Operation::DropBuilder),
         2 => response.prop_map(|(version, error, session_id, throttle_ms, topics)| {
@@ -109,7 +109,7 @@ impl SessionAndModel {
         match operation {
             Operation::Build(requested_partitions) => self.build(requested_partitions),
             Operation::BuildByTopic(topics) => self.build_by_topic(&topics),
-            Operation::Repeat { rotation, altered_index, removed_index } => {
+            Operation::RepeatBuild { rotation, altered_index, removed_index } => {
                 let mut requested_partitions = self.last_requested.clone();
                 if removed_index < requested_partitions.len() {
                     requested_partitions.remove(removed_index);

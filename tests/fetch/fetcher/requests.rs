@@ -154,8 +154,8 @@ fn every_parameter_of_a_partition_is_sent_when_it_changes() {
     let mut params = at_offset(0);
     for change in changes {
         change(&mut params);
-        let altered = build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]);
-        assert_eq!(altered.to_send().map(|sent| sent.params).collect::<Vec<_>>(), [params]);
+        let plan = build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]);
+        assert_eq!(plan.to_send().map(|sent| sent.params).collect::<Vec<_>>(), [params]);
         assert_eq!(
             build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]).to_send().len(),
             0
@@ -171,9 +171,9 @@ fn a_negative_epoch_counts_as_absent() {
     params.last_fetched_epoch = Some(i32::MIN);
     assert_eq!(build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]).to_send().len(), 0);
     params.leader_epoch = Some(4);
-    let sent = build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]);
+    let plan = build_request(&mut session, &[(TOPIC_ID_A, "foo", 0, params)]);
     params.last_fetched_epoch = None;
-    assert_eq!(sent.to_send().map(|sent| sent.params).collect::<Vec<_>>(), [params]);
+    assert_eq!(plan.to_send().map(|sent| sent.params).collect::<Vec<_>>(), [params]);
 }
 
 #[test]

@@ -82,12 +82,12 @@ fn a_mismatched_response_is_reported_with_its_differences() {
         (missing_partitions, extra_partitions, extra_topic_ids)
     };
     let by_name = ResponseHead { version: 12, ..HEADER };
-    let (foo, other, bar) =
+    let (foo_0, foo_9, bar) =
         (key(TOPIC_ID_A, "foo", 0), key(TOPIC_ID_A, "foo", 9), key(TOPIC_ID_B, "bar", 0));
-    assert_eq!(mismatch_counts(false, HEADER, std::slice::from_ref(&foo)), (1, 0, 0));
-    assert_eq!(mismatch_counts(false, HEADER, &[other.clone(), bar.clone()]), (2, 1, 1));
-    assert_eq!(mismatch_counts(false, by_name, &[foo, other.clone(), bar.clone()]), (1, 2, 0));
-    assert_eq!(mismatch_counts(true, HEADER, &[other]), (0, 1, 0));
+    assert_eq!(mismatch_counts(false, HEADER, std::slice::from_ref(&foo_0)), (1, 0, 0));
+    assert_eq!(mismatch_counts(false, HEADER, &[foo_9.clone(), bar.clone()]), (2, 1, 1));
+    assert_eq!(mismatch_counts(false, by_name, &[foo_0, foo_9.clone(), bar.clone()]), (1, 2, 0));
+    assert_eq!(mismatch_counts(true, HEADER, &[foo_9]), (0, 1, 0));
     assert_eq!(mismatch_counts(true, HEADER, &[bar]), (0, 0, 1));
 }
 

@@ -4,6 +4,7 @@ use crate::fetcher::fixture::{NO_ID, TOPIC_ID_A, TOPIC_ID_B, at_offset, metadata
 use kafka_coordination::fetch::{FetchMetadata, FetcherSession, RestoreError, SessionPartition};
 use kafka_coordination::{TopicId, TopicName};
 
+/// Restores a session. `next` is the session id and epoch of its next request.
 fn restore(
     next: FetchMetadata,
     partitions: &[(TopicId, &str, i32)],
@@ -27,10 +28,10 @@ fn restore(
 fn restoring_an_invalid_state_returns_the_error_of_the_violated_invariant() {
     let next = metadata(5, 3);
     let foo = || TopicName::from("foo");
-    let epoch = |next| RestoreError::Epoch { next };
+    let epoch_error = |next| RestoreError::Epoch { next };
     let cases = [
-        (restore(metadata(5, -2), &[], &[]), epoch(metadata(5, -2))),
-        (restore(metadata(0, 1), &[], &[]), epoch(metadata(0, 1))),
+        (restore(metadata(5, -2), &[], &[]), epoch_error(metadata(5, -2))),
+        (restore(metadata(0, 1), &[], &[]), epoch_error(metadata(0, 1))),
         (
             restore(next, &[(TOPIC_ID_A, "foo", 1), (TOPIC_ID_B, "foo", 1)], &[]),
             RestoreError::DuplicatePartition { topic: foo(), partition: 1 },

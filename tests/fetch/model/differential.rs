@@ -32,13 +32,13 @@ impl ModelChecker {
                 prop_assert_eq!(context.kind(), begun.kind);
                 prop_assert_eq!(context.error(), begun.error);
                 prop_assert_eq!(context.session_id(), begun.session_id);
-                let entries = Model::visit(&context);
+                let entries = Model::partitions_to_read(&context);
                 prop_assert_eq!(entries.len(), begun.partition_count);
                 prop_assert_eq!(to_visited(&entries), begun.visited.clone());
-                self.contexts.insert(begun.context, context);
+                self.contexts.insert(begun.context_id, context);
             }
             StepOutcome::Visited(context, visited) => {
-                let entries = Model::visit(&self.contexts[context]);
+                let entries = Model::partitions_to_read(&self.contexts[context]);
                 prop_assert_eq!(&to_visited(&entries), visited);
             }
             StepOutcome::Finished(finished) => self.finish(finished, now)?,
@@ -51,7 +51,7 @@ impl ModelChecker {
                 self.contexts.remove(context);
             }
             StepOutcome::EpochSet(id, epoch) => self.model.set_epoch(*id, *epoch),
-            StepOutcome::Marked => {}
+            StepOutcome::MarkedDirty => {}
         }
         prop_assert_eq!(self.sessions(), without_tracking_fields(&step.after));
         prop_assert_eq!(self.model.next_shard, step.after.state.next_shard);
@@ -63,7 +63,7 @@ impl ModelChecker {
     }
 
     fn finish(&mut self, finished: &FinishCall, now: i64) -> TestCaseResult {
-        let context = self.contexts.remove(&finished.context).unwrap();
+        let context = self.contexts.remove(&finished.context_id).unwrap();
         let size = Model::response_size(&context, &finished.read_results);
         prop_assert_eq!([size; 2], finished.sizes);
         let new_session_id = finished.response.session_id;
@@ -90,7 +90,7 @@ impl ModelChecker {
                 last_used: Monotonic::from_millis(session.last_used),
                 visits_all: true,
                 quiet_at: None,
-                partitions: session.entries.iter().map(state_of).collect(),
+                partitions: session.entries.iter().map(to_cached_partition).collect(),
             }
         });
         sessions.collect()
@@ -119,7 +119,7 @@ fn without_tracking_fields(snapshot: &CacheSnapshot) -> Vec<SessionState> {
     sessions
 }
 
-fn state_of(entry: &SessionEntry) -> CachedPartition {
+fn to_cached_partition(entry: &SessionEntry) -> CachedPartition {
     CachedPartition {
         topic_id: entry.key.id,
         topic: entry.name().map(Into::into),

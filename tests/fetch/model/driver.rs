@@ -50,7 +50,7 @@ impl CacheSnapshot {
 #[derive(Clone, Debug)]
 pub(crate) struct BeginCall {
     /// The unique id of the context.
-    pub(crate) context: usize,
+    pub(crate) context_id: usize,
     pub(crate) request: Request,
     pub(crate) kind: ContextKind,
     pub(crate) error: ErrorCode,
@@ -62,7 +62,7 @@ pub(crate) struct BeginCall {
 /// The inputs and the results of a `FetchCache::finish`.
 #[derive(Clone, Debug)]
 pub(crate) struct FinishCall {
-    pub(crate) context: usize,
+    pub(crate) context_id: usize,
     pub(crate) kind: ContextKind,
     pub(crate) version: i16,
     pub(crate) uses_topic_ids: bool,
@@ -85,7 +85,7 @@ pub(crate) enum StepOutcome {
     Throttled(usize, FetchAnswer),
     Dropped(usize),
     EpochSet(i32, i32),
-    Marked,
+    MarkedDirty,
 }
 
 /// One step, with snapshots of the cache before and after it.
@@ -161,7 +161,7 @@ pub(crate) fn run(
                     driver.step(&mut check, |driver| Some(driver.drop_context(0)))?;
                 }
             }
-            Operation::Visit(index) => {
+            Operation::VisitAgain(index) => {
                 driver.step(&mut check, |driver| driver.visit_again(*index))?;
             }
             Operation::Finish(index, reads) => driver.step(&mut check, |driver| {
@@ -179,14 +179,14 @@ pub(crate) fn run(
             Operation::SetEpochNearWrap(index, distance) => {
                 driver.step(&mut check, |driver| driver.set_epoch(*index, *distance))?;
             }
-            Operation::Mark(key, change) => driver.step(&mut check, |driver| {
+            Operation::MarkChanged(key, change) => driver.step(&mut check, |driver| {
                 let (id, name) = (id(key.1), name(key.0));
                 driver.cache.mark(id, name, key.2, *change, |_| {});
-                Some(StepOutcome::Marked)
+                Some(StepOutcome::MarkedDirty)
             })?,
-            Operation::MarkAll => driver.step(&mut check, |driver| {
+            Operation::MarkAllChanged => driver.step(&mut check, |driver| {
                 driver.cache.mark_all();
-                Some(StepOutcome::Marked)
+                Some(StepOutcome::MarkedDirty)
             })?,
         }
     }
@@ -278,7 +278,7 @@ impl Driver {
         let context_id = self.next_context_id;
         self.next_context_id += 1;
         let begun = BeginCall {
-            context: context_id,
+            context_id,
             kind: context.kind(),
             error: context.error(),
             session_id: context.session_id(),
@@ -332,7 +332,7 @@ impl Driver {
         let reads_unchanged = passed_in.len() == reads.len()
             && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
         StepOutcome::Finished(FinishCall {
-            context: context_id,
+            context_id,
             kind,
             version,
             uses_topic_ids: open.uses_topic_ids,

@@ -104,18 +104,18 @@ impl BodyWriter {
         }
         self.put_length(read_result.records as usize);
         self.bytes.extend((0..read_result.records).map(|_| 0));
-        let mut fields = Vec::new();
+        let mut tagged = Vec::new();
         // Each tagged field is a struct, which ends with its own empty list of tagged fields.
         if read_result.has_diverging_epoch {
-            fields.push((0, vec![0; 4 + 8 + 1]));
+            tagged.push((0, vec![0; 4 + 8 + 1]));
         }
         if read_result.has_current_leader {
-            fields.push((1, vec![0; 4 + 4 + 1]));
+            tagged.push((1, vec![0; 4 + 4 + 1]));
         }
         if read_result.has_snapshot_id {
-            fields.push((2, vec![0; 8 + 4 + 1]));
+            tagged.push((2, vec![0; 8 + 4 + 1]));
         }
-        self.put_tagged_fields(&fields);
+        self.put_tagged_fields(&tagged);
     }
 
     fn put_aborted_transactions(&mut self, aborted_transactions: Option<u32>) {

@@ -82,7 +82,7 @@ pub(crate) struct ReadsSpec {
 pub(crate) enum Operation {
     Begin(RequestSpec),
     /// Lists again the partitions that an unfinished fetch has to read.
-    Visit(u8),
+    VisitAgain(u8),
     Finish(u8, ReadsSpec),
     Throttle(u8, i32),
     Drop(u8),
@@ -90,8 +90,8 @@ pub(crate) enum Operation {
     Fetch(RequestSpec, ReadsSpec),
     /// Sets a live session's epoch to `i32::MAX` minus the second field, shortly before it wraps.
     SetEpochNearWrap(u8, i32),
-    Mark(KeySpec, Change),
-    MarkAll,
+    MarkChanged(KeySpec, Change),
+    MarkAllChanged,
 }
 
 /// An operation, and the milliseconds by which the clock moves before it.
@@ -121,15 +121,15 @@ fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         4 => request().prop_map(Operation::Begin),
         12 => (request(), reads()).prop_map(|(request, reads)| Operation::Fetch(request, reads)),
-        1 => any::<u8>().prop_map(Operation::Visit),
+        1 => any::<u8>().prop_map(Operation::VisitAgain),
         5 => (any::<u8>(), reads()).prop_map(|(index, reads)| Operation::Finish(index, reads)),
         1 => (any::<u8>(), 1..500_i32).prop_map(|(index, ms)| Operation::Throttle(index, ms)),
         1 => any::<u8>().prop_map(Operation::Drop),
         1 => (any::<u8>(), 0..3_i32).prop_map(|(index, distance)| {
             Operation::SetEpochNearWrap(index, distance)
         }),
-        2 => (key(), change()).prop_map(|(key, change)| Operation::Mark(key, change)),
-        1 => Just(Operation::MarkAll),
+        2 => (key(), change()).prop_map(|(key, change)| Operation::MarkChanged(key, change)),
+        1 => Just(Operation::MarkAllChanged),
     ]
 }
 

@@ -55,7 +55,7 @@ impl Request {
         names: &impl TopicNames,
         now: Monotonic,
     ) -> FetchContext {
-        let partition = |(key, params): &(PartitionKey, FetchParams)| PartitionRequest {
+        let to_request = |(key, params): &(PartitionKey, FetchParams)| PartitionRequest {
             partition: key.partition,
             params: *params,
         };
@@ -63,7 +63,7 @@ impl Request {
             left.id == right.id && left.name == right.name
         };
         let runs = || self.requested.chunk_by(|left, right| is_same_topic(&left.0, &right.0));
-        let lists: Vec<Vec<_>> = runs().map(|run| run.iter().map(partition).collect()).collect();
+        let lists: Vec<Vec<_>> = runs().map(|run| run.iter().map(to_request).collect()).collect();
         let topics: Vec<_> = runs()
             .zip(&lists)
             .map(|(run, partitions)| RequestTopic {

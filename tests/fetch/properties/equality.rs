@@ -36,10 +36,10 @@ fn the_operations_reach_every_outcome() {
             Ok(())
         })
         .unwrap();
-        for (max_counts, count) in max_counts.iter_mut().zip(counters_of(&final_stats).all()) {
-            *max_counts = count.max(*max_counts);
+        for (max, count) in max_counts.iter_mut().zip(counters_of(&final_stats).all()) {
+            *max = count.max(*max);
         }
-        if max_counts.iter().all(|&max_counts| max_counts > 0) {
+        if max_counts.iter().all(|&max| max > 0) {
             return;
         }
     }

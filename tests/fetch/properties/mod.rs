@@ -52,15 +52,15 @@ use proptest::test_runner::{TestCaseResult, TestRunner};
 /// The number of random runs per invariant.
 const CASES: u32 = 40;
 
-/// Checks each step of several random runs. `check` creates a fresh checker for each run.
-fn after_each_step<C>(check: impl Fn() -> C)
+/// Checks each step of several random runs. `new_checker` creates a fresh checker for each run.
+fn after_each_step<C>(new_checker: impl Fn() -> C)
 where
     C: FnMut(&mut Driver, &Step) -> TestCaseResult,
 {
     let mut runner = TestRunner::new(cases(CASES));
     let input = (cache_params(), operations(60));
     let result = runner.run(&input, |(cache_params, operations)| {
-        crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, check())
+        crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, new_checker())
     });
     if let Err(error) = result {
         panic!("{error}\n{runner}");

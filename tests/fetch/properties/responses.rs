@@ -208,16 +208,17 @@ fn fs_19_partitions_move_to_the_end_if_they_return_records() {
 #[test]
 fn fs_20_a_throttled_response_does_not_change_the_session() {
     after_each_step(|| {
-        let mut accepted: BTreeMap<usize, (i32, i32)> = BTreeMap::new();
+        // By fetch context: the session id and the next epoch of each incremental fetch.
+        let mut incremental: BTreeMap<usize, (i32, i32)> = BTreeMap::new();
         move |_, step| {
             match &step.outcome {
                 StepOutcome::Begun(begun) if begun.kind == ContextKind::Incremental => {
                     let epoch = FetchMetadata::next_epoch(begun.request.metadata.epoch);
-                    accepted.insert(begun.context, (begun.session_id, epoch));
+                    incremental.insert(begun.context_id, (begun.session_id, epoch));
                 }
                 StepOutcome::Throttled(context, response) => {
                     prop_assert_eq!(&step.before.state, &step.after.state);
-                    let Some((id, epoch)) = accepted.get(context) else {
+                    let Some((id, epoch)) = incremental.get(context) else {
                         prop_assert_eq!(response.session_id, 0);
                         prop_assert_eq!(response.error, ErrorCode::None);
                         return Ok(());

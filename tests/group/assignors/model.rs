@@ -61,19 +61,20 @@ fn homogeneous(group: &Group) -> Vec<MemberPartitions> {
 
 fn heterogeneous(group: &Group) -> UniformResult {
     let (mut assignments, unassigned) = owned_and_unassigned(group);
-    let key = |topic: u32| {
+    let sort_key = |topic: u32| {
         let (spec, subscribers) = (group.topics[topic as usize], group.subscribers(topic).len());
         let ratio = f64::from(spec.partitions.unwrap()) / f64::from(subscribers as u32);
         let (high_bits, low_bits) = Uuid::from(spec.id).as_u64_pair();
         (-ratio, subscribers, high_bits as i64, low_bits as i64)
     };
     let mut topics = Vec::from_iter(group.subscribed());
-    topics.sort_by(|&one, &other| key(one).partial_cmp(&key(other)).unwrap());
+    topics.sort_by(|&one, &other| sort_key(one).partial_cmp(&sort_key(other)).unwrap());
     for &topic in &topics {
         let by_load = subscribers_by_load(group, topic, &assignments);
         for partition in partitions_of(&unassigned, topic) {
-            let least = *by_load.iter().min_by_key(|&&member| assignments[member].len()).unwrap();
-            assignments[least].push((topic, partition));
+            let least_loaded =
+                *by_load.iter().min_by_key(|&&member| assignments[member].len()).unwrap();
+            assignments[least_loaded].push((topic, partition));
         }
     }
     topics.retain(|&topic| group.subscribers(topic).len() > 1);

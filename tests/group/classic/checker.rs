@@ -63,7 +63,7 @@ impl Checker {
     /// - GC-9: all members support the selected protocol.
     /// - GC-15 to GC-17: the join phase, the sync phase and sessions have deadlines.
     /// - GC-25: at most `group.max.size` members await a `JoinGroup` response.
-    pub(crate) fn check_state(group: &Snapshot, max_size: usize, has_writes: bool) {
+    pub(crate) fn check_state(group: &Snapshot, max_size: usize, has_pending_writes: bool) {
         use ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
         let (state, members) = (group.state, &group.members);
         match state {
@@ -89,7 +89,8 @@ impl Checker {
         let may_sync = matches!(state, CompletingRebalance | Stable);
         assert!(!has_pending_sync || may_sync, "GC-5: {group:?}");
         for member in members {
-            let is_static_rejoin = state == Stable && member.instance_id.is_some() && has_writes;
+            let is_static_rejoin =
+                state == Stable && member.instance_id.is_some() && has_pending_writes;
             let may_wait = state == PreparingRebalance || is_static_rejoin;
             assert!(!member.awaits_join || may_wait, "GC-6: {group:?}");
             assert!(!member.awaits_sync || state == CompletingRebalance, "GC-7: {group:?}");
@@ -202,7 +203,7 @@ impl Checker {
     /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's response
     /// lists all members.
     fn check_join_responses(group: &Snapshot, call: &CallSummary) {
-        let received = |response: &JoinAnswer| {
+        let generation_fields = |response: &JoinAnswer| {
             let string =
                 |string: &Option<std::sync::Arc<str>>| string.as_deref().map(str::to_owned);
             (response.generation, string(&response.leader), string(&response.protocol))
@@ -211,7 +212,7 @@ impl Checker {
             call.join_responses.iter().filter(|(id, _)| *id == group.id).map(|(_, it)| it)
         {
             let expected = (group.generation, group.leader.clone(), group.protocol.clone());
-            assert_eq!(received(response), expected, "GC-10");
+            assert_eq!(generation_fields(response), expected, "GC-10");
             let received: Vec<_> =
                 response.members.iter().map(|it| it.member_id.to_string()).collect();
             let members: Vec<_> = group.members.iter().map(|it| it.id.clone()).collect();

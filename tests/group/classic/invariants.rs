@@ -68,7 +68,7 @@ proptest! {
     fn groups_do_not_affect_each_other(
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
-        let of_group = |operation: &Op, group: u8| match *operation {
+        let affects_group = |operation: &Op, group: u8| match *operation {
             Op::NextRequest(client) | Op::Retry(client) | Op::Restart(client) | Op::ChangeProtocols(client, _)
             | Op::Leave(client) | Op::InvalidRequest(client, _) => client % 2 == group,
             Op::DeleteGroup(deleted) => deleted % 2 == group,
@@ -78,7 +78,7 @@ proptest! {
         let [both, one] = [false, true].map(|is_alone| {
             let mut simulation = Simulation::new(Fault::None, usize::MAX, 1);
             for operation in &operations {
-                if of_group(operation, 0) || !is_alone && of_group(operation, 1) {
+                if affects_group(operation, 0) || !is_alone && affects_group(operation, 1) {
                     simulation.apply_op(*operation);
                     simulation.commit_all_writes();
                 }
@@ -99,19 +99,19 @@ fn injected_faults_are_detected() {
         (Fault::StaleTimer, "GC-21:"),
         (Fault::StaticMemberNeverExpires, "GC-17:"),
     ];
-    let mut found = Vec::new();
+    let mut panics = Vec::new();
     for (fault, _) in faults {
         let mut runner = TestRunner::deterministic();
         let operations = proptest::collection::vec(operation(), 200..300);
-        found.push((0..200).find_map(|_| {
+        panics.push((0..200).find_map(|_| {
             let operations = operations.new_tree(&mut runner).unwrap().current();
             let run = AssertUnwindSafe(|| _ = run(&operations, fault, usize::MAX, 1));
             let panic = catch_unwind(run).err()?;
             Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
         }));
     }
-    for ((fault, invariant), found) in faults.into_iter().zip(found) {
-        let found = found.unwrap_or_else(|| panic!("{fault:?} is not found"));
-        assert!(found.contains(invariant), "{fault:?}: {found}");
+    for ((fault, invariant), message) in faults.into_iter().zip(panics) {
+        let message = message.unwrap_or_else(|| panic!("{fault:?} is not found"));
+        assert!(message.contains(invariant), "{fault:?}: {message}");
     }
 }

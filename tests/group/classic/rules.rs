@@ -72,13 +72,13 @@ impl Host {
         self.call(|it, env| it.committed(i64::MAX, env));
     }
 
-    fn request(&mut self) -> RequestId {
+    fn next_request_id(&mut self) -> RequestId {
         self.last_request += 1;
         RequestId(self.last_request)
     }
 
     fn join(&mut self, join: &JoinGroup<'_>) -> u64 {
-        let request = self.request();
+        let request = self.next_request_id();
         self.call(|it, env| it.join(request, join, env));
         request.0
     }
@@ -194,7 +194,7 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     let mut host = Host::new(GroupConfig::default(), &[]);
     host.join(&join_request("a", &protocols));
     host.complete_write(Ok(0));
-    let request = host.request();
+    let request = host.next_request_id();
     host.call(|it, env| it.delete_groups(request, &["g", "g", "h"], env));
     assert_eq!(host.coordinator.describe("g").unwrap().state(), ClassicGroupState::Empty);
     assert_eq!(host.coordinator.list(&GroupFilter::default()).unwrap().count(), 1);
@@ -202,8 +202,8 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     host.complete_write(Ok(1));
     assert_eq!(host.coordinator.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
     let Some((_, GroupAnswer::Delete(deleted))) = host.responses.last() else { panic!("deleted") };
-    let codes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
-    assert_eq!(codes, [("g", true), ("h", false)]);
+    let outcomes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
+    assert_eq!(outcomes, [("g", true), ("h", false)]);
 }
 
 /// A member entry of a `GroupMetadata` record.
@@ -280,7 +280,7 @@ fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
         protocol: None,
         assignments: &assignments,
     };
-    let request = host.request();
+    let request = host.next_request_id();
     host.call(|it, env| it.sync(request, &sync, env));
     host.complete_write(Ok(1));
     let Some((_, GroupAnswer::Sync(Ok(response)))) = host.responses.last() else {
@@ -309,7 +309,7 @@ fn a_full_group_accepts_existing_members() {
 #[test]
 fn a_member_is_validated_by_member_id_and_instance_id() {
     use ClassicGroupError::{FencedInstance, UnknownMember};
-    for (instance, owner, is_member, expected) in [
+    for (instance, static_member_id, is_member, expected) in [
         (None, None, true, Ok(())),
         (None, None, false, Err(UnknownMember)),
         (Some("i"), Some("m"), true, Ok(())),
@@ -317,7 +317,7 @@ fn a_member_is_validated_by_member_id_and_instance_id() {
         (Some("i"), Some("other"), false, Err(FencedInstance)),
         (Some("i"), None, true, Err(UnknownMember)),
     ] {
-        assert_eq!(validate_member("m", instance, owner, is_member), expected);
+        assert_eq!(validate_member("m", instance, static_member_id, is_member), expected);
     }
 }
 
@@ -328,11 +328,11 @@ fn static_member_rejoins() -> (Host, u64) {
     let value = Some(stored_group("i", &members));
     let log = [GroupRecord::GroupMetadata { group_id: "g".into(), value }];
     let mut host = Host::new(GroupConfig::default(), &log);
-    let request = join_as(&mut host, ("", "i"), &["range", "sticky"]);
+    let request = static_join(&mut host, ("", "i"), &["range", "sticky"]);
     (host, request)
 }
 
-fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&str]) -> u64 {
+fn static_join(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&str]) -> u64 {
     let protocols = names.iter().map(|name| GroupProtocol { name, metadata: &SUBSCRIPTION });
     let protocols: Vec<_> = protocols.collect();
     host.join(&JoinGroup {
@@ -349,11 +349,11 @@ fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
     // The pending member keeps the join phase from completing.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     host.join(&join_request("pending", &protocols));
-    join_as(&mut host, ("j", "j"), &["range", "sticky"]);
-    join_as(&mut host, ("j", "j"), &["sticky"]);
+    static_join(&mut host, ("j", "j"), &["range", "sticky"]);
+    static_join(&mut host, ("j", "j"), &["sticky"]);
     host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     assert_eq!(host.error_code(request), Some(ErrorCode::CoordinatorNotAvailable));
-    let rejoin = join_as(&mut host, ("", "i"), &["range", "sticky"]);
+    let rejoin = static_join(&mut host, ("", "i"), &["range", "sticky"]);
     host.now = 10_000;
     while host.coordinator.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
         host.call(GroupCoordinator::handle_timeout);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Snapshot {
     pub(crate) id: String,
+    /// The serial number of the group. A group that is re-created gets a new one.
     pub(crate) incarnation: u64,
     pub(crate) state: ClassicGroupState,
     pub(crate) generation: i32,
@@ -17,6 +18,7 @@ pub(crate) struct Snapshot {
     pub(crate) is_in_initial_delay: bool,
     pub(crate) members: Vec<MemberSnapshot>,
     pub(crate) pending_members: Vec<(String, Option<i64>)>,
+    /// The static members, as (instance id, member id).
     pub(crate) instances: Vec<(String, String)>,
 }
 
@@ -29,6 +31,7 @@ pub(crate) struct MemberSnapshot {
     pub(crate) is_new: bool,
     pub(crate) awaits_join: bool,
     pub(crate) awaits_sync: bool,
+    /// The id of the member's `JoinGroup` or `SyncGroup` that waits for its response.
     pub(crate) awaiting_request: Option<u64>,
     pub(crate) has_pending_sync: bool,
     pub(crate) protocols: Vec<String>,

@@ -21,14 +21,14 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 pub(crate) fn check_state(
     coordinator: &mut GroupCoordinator,
     image: &ClusterImage,
-    has_writes: bool,
+    has_pending_writes: bool,
 ) {
     let inspect = coordinator.inspect();
     for group in inspect.classic() {
         classic::checker::Checker::check_state(
             &classic::snapshot::Snapshot::of(&group),
             usize::MAX,
-            has_writes,
+            has_pending_writes,
         );
     }
     for id in inspect.consumer_groups() {
@@ -39,12 +39,12 @@ pub(crate) fn check_state(
             for partition in member.assignment.owned() {
                 assert!(owned.insert(partition.partition), "GN-1: {id}: {members:?}");
             }
-            check_member(member, group.assignment_epoch, has_writes);
+            check_member(member, group.assignment_epoch, has_pending_writes);
         }
         assert!(group.assignment_epoch <= group.epoch, "GN-6: {group:?}");
         let instances: Vec<_> = members.iter().filter_map(|it| it.instance_id.as_ref()).collect();
-        let names: BTreeSet<_> = instances.iter().collect();
-        assert_eq!(names.len(), instances.len(), "GN-16: {members:?}");
+        let distinct: BTreeSet<_> = instances.iter().collect();
+        assert_eq!(distinct.len(), instances.len(), "GN-16: {members:?}");
         if members.is_empty() {
             assert_eq!(group.state, ConsumerGroupState::Empty, "GN-14: {group:?}");
             assert_eq!(group.assignment_epoch, group.epoch, "GN-14: {group:?}");
@@ -52,7 +52,7 @@ pub(crate) fn check_state(
     }
 }
 
-fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_writes: bool) {
+fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_pending_writes: bool) {
     let assignment = &member.assignment;
     let has_left_temporarily = assignment.epoch == STATIC_LEAVE_EPOCH;
     assert!(assignment.epoch <= assignment_epoch, "GN-6: {member:?}");
@@ -61,7 +61,7 @@ fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_wri
         has_left_temporarily || is_unrevoked != assignment.pending.is_empty(),
         "GN-9: {member:?}"
     );
-    assert!(has_expected_timers(member, has_writes), "GN-10, GM-13: {member:?}");
+    assert!(has_expected_timers(member, has_pending_writes), "GN-10, GM-13: {member:?}");
     for owned in assignment.owned() {
         assert!(owned.epoch <= assignment.epoch.max(0), "GN-15: {member:?}");
     }
@@ -71,9 +71,12 @@ fn check_member(member: &InspectedConsumerMember, assignment_epoch: i32, has_wri
 
 /// Whether a member has a session timeout, and a rebalance timeout if and only if it has partitions
 /// to revoke.
-pub(crate) fn has_expected_timers(member: &InspectedConsumerMember, has_writes: bool) -> bool {
+pub(crate) fn has_expected_timers(
+    member: &InspectedConsumerMember,
+    has_pending_writes: bool,
+) -> bool {
     // The session of a classic member starts when its response is sent.
-    let is_joining = member.classic.is_some() && has_writes;
+    let is_joining = member.classic.is_some() && has_pending_writes;
     let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
     // A revoking classic member may have a join timeout instead of a rebalance timeout.
     let expects_rebalance_timeout =
@@ -83,7 +86,8 @@ pub(crate) fn has_expected_timers(member: &InspectedConsumerMember, has_writes: 
             || expects_rebalance_timeout == member.rebalance.is_some())
 }
 
-/// GM-3: `ListGroups` has each group id once, with the same type as its description.
+/// GM-3: `ListGroups` has each group id once, with the type `consumer` if and only if
+/// `ConsumerGroupDescribe` finds the group.
 pub(crate) fn check_listing(coordinator: &GroupCoordinator, image: &ClusterImage) {
     let filter = GroupFilter::default();
     let mut ids = BTreeSet::new();
@@ -108,7 +112,7 @@ pub(crate) fn check_log(log: &[Record]) {
         let record = GroupRecord::decode(key, value.as_deref()).unwrap();
         let live = groups.entry(record.group_id().to_string()).or_default();
         // When the last member leaves, this record is written last.
-        let is_assigned = matches!(record, TargetMetadata { value: Some(_), .. });
+        let is_target_metadata = matches!(record, TargetMetadata { value: Some(_), .. });
         if value.is_none() {
             live.remove(key);
         } else if !matches!(record, OffsetCommit { .. }) {
@@ -116,7 +120,7 @@ pub(crate) fn check_log(log: &[Record]) {
         }
         let is_classic = live.values().any(|it| matches!(it, Classic { .. }));
         assert!(!is_classic || live.len() == 1, "GM-3: {:?}", live.values());
-        if is_assigned && !live.values().any(|it| matches!(it, Member { .. })) {
+        if is_target_metadata && !live.values().any(|it| matches!(it, Member { .. })) {
             let leftover = live.values().find(|it| matches!(it, Target { .. } | Regex { .. }));
             assert_eq!(leftover, None, "GN-14");
         }
@@ -128,8 +132,8 @@ pub(crate) fn check_group_types(groups: &BTreeMap<String, Snapshot>, policy: Mig
     let downgrades = matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade);
     for group in groups.values() {
         if let Snapshot::Consumer(_, members) = group {
-            let has_consumer = members.iter().any(|member| member.classic.is_none());
-            assert!(has_consumer || members.is_empty() || !downgrades, "GM-7: {group:?}");
+            let has_non_classic = members.iter().any(|member| member.classic.is_none());
+            assert!(has_non_classic || members.is_empty() || !downgrades, "GM-7: {group:?}");
         }
     }
 }

@@ -47,9 +47,9 @@ pub(crate) const SUBSCRIPTIONS: [(&[&str], &str); 6] = [
 
 /// The existing topics that a regex matches.
 pub(crate) fn matching_topics(regex: &str, image: &ClusterImage) -> Vec<String> {
-    let start = regex.trim_end_matches(".*");
+    let prefix = regex.trim_end_matches(".*");
     let names = image.topics().map(|topic| topic.name().to_owned());
-    names.filter(|name| !regex.is_empty() && name.starts_with(start)).collect()
+    names.filter(|name| !regex.is_empty() && name.starts_with(prefix)).collect()
 }
 
 #[derive(Clone, Debug, Default)]
@@ -118,10 +118,10 @@ impl Client {
     /// Starts to consume the pending assignment. Returns whether the consumed partitions changed.
     pub(crate) fn adopt_assignment(&mut self) -> bool {
         let Some(pending_assignment) = self.pending_assignment.take() else { return false };
-        let is_new = pending_assignment != self.consumed;
+        let has_changed = pending_assignment != self.consumed;
         self.consumed = pending_assignment;
         self.is_zombie = false;
-        is_new
+        has_changed
     }
 
     pub(crate) fn on_heartbeat_response(
@@ -146,12 +146,12 @@ impl Client {
         }
     }
 
-    /// Handles a `JoinGroup` response. `assigned_at` is the metadata image offset of the group's
-    /// last assignment; `None` if a partition was withheld.
+    /// Handles a `JoinGroup` response. `assignment_offset` is the metadata image offset of the
+    /// group's last assignment; `None` if a partition was withheld.
     pub(crate) fn on_join_response(
         &mut self,
         response: JoinAnswer,
-        assigned_at: Option<i64>,
+        assignment_offset: Option<i64>,
         image: &ClusterImage,
     ) {
         match response.result {
@@ -162,14 +162,14 @@ impl Client {
                 let is_leader = response.leader == response.member_id;
                 // Unlike the Java client, this client notices metadata changes that happened while
                 // it was down. The docs of `group` describe that limitation.
-                let now = image.offset();
-                let assigned =
-                    if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
-                self.leader_image_offset = is_leader.then_some(assigned);
-                let others = response.members.into_iter();
-                let others = others.map(|member| (member.member_id.to_string(), member.metadata));
+                let latest = image.offset();
+                let image_offset =
+                    if response.skip_assignment { assignment_offset.unwrap_or(-1) } else { latest };
+                self.leader_image_offset = is_leader.then_some(image_offset);
+                let members = response.members.into_iter();
+                let members = members.map(|member| (member.member_id.to_string(), member.metadata));
                 let assigns = is_leader && !response.skip_assignment;
-                self.phase = Phase::Joined(assigns.then(|| others.collect()));
+                self.phase = Phase::Joined(assigns.then(|| members.collect()));
             }
             Err(ClassicGroupError::MemberIdRequired) => {
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();

@@ -20,10 +20,10 @@ fn decode_corrupted(bytes: &[u8], byte: u8) {
         changed[index] = byte;
         for bytes in [&bytes[..index], &changed] {
             let allocated = allocation_counter::measure(|| {
-                let sent = Subscription::decode(bytes)
+                let subscribed = Subscription::decode(bytes)
                     .map_or(0, |it| it.topics.iter().count() + count(it.owned));
-                let received = Assignment::decode(bytes).map_or(0, |it| count(it.partitions));
-                assert!(sent.max(received) <= bytes.len(), "GM-15: {bytes:?}");
+                let assigned = Assignment::decode(bytes).map_or(0, |it| count(it.partitions));
+                assert!(subscribed.max(assigned) <= bytes.len(), "GM-15: {bytes:?}");
             });
             assert_eq!(allocated.bytes_total, 0, "GM-15: {bytes:?}");
         }
@@ -56,12 +56,12 @@ proptest! {
             rack_id: rack_id.as_deref().filter(|_| version >= 3).map(Text::from),
         };
         let assignment = Assignment { version, partitions, user_data };
-        let (mut sent, mut received) = (Vec::new(), Vec::new());
-        subscription.encode(&mut sent).unwrap();
-        assignment.encode(&mut received).unwrap();
-        assert_eq!(Subscription::decode(&sent), Ok(subscription), "GM-15");
-        assert_eq!(Assignment::decode(&received), Ok(assignment), "GM-15");
-        decode_corrupted(&sent, corrupt_byte);
-        decode_corrupted(&received, corrupt_byte);
+        let (mut subscription_bytes, mut assignment_bytes) = (Vec::new(), Vec::new());
+        subscription.encode(&mut subscription_bytes).unwrap();
+        assignment.encode(&mut assignment_bytes).unwrap();
+        assert_eq!(Subscription::decode(&subscription_bytes), Ok(subscription), "GM-15");
+        assert_eq!(Assignment::decode(&assignment_bytes), Ok(assignment), "GM-15");
+        decode_corrupted(&subscription_bytes, corrupt_byte);
+        decode_corrupted(&assignment_bytes, corrupt_byte);
     }
 }

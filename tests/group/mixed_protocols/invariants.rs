@@ -17,10 +17,10 @@ fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
         30 => client.clone().prop_map(Op::NextRequest),
         4 => client.clone().prop_map(Op::Heartbeat),
         3 => client.clone().prop_map(Op::LoseResponse),
-        3 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
+        3 => (client.clone(), any::<u8>()).prop_map(|(client, protocol)| Op::Restart(client, protocol)),
         2 => client.clone().prop_map(Op::Leave),
-        3 => any::<(u8, u8, u64)>().prop_map(|(group, to, faults)| Op::RollingRestart(group, to, faults)),
-        2 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Subscribe(client, to)),
+        3 => any::<(u8, u8, u64)>().prop_map(|(group, protocol, faults)| Op::RollingRestart(group, protocol, faults)),
+        2 => (client.clone(), any::<u8>()).prop_map(|(client, subscription)| Op::Subscribe(client, subscription)),
         6 => (client.clone(), any::<bool>()).prop_map(|(client, is_transactional)| Op::CommitOffset(client, is_transactional)),
         2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
         8 => (0_u16..1_500).prop_map(Op::AdvanceClock),
@@ -48,7 +48,7 @@ fn small_group_operation() -> impl Strategy<Value = Op> {
     prop_oneof![
         24 => client().prop_map(Op::NextRequestAndFlush),
         12 => client().prop_map(Op::NextRequest),
-        5 => (client(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
+        5 => (client(), any::<u8>()).prop_map(|(client, protocol)| Op::Restart(client, protocol)),
         3 => client().prop_map(Op::Leave),
         1 => client().prop_map(Op::LoseResponse),
         3 => (100_u16..700).prop_map(Op::AdvanceClock),
@@ -158,9 +158,9 @@ proptest! {
         rebalance_protocol in any::<[u8; 3]>(),
     ) {
         // The first client owns all partitions when the others join.
-        let restarts = SMALL_GROUP_CLIENTS.into_iter().zip(rebalance_protocol).map(|(client, to)| Op::Restart(client, to));
-        let first = [Op::NextRequestAndFlush(1), Op::AdvanceClock(500), Op::NextRequestAndFlush(1), Op::NextRequestAndFlush(1)];
-        operations.splice(..0, restarts.chain(first));
+        let restarts = SMALL_GROUP_CLIENTS.into_iter().zip(rebalance_protocol).map(|(client, protocol)| Op::Restart(client, protocol));
+        let first_join = [Op::NextRequestAndFlush(1), Op::AdvanceClock(500), Op::NextRequestAndFlush(1), Op::NextRequestAndFlush(1)];
+        operations.splice(..0, restarts.chain(first_join));
         let mut simulation = Simulation::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
         simulation.leave_permanently(0);
         simulation.leave_permanently(4);

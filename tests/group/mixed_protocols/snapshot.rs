@@ -70,7 +70,7 @@ impl Snapshot {
     }
 
     /// Whether this member of a consumer group has to revoke this partition.
-    pub(crate) fn revokes(&self, member_id: &str, partition: &TopicIdPartition) -> bool {
+    pub(crate) fn must_revoke(&self, member_id: &str, partition: &TopicIdPartition) -> bool {
         let Self::Consumer(_, members) = self else { return false };
         let member = members.iter().filter(|it| &*it.member_id == member_id);
         member.flat_map(|it| it.assignment.pending.iter()).any(|it| it.partition == *partition)
@@ -179,28 +179,26 @@ pub(crate) fn compare(
     }
 }
 
-/// Returns `log` without the records that `selector` picks for compaction. A record is removable if
-/// a later record has the same key or, with `drops_tombstones`, if it is a tombstone and the only
-/// remaining record of its key. Kafka keeps tombstones for a day.
-pub(crate) fn compacted(log: &[Record], mut selector: u64, drops_tombstones: bool) -> Vec<&Record> {
-    let mut next = || {
-        selector = selector
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        selector >> 62
+/// Returns `log` without some removable records, picked at random by `seed`. A record is removable
+/// if a later record has the same key or, with `drops_tombstones`, if it is a tombstone and the
+/// only remaining record of its key. Kafka keeps tombstones for a day.
+pub(crate) fn compacted(log: &[Record], mut seed: u64, drops_tombstones: bool) -> Vec<&Record> {
+    let mut random_below_4 = || {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        seed >> 62
     };
     let mut last: BTreeMap<&[u8], usize> = BTreeMap::new();
     for (index, (key, _)) in log.iter().enumerate() {
         last.insert(key, index);
     }
     let mut kept: Vec<(usize, &Record)> = log.iter().enumerate().collect();
-    kept.retain(|(index, (key, _))| last[&**key] == *index || next() == 0);
+    kept.retain(|(index, (key, _))| last[&**key] == *index || random_below_4() == 0);
     let mut counts: BTreeMap<&[u8], usize> = BTreeMap::new();
     for (_, (key, _)) in &kept {
         *counts.entry(key).or_default() += 1;
     }
     kept.retain(|(_, (key, value))| {
-        !drops_tombstones || value.is_some() || counts[&**key] > 1 || next() > 1
+        !drops_tombstones || value.is_some() || counts[&**key] > 1 || random_below_4() > 1
     });
     kept.into_iter().map(|(_, record)| record).collect()
 }

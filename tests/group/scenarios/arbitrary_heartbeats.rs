@@ -94,18 +94,18 @@ fn send(host: &mut Host, step: &Step) {
     } else if response.is_err() {
         assert_eq!((after, host.log.len()), (before, records), "GN-5");
     } else {
-        let end = now(host).saturating_add(SESSION_TIMEOUT_MS.into());
+        let deadline = now(host).saturating_add(SESSION_TIMEOUT_MS.into());
         for member in &after {
             let is_renewed =
                 heartbeat.member_epoch >= 0 && *member.member_id == *heartbeat.member_id;
             let previous = before.iter().find(|it| it.member_id == member.member_id);
-            let expected = if is_renewed { Some(end) } else { previous.unwrap().session };
+            let expected = if is_renewed { Some(deadline) } else { previous.unwrap().session };
             assert_eq!(member.session, expected, "GN-10, GN-11: {member:?}");
         }
     }
 }
 
-fn check(host: &mut Host, log_replay: &mut GroupCoordinator) {
+fn check(host: &mut Host, replayed: &mut GroupCoordinator) {
     let live = members(&mut host.coordinator);
     let (now, mut owned, mut instances) = (now(host), BTreeSet::new(), BTreeSet::new());
     for member in &live {
@@ -120,18 +120,18 @@ fn check(host: &mut Host, log_replay: &mut GroupCoordinator) {
         }
     }
     for (key, value) in host.log.drain(..) {
-        log_replay.replay(&key, value.as_deref()).unwrap();
+        replayed.replay(&key, value.as_deref()).unwrap();
     }
-    assert_eq!(without_timers(live), members(log_replay), "GN-3");
+    assert_eq!(without_timers(live), members(replayed), "GN-3");
 }
 
 proptest! {
     #[test]
     fn the_invariants_hold_for_any_heartbeats(steps in vec(step(), 1..60)) {
-        let (mut host, mut log_replay) = (host(), GroupCoordinator::new(GroupConfig::default()));
+        let (mut host, mut replayed) = (host(), GroupCoordinator::new(GroupConfig::default()));
         for step in &steps {
             send(&mut host, step);
-            check(&mut host, &mut log_replay);
+            check(&mut host, &mut replayed);
             let mut surviving_members = members(&mut host.coordinator);
             host.advance(step.pause_ms);
             let now = Some(now(&mut host));
@@ -143,7 +143,7 @@ proptest! {
                 members.into_iter().map(|it| (it.member_id, it.session)).collect()
             };
             prop_assert_eq!(sessions(members(&mut host.coordinator)), sessions(surviving_members), "GN-10");
-            check(&mut host, &mut log_replay);
+            check(&mut host, &mut replayed);
         }
     }
 }

@@ -33,7 +33,7 @@ fn more_offsets_than_a_batch_holds_are_deleted_by_one_request() {
     let partitions: Vec<_> = (0..500).map(|partition| ("a", partition)).collect();
     host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &partitions, env));
     host.reload();
-    assert_eq!(host.fetch(GROUP, None), Ok(vec![500]));
+    assert_eq!(host.fetch_offsets(GROUP, None), Ok(vec![500]));
 }
 
 #[test]

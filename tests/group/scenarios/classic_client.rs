@@ -53,8 +53,8 @@ impl Client {
     /// Sends a `JoinGroup`, and handles its response if that is immediate. Returns all responses.
     pub(super) fn join(&mut self, host: &mut Host) -> Vec<GroupAnswer> {
         let responses = host.call(|groups, env| self.send_join(groups, env));
-        let is_alone = responses.len() == 1;
-        self.receive(&responses, |_| is_alone);
+        let is_only_response = responses.len() == 1;
+        self.receive(&responses, |_| is_only_response);
         self.handle_join_responses(&responses);
         responses
     }

@@ -33,8 +33,8 @@ fn host_after(actions: Vec<(usize, u8)>) -> Host {
 }
 
 proptest! {
-    /// GO-13: a fetch sees only replicated state. The error names the member's epoch, and differs
-    /// between the protocols.
+    /// GO-13: `OffsetFetch` sees only replicated state. The error names the member's epoch, and
+    /// differs between the protocols.
     #[test]
     fn a_fetch_is_validated_against_the_committed_member(
         replicated in vec((0..MEMBERS.len(), 0_u8..6), 0..12),
@@ -44,7 +44,7 @@ proptest! {
         let members = host.coordinator.inspect().consumer_members(GROUP);
         let ids = members.iter().map(|member| &*member.member_id).chain(MEMBERS);
         let fetch = |host: &mut Host| -> Vec<_> {
-            ids.clone().map(|id| host.fetch(GROUP, Some((id, 1_000)))).collect()
+            ids.clone().map(|id| host.fetch_offsets(GROUP, Some((id, 1_000)))).collect()
         };
         let before = fetch(&mut host);
         host.advances_high_watermark = false;
@@ -79,7 +79,7 @@ proptest! {
     /// the `group` benchmark measures the time.
     #[test]
     fn a_commit_or_fetch_allocates_the_same_with_other_groups(others in vec(0..20, 1..30), own_partitions in 1..20) {
-        let bytes = |others: &[i32]| {
+        let allocated_bytes = |others: &[i32]| {
             let mut host = Host::new(GroupConfig::default());
             for (group, &partitions) in others.iter().enumerate() {
                 host.call(commit(&group.to_string(), 0..partitions));
@@ -88,25 +88,25 @@ proptest! {
             host.log.clear();
             let requests = || {
                 host.call(commit(GROUP, 0..own_partitions));
-                host.fetch(GROUP, None).unwrap();
+                host.fetch_offsets(GROUP, None).unwrap();
             };
             allocation_counter::measure(requests).bytes_total
         };
-        prop_assert_eq!(bytes(&others), bytes(&[]));
+        prop_assert_eq!(allocated_bytes(&others), allocated_bytes(&[]));
     }
 }
 
 #[test]
 fn a_fetch_during_a_rebalance_does_not_copy_the_group() {
-    let bytes = |members: usize| {
+    let allocated_bytes = |members: usize| {
         let mut host = Host::new(GroupConfig::default());
         for member in 0..members {
             host.consumer_heartbeat(&join_heartbeat(&member.to_string(), &["a"]));
         }
         host.advances_high_watermark = false;
         host.consumer_heartbeat(&join_heartbeat("new", &["b"]));
-        let fetch = || assert_eq!(host.fetch(GROUP, Some(("0", 2))), Ok(Vec::new()));
+        let fetch = || assert_eq!(host.fetch_offsets(GROUP, Some(("0", 2))), Ok(Vec::new()));
         allocation_counter::measure(fetch).bytes_total
     };
-    assert_eq!(bytes(100), bytes(5));
+    assert_eq!(allocated_bytes(100), allocated_bytes(5));
 }

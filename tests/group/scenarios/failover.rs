@@ -18,18 +18,21 @@ fn nothing_is_served_until_the_loaded_log_is_committed() {
     host.call(|it, env| it.loaded_at(end, 1, env));
     for high_watermark in [1, end - 1] {
         host.call(|it, env| it.committed(high_watermark, env));
-        assert_eq!(host.fetch(GROUP, None).map_err(|error| error.code()), Err(LOAD_IN_PROGRESS));
+        assert_eq!(
+            host.fetch_offsets(GROUP, None).map_err(|error| error.code()),
+            Err(LOAD_IN_PROGRESS)
+        );
         assert_eq!(host.join_consumer(GROUP, "m", &["a"]), LOAD_IN_PROGRESS);
         host.advance(10 * SESSION_TIMEOUT_MS);
     }
     host.coordinator.replay(&host.log[0].0, None).unwrap();
     host.call(|it, env| it.committed(end, env));
-    assert_eq!(host.fetch(GROUP, None), Ok(vec![0]), "a record after the load is ignored");
+    assert_eq!(host.fetch_offsets(GROUP, None), Ok(vec![0]), "a record after the load is ignored");
     assert_eq!((host.group().members.len(), host.writes), (1, writes), "no session has expired");
 
     host.replay(GroupConfig::default());
     host.call(|it, env| it.loaded_at(end, end, env));
-    assert_eq!(host.fetch(GROUP, None), Ok(vec![0]));
+    assert_eq!(host.fetch_offsets(GROUP, None), Ok(vec![0]));
 }
 
 #[test]
@@ -47,7 +50,7 @@ fn host_with_offset() -> Host {
     let mut host = Host::new(GroupConfig::default());
     let topic_id = host.create_topic("t", 2);
     host.commit_offsets(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }]);
-    assert_eq!(host.fetch(GROUP, None), Ok(vec![0]));
+    assert_eq!(host.fetch_offsets(GROUP, None), Ok(vec![0]));
     host
 }
 
@@ -66,10 +69,16 @@ fn offsets_of_a_deleted_topic_are_hidden_and_a_failed_deletion_is_retried() {
     let mut host = host_with_offset();
     host.writes_until_failure = 0;
     host.create_topic("t", 2);
-    assert_eq!((host.coordinator.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![])));
+    assert_eq!(
+        (host.coordinator.stats().offsets, host.fetch_offsets(GROUP, None)),
+        (1, Ok(vec![]))
+    );
     host.advance(600_000);
     host.writes_until_failure = usize::MAX;
     host.commit_offsets(GROUP, None, &[offset("t", 1)]);
     host.advance(600_000);
-    assert_eq!((host.coordinator.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![1])));
+    assert_eq!(
+        (host.coordinator.stats().offsets, host.fetch_offsets(GROUP, None)),
+        (1, Ok(vec![1]))
+    );
 }

@@ -186,7 +186,7 @@ impl Host {
 
     /// Fetches all offsets of a group that are below the high watermark, optionally with a member
     /// id and epoch. Returns their partitions.
-    pub(super) fn fetch(
+    pub(super) fn fetch_offsets(
         &mut self,
         group_id: &str,
         member: Option<(&str, i32)>,
@@ -203,7 +203,7 @@ impl Host {
     }
 
     /// The id of a static member, and its generation or epoch.
-    fn classic_member(&mut self, instance_id: &str) -> Option<(String, i32)> {
+    fn static_member(&mut self, instance_id: &str) -> Option<(String, i32)> {
         let inspect = self.coordinator.inspect();
         if let Some(group) = inspect.classic().next() {
             let member = group.members.iter().find(|it| it.instance_id == Some(instance_id))?;
@@ -217,7 +217,7 @@ impl Host {
     /// A static member of the classic protocol joins, with its member id if it has one.
     pub(super) fn join(&mut self, instance_id: &str, topics: &[&str], owned: Partitions<'_>) {
         let metadata = subscription(topics, owned);
-        let (member_id, _) = self.classic_member(instance_id).unwrap_or_default();
+        let (member_id, _) = self.static_member(instance_id).unwrap_or_default();
         let join = JoinGroup {
             version: 9,
             group_id: GROUP,
@@ -235,7 +235,7 @@ impl Host {
 
     /// Sends a static member's `SyncGroup`. As the leader, it assigns these partitions to itself.
     pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
-        let (member_id, generation) = self.classic_member(instance_id).unwrap();
+        let (member_id, generation) = self.static_member(instance_id).unwrap();
         let member_id = &*member_id;
         let sync = SyncGroup {
             group_id: GROUP,

@@ -14,7 +14,8 @@ fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
         host.consumer_heartbeat(&join_request);
         host.reload();
         let same = ConsumerHeartbeat { member_epoch: 2, topics: None, owned: None, ..join_request };
-        let mut records = |heartbeat| {
+        // The number of records that a heartbeat writes; `None` if it is rejected.
+        let mut written = |heartbeat| {
             let before = host.log.len();
             let is_accepted = matches!(
                 *host.consumer_heartbeat(&heartbeat),
@@ -22,12 +23,12 @@ fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
             );
             is_accepted.then_some(host.log.len() - before)
         };
-        assert_eq!([records(same), records(same)], [Some(0); 2]);
-        assert_eq!(records(ConsumerHeartbeat { group_id: &other, ..same }), None);
-        assert_eq!(records(ConsumerHeartbeat { member_id: &other, ..same }), None);
-        assert_eq!(records(ConsumerHeartbeat { client_id: &other, ..same }), Some(1));
-        assert_eq!(records(same), Some(1));
-        assert_eq!(records(ConsumerHeartbeat { client_host: &other, ..same }), Some(1));
+        assert_eq!([written(same), written(same)], [Some(0); 2]);
+        assert_eq!(written(ConsumerHeartbeat { group_id: &other, ..same }), None);
+        assert_eq!(written(ConsumerHeartbeat { member_id: &other, ..same }), None);
+        assert_eq!(written(ConsumerHeartbeat { client_id: &other, ..same }), Some(1));
+        assert_eq!(written(same), Some(1));
+        assert_eq!(written(ConsumerHeartbeat { client_host: &other, ..same }), Some(1));
     }
 }
 
@@ -41,6 +42,6 @@ fn a_group_that_replaces_a_deleted_one_has_its_own_offsets() {
     for (group_id, partition) in [("new", 2), ("old", 3), ("old", 4), ("new", 5)] {
         host.call(commit(group_id, [partition]));
     }
-    assert_eq!(host.fetch("old", None), Ok(vec![3, 4]));
-    assert_eq!(host.fetch("new", None), Ok(vec![2, 5]));
+    assert_eq!(host.fetch_offsets("old", None), Ok(vec![3, 4]));
+    assert_eq!(host.fetch_offsets("new", None), Ok(vec![2, 5]));
 }

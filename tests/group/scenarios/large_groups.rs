@@ -51,20 +51,20 @@ fn an_assignment_that_exceeds_a_batch_is_split() {
 
 #[test]
 fn a_split_assignment_recovers_from_a_failure_after_any_batch() {
-    let mut complete = group_with_many_partitions();
-    let before = complete.writes;
-    complete.join_consumer(GROUP, "00", TOPICS);
-    let batches = complete.writes - before;
+    let mut without_failure = group_with_many_partitions();
+    let before = without_failure.writes;
+    without_failure.join_consumer(GROUP, "00", TOPICS);
+    let batches = without_failure.writes - before;
     assert!(batches > 3, "{batches} batches");
     for successful_writes in 0..batches {
         let mut host = group_with_many_partitions();
         host.writes_until_failure = successful_writes;
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::CoordinatorNotAvailable);
         host.writes_until_failure = usize::MAX;
-        let live = host.group();
+        let before_reload = host.group();
         count_target_partitions(&mut host);
         host.reload();
-        assert_eq!(host.group(), live, "after {successful_writes} batches");
+        assert_eq!(host.group(), before_reload, "after {successful_writes} batches");
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::None);
         assert_eq!(count_target_partitions(&mut host), 2_002);
         assert!(host.group().members.iter().all(|member| member.target.len() >= 95));
@@ -134,7 +134,7 @@ fn the_topics_of_many_regular_expressions_are_split() {
     host.create_topic("regex-9-49", 3);
     let resolved: Vec<_> =
         regexes.iter().zip(&topics).map(|(it, names)| (&**it, &**names)).collect();
-    host.resolve(GROUP, &resolved);
+    host.resolve_regexes(GROUP, &resolved);
     host.join_with_regex(GROUP, "regex-9", "regex-9");
     assert_eq!(count_target_partitions(&mut host), 3);
 }
@@ -144,8 +144,8 @@ fn a_failed_resolution_is_retried_after_ten_seconds() {
     let topics = names("t", 1_000);
     let failures: [&dyn Fn(&mut Host); 3] = [
         &|host| _ = host.call(|it, env| it.resolved(GROUP, None, env)),
-        &|host| host.resolve(GROUP, &[]),
-        &|host| host.resolve(GROUP, &[("t.*", &as_strs(&topics))]),
+        &|host| host.resolve_regexes(GROUP, &[]),
+        &|host| host.resolve_regexes(GROUP, &[("t.*", &as_strs(&topics))]),
     ];
     for fail in failures {
         let mut host = host();
@@ -174,7 +174,7 @@ fn an_oversized_regex_resolution_neither_blocks_nor_rebalances_the_others() {
     join_all(&mut host);
     let mut epochs = Vec::new();
     for _ in 0..3 {
-        host.resolve(GROUP, &resolved);
+        host.resolve_regexes(GROUP, &resolved);
         host.advance(10_001);
         join_all(&mut host);
         assert_eq!(count_target_partitions(&mut host), 4);
@@ -208,8 +208,8 @@ fn rejoin(host: &mut Host, clients: &mut [Client]) {
 }
 
 /// Sends the leader's `SyncGroup`, with the same assignment for every member.
-fn assign(host: &mut Host, clients: &[Client], each: Partitions<'_>) -> Result<(), ErrorCode> {
-    let assignments: Vec<_> = clients.iter().map(|client| (client, each)).collect();
+fn assign(host: &mut Host, clients: &[Client], assigned: Partitions<'_>) -> Result<(), ErrorCode> {
+    let assignments: Vec<_> = clients.iter().map(|client| (client, assigned)).collect();
     clients[0].sync(host, &assignments).map(drop).map_err(|error| error.code())
 }
 
@@ -300,14 +300,14 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
         host.writes_until_failure = successful_writes;
         let has_left = leave(&mut host, &ids);
         host.writes_until_failure = usize::MAX;
-        let live = host.group();
+        let before_reload = host.group();
         host.reload();
-        assert_eq!(host.group(), live, "after {successful_writes} batches");
+        assert_eq!(host.group(), before_reload, "after {successful_writes} batches");
         host.join("classic", &["a"], &[]);
         assert_eq!(count_target_partitions(&mut host), 2);
         if has_left {
             assert!(
-                successful_writes > 2 && live.members.len() == 1,
+                successful_writes > 2 && before_reload.members.len() == 1,
                 "{successful_writes} batches"
             );
             break;
@@ -329,7 +329,7 @@ fn a_regex_beyond_the_memory_limit_neither_blocks_nor_rebalances_the_others() {
             assert_eq!(count_target_partitions(&mut host), 4);
             epochs.push(host.group().epoch);
         }
-        host.resolve(GROUP, &resolved);
+        host.resolve_regexes(GROUP, &resolved);
         assert!(host.coordinator.stats().bytes < 100_000);
         host.advance(10_001);
     }

@@ -148,7 +148,7 @@ fn existing_groups_cannot_grow_beyond_the_memory_reserve() {
         host.join_classic("classic", Some("i"), &vec![0; 100_000].into()),
         GROUP_MAX_SIZE_REACHED
     );
-    host.resolve("regex", &[("t.*", &as_strs(&topics))]);
+    host.resolve_regexes("regex", &[("t.*", &as_strs(&topics))]);
     let metadata = "m".repeat(4_000);
     let long = [OffsetToCommit { metadata: &metadata, ..offset("a", 0) }];
     let mut codes = (0..50).map(|group| host.commit_offsets(&group.to_string(), None, &long));
@@ -183,21 +183,21 @@ fn a_group_whose_topics_exceed_the_memory_limit_keeps_its_assignment_until_memor
 #[test]
 fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() {
     let topics = names("t", 1_000);
-    for (are_different, assigned) in [(false, 1_000), (true, 0)] {
+    for (has_distinct_topics, assigned) in [(false, 1_000), (true, 0)] {
         let mut host = Host::new(GroupConfig::default().with_bytes_max(1_200_000));
         for topic in &topics {
             host.create_topic(topic, 1);
         }
         let expression = Some(TopicExpression { text: "t.*", compiles: true });
         let join = |host: &mut Host, id: &str| {
-            let topics = [if are_different { id } else { "missing" }];
+            let topics = [if has_distinct_topics { id } else { "missing" }];
             let join = ConsumerHeartbeat { expression, ..join_heartbeat(id, &topics) };
             assert_eq!(error_code(&host.consumer_heartbeat(&join)), NO_ERROR);
         };
         for id in names("m", 250) {
             join(&mut host, &id);
         }
-        host.resolve(GROUP, &[("t.*", &as_strs(&topics))]);
+        host.resolve_regexes(GROUP, &[("t.*", &as_strs(&topics))]);
         join(&mut host, "m-0");
         let members = host.group().members;
         assert_eq!(members.iter().map(|it| it.target.len()).sum::<usize>(), assigned);
@@ -222,7 +222,7 @@ fn a_full_coordinator_reassigns_a_group_whose_temporary_topic_lists_are_small() 
     for id in names("m", 10) {
         heartbeat(&mut host, &id, 0);
     }
-    host.resolve(GROUP, &[("t.*", &as_strs(&topics))]);
+    host.resolve_regexes(GROUP, &[("t.*", &as_strs(&topics))]);
     heartbeat(&mut host, "m-0", 0);
 
     // New groups use the memory up to the limit, and longer offset metadata uses the reserve.

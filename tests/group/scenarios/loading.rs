@@ -81,8 +81,8 @@ fn a_partition_that_seems_to_have_two_owners_during_a_load_ends_with_one() {
     host.reload();
     host.consumer_heartbeat(&request("n", &["a"]));
     let members = host.group().members;
-    let owned: Vec<_> = members.iter().map(|it| (it.target.len(), it.assignment.len())).collect();
-    assert_eq!(owned, [(1, 1), (1, 0), (0, 1)]);
+    let sizes: Vec<_> = members.iter().map(|it| (it.target.len(), it.assignment.len())).collect();
+    assert_eq!(sizes, [(1, 1), (1, 0), (0, 1)]);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn records_that_come_after_the_load_are_ignored() {
         host.coordinator.replay_staged(7, key, value.as_deref()).unwrap();
     }
     host.coordinator.replay_end(7, true);
-    assert_eq!((host.group_count(), host.fetch("other", None)), (0, Ok(Vec::new())));
+    assert_eq!((host.group_count(), host.fetch_offsets("other", None)), (0, Ok(Vec::new())));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_group_deleted_after_a_rejected_write_stays_deleted_after_a_load() {
             host.log.pop();
         }
         assert_eq!(host.reload(), 0);
-        assert_eq!((host.group_count(), host.fetch(GROUP, None)), (0, Ok(Vec::new())));
+        assert_eq!((host.group_count(), host.fetch_offsets(GROUP, None)), (0, Ok(Vec::new())));
     }
 }
 
@@ -179,7 +179,7 @@ fn offsets_of_a_streams_group_do_not_expire_while_streams_groups_are_disabled() 
     host.reload();
     host.advance(8 * 24 * 3_600_000);
     assert_eq!(host.coordinator.stats().offsets, 1);
-    assert_eq!(host.fetch("streams", None), Ok(vec![0]));
+    assert_eq!(host.fetch_offsets("streams", None), Ok(vec![0]));
 }
 
 /// Replaces bytes in all values of the log.

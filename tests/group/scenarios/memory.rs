@@ -14,8 +14,8 @@ fn measure(populate: impl FnOnce(&mut Host)) -> (u64, u64) {
     let mut host = Host::new(GroupConfig::default());
     populate(&mut host);
     let estimate = host.coordinator.stats().bytes;
-    let groups = host.coordinator;
-    let freed = allocation_counter::measure(|| drop(groups));
+    let coordinator = host.coordinator;
+    let freed = allocation_counter::measure(|| drop(coordinator));
     (
         estimate,
         freed.bytes_current.unsigned_abs()
@@ -98,7 +98,7 @@ fn consumer_groups_take_no_more_than_the_estimate() {
     assert_estimate("regular expressions", |host, index| {
         let regex = format!("{index}.*");
         host.join_with_regex(GROUP, &index.to_string(), &regex);
-        host.resolve(GROUP, &[(&regex, &as_strs(&names(&regex, 10)))]);
+        host.resolve_regexes(GROUP, &[(&regex, &as_strs(&names(&regex, 10)))]);
     });
     assert_estimate("members whose leaving is not committed", |host, index| {
         host.advances_high_watermark = false;
@@ -121,7 +121,7 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
         host.writes_until_failure = if writes_fail { 0 } else { usize::MAX };
         host.join_consumer(GROUP, "m", &["a", "b"]);
         host.join_with_regex(GROUP, "n", "a.*");
-        host.resolve(GROUP, &[("a.*", &["a"])]);
+        host.resolve_regexes(GROUP, &[("a.*", &["a"])]);
         host.call(|it, env| it.delete_groups(REQUEST, &["offsets"], env));
         host.writes_until_failure = usize::MAX;
         host.advance(20 * SESSION_TIMEOUT_MS);

@@ -18,7 +18,7 @@ fn clients() -> [Client; 2] {
 
 #[test]
 fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
-    for is_loaded in [false, true] {
+    for reloads in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut range_and_sticky, mut sticky_only] = clients();
         host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
@@ -29,7 +29,7 @@ fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
             member_epoch: -1,
             ..join_heartbeat("m", &["a"])
         });
-        if is_loaded {
+        if reloads {
             host.reload();
         }
         assert_eq!(range_and_sticky.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
@@ -43,7 +43,7 @@ fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
 
 #[test]
 fn a_sync_that_races_with_an_upgrade_may_name_the_selected_protocol() {
-    for is_loaded in [false, true] {
+    for reloads in [false, true] {
         let mut host = Host::new(GroupConfig::default());
         let [mut range_and_sticky, mut sticky_only] = clients();
         form_stable_group(
@@ -55,7 +55,7 @@ fn a_sync_that_races_with_an_upgrade_may_name_the_selected_protocol() {
             instance_id: Some("j"),
             ..join_heartbeat("m", &["a"])
         });
-        if is_loaded {
+        if reloads {
             host.reload();
         }
         assert_eq!(range_and_sticky.protocol.as_deref(), Some("sticky"));

@@ -46,9 +46,9 @@ fn group_after_the_change(topics: &[&str]) -> Host {
 
 #[test]
 fn the_partitions_of_a_member_whose_regex_matches_nothing_go_to_the_others() {
-    for is_loaded in [false, true] {
+    for is_reloaded in [false, true] {
         let mut host = group_after_the_change(&[]);
-        if is_loaded {
+        if is_reloaded {
             host.reload();
         }
         resolve(&mut host);

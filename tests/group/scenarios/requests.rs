@@ -91,7 +91,7 @@ impl Host {
         }))
     }
 
-    pub(super) fn resolve(&mut self, group_id: &str, topics: &[(&str, &[&str])]) {
+    pub(super) fn resolve_regexes(&mut self, group_id: &str, topics: &[(&str, &[&str])]) {
         let started = Timestamp::from_millis(0);
         let resolved = ResolvedExpressions { image_offset: 1, started, topics };
         self.call(|it, env| it.resolved(group_id, Some(&resolved), env));

@@ -72,9 +72,9 @@ fn a_static_member_with_a_fenced_epoch_can_rejoin() {
 #[test]
 fn a_static_member_that_restarts_with_other_topics_starts_a_rebalance() {
     for topics in [&["a", "b"][..], &["b"], &[]] {
-        for (restarted_instance, is_loaded) in [("i", false), ("j", false), ("j", true)] {
+        for (restarted_instance, is_reloaded) in [("i", false), ("j", false), ("j", true)] {
             let (mut host, leader, follower) = classic_group();
-            if is_loaded {
+            if is_reloaded {
                 host.reload();
             }
             assert_eq!(Client::new(restarted_instance, topics).join(&mut host), []);

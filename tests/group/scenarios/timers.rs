@@ -58,7 +58,7 @@ fn a_member_that_rejoins_survives_the_late_replication_of_its_removal() {
 }
 
 #[test]
-fn a_member_whose_join_was_ended_by_a_failed_upgrade_still_expires() {
+fn a_member_whose_join_got_its_response_from_a_failed_upgrade_still_expires() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
     host.join("j", &["a"], &[]);
@@ -183,10 +183,10 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
         let mut host = mixed_group(PLACEHOLDER_TIMEOUT_MS);
         host.sync("i", &[]);
         for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
-            if let Some(at) =
+            if let Some(position) =
                 value.windows(4).position(|it| it == PLACEHOLDER_TIMEOUT_MS.to_be_bytes())
             {
-                value[at..at + 4].fill(0);
+                value[position..position + 4].fill(0);
             }
         }
         host.reload();

@@ -66,8 +66,8 @@ fn a_member_that_revokes_parts_of_several_topics_keeps_the_rest() {
 
 #[test]
 fn an_upgrade_assigns_unowned_partitions_despite_unsubscribed_or_missing_ones() {
-    let others: [Partitions<'_>; 2] = [&[("b", &[0, 1])], &[("a", &[0, 7])]];
-    for partitions in others {
+    let assignments: [Partitions<'_>; 2] = [&[("b", &[0, 1])], &[("a", &[0, 7])]];
+    for partitions in assignments {
         let mut host = stable_classic_group("i", &["a"], partitions);
         host.consumer_heartbeat(&ConsumerHeartbeat {
             instance_id: Some("i"),

@@ -199,7 +199,7 @@ fn a_target_assignment_that_exceeds_a_batch_is_split_and_any_prefix_of_it_loads(
     host.stabilize(&mut threads);
     host.heartbeat(&minimal_heartbeat(&threads.remove(0).id, -1)).unwrap();
     let start = host.log.len();
-    threads[0].report(|request| host.heartbeat(request)).unwrap();
+    threads[0].with_heartbeat(|request| host.heartbeat(request)).unwrap();
     assert!(host.log.len() >= start + 2);
 
     for end in start..=host.log.len() {

@@ -53,7 +53,8 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
         for round in 0..4 * threads.len() {
             let count = threads.len();
             let thread = &mut threads[round % count];
-            let mut repeated = (0..3).map(|_| thread.report(|request| host.heartbeat(request)));
+            let mut repeated =
+                (0..3).map(|_| thread.with_heartbeat(|request| host.heartbeat(request)));
             match repeated.by_ref().last().unwrap() {
                 Ok(response) => {
                     thread.epoch = response.member_epoch;
@@ -118,10 +119,13 @@ fn a_rejected_heartbeat_stores_neither_task_offsets_nor_a_shutdown_request() {
     let mut host =
         Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
-    let [known, rejected] =
+    let [accepted, rejected] =
         [1, 2].map(|offset| [TaskOffset { subtopology: "0", partition: 0, offset }]);
-    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..minimal_heartbeat("a", 2) })
-        .unwrap();
+    host.heartbeat(&StreamsHeartbeat {
+        task_offsets: Some(&accepted),
+        ..minimal_heartbeat("a", 2)
+    })
+    .unwrap();
     let mut settings = StreamsSettings::default();
     settings.assignor = Some("failing".into());
     host.groups.configure_streams(GROUP, settings);
@@ -185,14 +189,15 @@ fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
         &topology,
         4,
     );
-    let delay = |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
+    let initial_delay =
+        |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
     host.heartbeat(&join("a", &topology)).unwrap();
     host.defers_appends = true;
     host.send(&minimal_heartbeat("a", -1));
-    assert!(delay(&mut host).is_some());
+    assert!(initial_delay(&mut host).is_some());
     host.call(|groups, env| groups.delete_groups(RequestId(2), &[GROUP], env));
     host.complete_write(Err(ErrorCode::NotEnoughReplicas));
-    assert_eq!(delay(&mut host), None);
+    assert_eq!(initial_delay(&mut host), None);
     assert_eq!(host.heartbeat(&minimal_heartbeat("a", 1)).unwrap().tasks.unwrap().active.len(), 4);
 }
 

@@ -62,7 +62,7 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
     assert!(assignment_epoch <= epoch, "GS-7: {group:?}");
     assert_eq!(*state == StreamsGroupState::Empty, members.is_empty(), "GS-13: {group:?}");
     assert!(!members.is_empty() || assignment_epoch == epoch, "GS-13: {group:?}");
-    let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+    let (mut active, mut process_tasks) = (BTreeSet::new(), BTreeSet::new());
     for (member, inspected) in members.iter().zip(&group.members) {
         let tasks = &inspected.tasks;
         let held = || tasks.assigned.tasks.iter().chain(tasks.pending.tasks.iter());
@@ -71,7 +71,7 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
         }
         if let Some(process) = process_of(&member.member_id) {
             for task in held().map(|(_, task)| task).collect::<BTreeSet<_>>() {
-                assert!(in_process.insert((process, task)), "GS-2: {task:?} in {group:?}");
+                assert!(process_tasks.insert((process, task)), "GS-2: {task:?} in {group:?}");
             }
         }
         let assigned: BTreeSet<_> = tasks.assigned.tasks.iter().map(|(_, task)| task).collect();
@@ -89,8 +89,8 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
 }
 
 /// Checks a call that rolls nothing back: the group epoch is bumped by at most one (GS-7), the
-/// topology stays (GS-9), and only `write_description_epochs` changes the description epochs
-/// (GS-11).
+/// topology stays (GS-9), and only `write_description_epochs` changes the stored and failed
+/// epochs of the topology description (GS-11).
 pub(super) fn check_transition(before: &Groups, after: &Groups, writes_description_epochs: bool) {
     for (id, before) in before {
         let epochs = before.description.topology_epochs.description;
@@ -116,28 +116,28 @@ pub(super) fn check_transition(before: &Groups, after: &Groups, writes_descripti
     }
 }
 
-/// GS-10: whether the target assignment is valid for `tasks` tasks per subtopology and `replicas`
-/// standby replicas.
+/// GS-10: whether the target assignment is valid for `task_count` tasks per subtopology and
+/// `standbys` standby replicas.
 pub(super) fn is_valid_target_assignment(
     group: &StreamsGroupDescription,
-    tasks: i32,
-    replicas: usize,
+    task_count: i32,
+    standbys: usize,
 ) -> bool {
     let processes: BTreeSet<_> = group.members.iter().map(|it| &it.process_id).collect();
-    let (mut found, mut in_process) = (Vec::new(), BTreeSet::new());
+    let (mut found, mut process_tasks) = (Vec::new(), BTreeSet::new());
     for member in &group.members {
         for (role, task) in member.target.iter() {
             found.push((task.clone(), role));
-            in_process.insert((&member.process_id, task));
+            process_tasks.insert((&member.process_id, task));
         }
     }
     let mut expected = Vec::new();
-    for partition in 0..tasks {
+    for partition in 0..task_count {
         expected.extend(["0", "1"].map(|id| (Task::new(id, partition), TaskRole::Active)));
         let standby = (Task::new("1", partition), TaskRole::Standby);
-        expected.extend(vec![standby; replicas.min(processes.len() - 1)]);
+        expected.extend(vec![standby; standbys.min(processes.len() - 1)]);
     }
     found.sort();
     expected.sort();
-    found == expected && in_process.len() == found.len()
+    found == expected && process_tasks.len() == found.len()
 }

@@ -124,30 +124,31 @@ impl Client {
         let lists = partitions
             .each_ref()
             .map(|list| list.iter().map(|(id, it)| (*id, &**it)).collect::<Vec<_>>());
-        let is_full = self.reported.as_ref() != Some(tasks);
+        let reports_tasks = self.reported.as_ref() != Some(tasks);
         let [active_tasks, standby_tasks, warmup_tasks] =
-            lists.each_ref().map(|list| is_full.then_some(&**list));
+            lists.each_ref().map(|list| reports_tasks.then_some(&**list));
         let offsets = tasks.standby.iter().map(|Task { subtopology, partition }| TaskOffset {
             subtopology,
             partition: *partition,
             offset: self.epoch.into(),
         });
         let offsets: Vec<_> = offsets.collect();
-        let (topology, joins) = (topology(self.group_id), self.epoch == 0);
+        let (topology, is_joining) = (topology(self.group_id), self.epoch == 0);
         send(StreamsHeartbeat {
             group_id: self.group_id,
             member_id: &self.member_id,
             member_epoch: self.epoch,
             endpoint_epoch: self.endpoint_epoch,
             instance_id: self.instance_id,
-            rebalance_timeout_ms: if joins { REBALANCE_TIMEOUT_MS } else { -1 },
-            topology: joins.then_some(&topology),
+            rebalance_timeout_ms: if is_joining { REBALANCE_TIMEOUT_MS } else { -1 },
+            topology: is_joining.then_some(&topology),
             active_tasks,
             standby_tasks,
             warmup_tasks,
-            process_id: joins.then_some(&self.process_id),
-            user_endpoint: (joins && self.process_id != "p0").then_some((&self.process_id, 80)),
-            task_offsets: is_full.then_some(&offsets),
+            process_id: is_joining.then_some(&self.process_id),
+            user_endpoint: (is_joining && self.process_id != "p0")
+                .then_some((&self.process_id, 80)),
+            task_offsets: reports_tasks.then_some(&offsets),
             client_id: "c",
             client_host: "h",
             ..StreamsHeartbeat::default()

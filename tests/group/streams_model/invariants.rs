@@ -22,8 +22,9 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
     prop_oneof![
         24 => client().prop_map(Op::Heartbeat),
         20 => client().prop_map(Op::HeartbeatAndFlush),
-        8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::HeartbeatRound(some & others)),
+        8 => any::<(u8, u8)>().prop_map(|(lost, mask)| Op::HeartbeatRound(lost & mask)),
         5 => client().prop_map(Op::LoseResponse),
+        // `to` is the process in which the client restarts, if it moves.
         4 => (client(), prop::option::weighted(0.3, 0..3_u8)).prop_map(|(it, to)| Op::Restart(it, to)),
         3 => (client(), any::<bool>()).prop_map(|(it, is_temporary)| Op::Leave(it, is_temporary)),
         1 => any::<u8>().prop_map(Op::StopGroup),
@@ -50,7 +51,9 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
 /// Generates a list of operations. Half of the lists start by converging the groups.
 fn operations(length: Range<usize>) -> impl Strategy<Value = Vec<Op>> {
     (any::<bool>(), vec(operation(0..CLIENTS.len() as u8), length)).prop_map(
-        |(is_running, list)| is_running.then_some(Op::Converge).into_iter().chain(list).collect(),
+        |(starts_converged, list)| {
+            starts_converged.then_some(Op::Converge).into_iter().chain(list).collect()
+        },
     )
 }
 
@@ -71,8 +74,8 @@ proptest! {
     #![proptest_config(fraction_of_cases(16))]
 
     #[test]
-    fn invariants_hold_under_random_operations(operations in operations(1..100), batch in batch_max_bytes()) {
-        run(Simulation::new(Fault::None, batch, 1), &operations);
+    fn invariants_hold_under_random_operations(operations in operations(1..100), batch_bytes in batch_max_bytes()) {
+        run(Simulation::new(Fault::None, batch_bytes, 1), &operations);
     }
 }
 
@@ -84,13 +87,13 @@ proptest! {
     /// deleted or converted.
     #[test]
     fn a_small_group_converges(
-        is_running in any::<bool>(),
+        starts_converged in any::<bool>(),
         operations in vec(operation(SECOND_GROUP_CLIENTS), 1..30),
-        batch in batch_max_bytes(),
+        batch_bytes in batch_max_bytes(),
     ) {
-        let mut simulation = Simulation::new(Fault::None, batch, 1);
+        let mut simulation = Simulation::new(Fault::None, batch_bytes, 1);
         simulation.apply_op(Op::StopGroup(0));
-        if is_running {
+        if starts_converged {
             simulation.converge();
         }
         run(simulation, &operations);
@@ -137,7 +140,7 @@ fn injected_faults_are_detected() {
     ];
     for (fault, invariant) in faults {
         let mut runner = TestRunner::deterministic();
-        let is_found = (0..200).any(|_| {
+        let is_detected = (0..200).any(|_| {
             let operations = operations(10..40).new_tree(&mut runner).unwrap().current();
             let run = AssertUnwindSafe(|| {
                 _ = run(Simulation::new(fault, LARGE_BATCH_BYTES, 1), &operations);
@@ -147,6 +150,6 @@ fn injected_faults_are_detected() {
                 it.downcast_ref::<String>().is_some_and(|it| it.contains(invariant))
             })
         });
-        assert!(is_found, "{fault:?} does not break {invariant}");
+        assert!(is_detected, "{fault:?} does not break {invariant}");
     }
 }

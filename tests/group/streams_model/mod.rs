@@ -7,7 +7,7 @@
 //! - GS-4: if only time passes, topics are created and members follow their assignments, the group
 //!   becomes `Stable` and each client runs its target, also after lost responses.
 //! - GS-5: a group equals the replay of its log, compacted or not, apart from state that is not
-//!   persisted. Its description equals the replay of the committed log.
+//!   persisted. Its `StreamsGroupDescribe` result equals the replay of the committed log.
 //! - GS-6: a rejected request writes nothing, and a failed write is rolled back completely.
 //! - GS-7: member epoch <= assignment epoch <= group epoch. A call bumps the group epoch by at most
 //!   one.
@@ -18,9 +18,9 @@
 //!   empty. Any other target assignment has each task as active once, min(replicas, processes - 1)
 //!   standbys of each stateful task, no standby of a stateless task, and no task twice in a
 //!   process.
-//! - GS-11: only `write_description_epochs` changes the description epochs, and it changes nothing
-//!   else. With a plugin no group is removed unless its stored epoch is -1, and each change of the
-//!   topology epochs emits an event.
+//! - GS-11: only `write_description_epochs` changes the stored and failed topology epochs
+//!   (KIP-1331), and it changes nothing else. With a topology description plugin no group is
+//!   removed unless its stored epoch is -1, and each change of the topology epochs emits an event.
 //! - GS-12: a heartbeat of a stable group's member writes nothing, and only renews its session.
 //! - GS-13: an `Empty` group has no records of members, and its assignment epoch is its epoch.
 //! - GS-14: equal inputs give equal bytes. No input panics or overflows. No allocation is sized by

@@ -97,7 +97,7 @@ proptest! {
                 coordinator.streams_heartbeat(RequestId(1), &join, env);
             });
             prop_assert!(memory.bytes_total < 1 << 20, "GS-14: {} bytes", memory.bytes_total);
-            let (end, mut results) = (log.len(), Vec::new());
+            let (len_before, mut results) = (log.len(), Vec::new());
             while let Some(output) = coordinator.poll() {
                 match output {
                     GroupOutput::Append(write) => {
@@ -111,7 +111,7 @@ proptest! {
                     other => panic!("{other:?}"),
                 }
             }
-            prop_assert_eq!(results, [log.len() > end], "GS-6");
+            prop_assert_eq!(results, [log.len() > len_before], "GS-6");
             let log_replay = groups(&mut replayed(&config, &log));
             prop_assert_eq!(without_timers(groups(&mut coordinator)), log_replay, "GS-5");
         }

@@ -34,9 +34,9 @@ impl Host<'_> {
             }
             ReplicaEffect::Append(batch) => {
                 assert_eq!(batch.base_offset, self.disk.end_offset(), "a gap in the log");
-                let newest = self.disk.log.last().map_or(0, |batch| batch.epoch);
+                let last_epoch = self.disk.log.last().map_or(0, |batch| batch.epoch);
                 assert!(
-                    batch.epoch >= newest && batch.epoch <= self.durable_epoch(),
+                    batch.epoch >= last_epoch && batch.epoch <= self.durable_epoch(),
                     "the batch's epoch is below the log's or above the durable epoch"
                 );
                 self.disk.log.push(batch);
@@ -121,8 +121,8 @@ impl Host<'_> {
         self.stale_requests.extend(expired);
         let is_fetch = |it: &Request| matches!(it, Request::Fetch(_) | Request::FetchSnapshot(_));
         let fetches = self.sent.iter().filter(|(_, sent, ..)| is_fetch(sent)).count();
-        let is_first = fetches == 0 || !is_fetch(&request);
-        assert!(is_first, "a second fetch, to {to:?}: {:?}", self.sent);
+        let has_one_fetch_at_most = fetches == 0 || !is_fetch(&request);
+        assert!(has_one_fetch_at_most, "a second fetch, to {to:?}: {:?}", self.sent);
         self.sent.push((correlation, request, now, generation));
     }
 
@@ -156,27 +156,27 @@ impl Host<'_> {
     pub(super) fn check(&mut self) {
         let (replica, before) = (&self.replica, &self.observed);
         let (state, log) = (replica.inspect().state(), replica.log());
-        let now = observe(replica);
-        assert!(now.epoch >= before.epoch, "the epoch went back");
+        let after = observe(replica);
+        assert!(after.epoch >= before.epoch, "the epoch went back");
         let leads = matches!(state.kind(), ReplicaRole::Leader | ReplicaRole::Resigned);
-        if now.epoch == before.epoch && now.generation != before.generation {
+        if after.epoch == before.epoch && after.transition_count != before.transition_count {
             assert!(
-                before.leader_id.is_none() || now.leader_id == before.leader_id,
+                before.leader_id.is_none() || after.leader_id == before.leader_id,
                 "two leaders of an epoch"
             );
             assert!(
-                before.voted.is_none() || now.voted == before.voted || leads,
+                before.voted.is_none() || after.voted == before.voted || leads,
                 "two votes in an epoch"
             );
         }
         let durable = self.disk.election.as_ref().expect("persisted at startup");
-        let state_now = state.election();
+        let election = state.election();
         let summary = |it: &ElectionState| (it.epoch(), it.leader_id(), it.voted_key());
-        let is_same = summary(durable) == summary(&state_now);
+        let is_same = summary(durable) == summary(&election);
         // The election state file of a leader that restarts as resigned may contain a vote.
         assert!(
             is_same || matches!(state, EpochState::Resigned(_)),
-            "the durable election state differs from {state_now:?}"
+            "the durable election state differs from {election:?}"
         );
         match state {
             EpochState::Follower(follower) => {
@@ -193,7 +193,7 @@ impl Host<'_> {
                     leader.high_watermark().is_none_or(|offset| offset > start),
                     "the high watermark is not above the epoch start offset"
                 );
-                let is_epoch_started = log.last_fetched_epoch() == now.epoch;
+                let is_epoch_started = log.last_fetched_epoch() == after.epoch;
                 assert!(is_epoch_started, "the log does not end in the leader's epoch: {log:?}");
             }
             EpochState::Unattached(_) | EpochState::Candidate(_) => {
@@ -204,7 +204,7 @@ impl Host<'_> {
             }
             _ => {}
         }
-        assert!(now.high_watermark >= before.high_watermark, "the high watermark went back");
+        assert!(after.high_watermark >= before.high_watermark, "the high watermark went back");
         assert!(log.start_offset() <= log.high_watermark(), "log start offset > high watermark");
         assert!(log.high_watermark() <= log.end_offset(), "high watermark > log end offset");
         let is_log_change_pending = self
@@ -212,8 +212,8 @@ impl Host<'_> {
             .iter()
             .any(|it| matches!(it, Completion::Truncated(_) | Completion::Installed(_)));
         if !is_log_change_pending && replica.fatal().is_none() {
-            let disk = self.disk.end_offset();
-            assert_eq!(log.end_offset(), disk, "{log:?} {:?}", self.disk.snapshots.keys());
+            let disk_end = self.disk.end_offset();
+            assert_eq!(log.end_offset(), disk_end, "{log:?} {:?}", self.disk.snapshots.keys());
         }
         // Before anything is read, the control log's next offset is -1.
         assert_eq!(
@@ -221,8 +221,8 @@ impl Host<'_> {
             log.end_offset(),
             "control records are not read to the end"
         );
-        let latest = self.disk.control_log();
-        let (voters, known) = (latest.voters(), replica.control_log().voters());
+        let on_disk = self.disk.control_log();
+        let (voters, known) = (on_disk.voters(), replica.control_log().voters());
         assert!(
             voters == known || is_log_change_pending || replica.fatal().is_some(),
             "{known:?}, not {voters:?} of {:?} {:?} {log:?}",
@@ -239,7 +239,7 @@ impl Host<'_> {
             Some(other) => panic!("{other:?}"),
         }
         self.is_stopped |= replica.fatal().is_some();
-        self.observed = now;
+        self.observed = after;
     }
 
     /// Advances time, and checks that every pending request gets its response. A clock that has

@@ -37,11 +37,11 @@ impl Disk {
         let (id, records) = self.snapshots.last_key_value().expect("a snapshot exists");
         control.load_snapshot(id.offset, records.iter().cloned()).expect("valid control records");
         for batch in self.log.iter().filter(|batch| batch.base_offset >= id.offset) {
-            let read = match control_records(batch) {
+            let result = match control_records(batch) {
                 Some(records) => control.on_control_batch(batch.base_offset, records),
                 None => control.on_data(batch.base_offset, batch.last_offset),
             };
-            read.expect("valid control records");
+            result.expect("valid control records");
         }
         control
     }

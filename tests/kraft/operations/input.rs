@@ -55,14 +55,15 @@ impl Input<'_> {
         self.value_near(base.into()) as i32
     }
 
+    /// Returns a node id, usually 1 to 4.
     pub(super) fn id(&mut self) -> i32 {
         if self.one_in_17() { self.i32_near(-1) } else { 1 + i32::from(self.byte() % 4) }
     }
 
     pub(super) fn directory_id(&mut self, id: i32) -> Option<DirectoryId> {
-        let other = u128::from(self.one_in_17()) << 64;
-        let known = DirectoryId::from_u128(other + 0xd0 + u128::from(id.unsigned_abs()));
-        known.filter(|_| !self.one_in_17())
+        let wrong_disk = u128::from(self.one_in_17()) << 64;
+        let directory = DirectoryId::from_u128(wrong_disk + 0xd0 + u128::from(id.unsigned_abs()));
+        directory.filter(|_| !self.one_in_17())
     }
 
     pub(super) fn key(&mut self) -> ReplicaKey {

@@ -74,11 +74,11 @@ impl Host<'_> {
                 self.replica.handle_fetch(id, &header, &request, base, random, now);
             }
             _ => {
-                let known = self.replica.log().latest_snapshot();
+                let latest = self.replica.log().latest_snapshot();
                 let request = FetchSnapshotRequest {
                     replica: sender,
                     leader_epoch: epoch,
-                    snapshot: known.unwrap_or(OffsetAndEpoch::BOOTSTRAP),
+                    snapshot: latest.unwrap_or(OffsetAndEpoch::BOOTSTRAP),
                     position: self.input.value_near(0),
                     max_bytes: self.input.i32_near(10),
                 };
@@ -90,9 +90,9 @@ impl Host<'_> {
 
     pub(super) fn random_response<T>(&mut self, body: T) -> Answer<T> {
         let (epoch, error) = (self.arbitrary_epoch(), self.input.error());
-        let known = self.replica.leader_id();
+        let known_leader = self.replica.leader_id();
         let leader_id = match self.input.byte() {
-            0..150 => known,
+            0..150 => known_leader,
             150..200 => None,
             _ => Some(self.input.id()),
         };
@@ -108,11 +108,11 @@ impl Host<'_> {
         // Some requests get two responses, or a late response.
         let is_stale = self.input.one_in_17();
         let (sent, stale_requests) = (&mut self.sent, &mut self.stale_requests);
-        let from = if is_stale { &mut *stale_requests } else { sent };
-        if from.is_empty() {
+        let requests = if is_stale { &mut *stale_requests } else { sent };
+        if requests.is_empty() {
             return;
         }
-        let (correlation, request, ..) = from.remove(self.input.below(from.len()));
+        let (correlation, request, ..) = requests.remove(self.input.below(requests.len()));
         stale_requests.push((correlation, request.clone(), self.now, 0));
         stale_requests.truncate(8);
         let response = match request {
@@ -133,7 +133,7 @@ impl Host<'_> {
             }
             Request::FetchSnapshot(fetch) => {
                 let bytes = Bytes::from(vec![0; self.input.below(4)]);
-                let rest = i64::from(self.input.byte() % 2) * self.input.value_near(3);
+                let remaining_bytes = i64::from(self.input.byte() % 2) * self.input.value_near(3);
                 let length = i64::try_from(bytes.len()).expect("few");
                 let body = FetchedSnapshot {
                     snapshot: if self.input.one_in_17() {
@@ -141,7 +141,7 @@ impl Host<'_> {
                     } else {
                         fetch.snapshot
                     },
-                    size: (fetch.position + length).saturating_add(rest),
+                    size: (fetch.position + length).saturating_add(remaining_bytes),
                     position: if self.input.one_in_17() { 7 } else { fetch.position },
                     bytes,
                 };
@@ -190,10 +190,10 @@ impl Host<'_> {
         let records = records.collect();
         FetchedRecords {
             high_watermark: self.input.boolean().then(|| {
-                let known = self.replica.log().high_watermark();
+                let high_watermark = self.replica.log().high_watermark();
                 let end = self.replica.log().end_offset();
                 if self.input.boolean() {
-                    self.input.value_near(known)
+                    self.input.value_near(high_watermark)
                 } else {
                     self.input.value_near(end)
                 }

@@ -46,11 +46,11 @@ struct ObservedState {
     leader_id: Option<i32>,
     voted: Option<ReplicaKey>,
     high_watermark: i64,
-    generation: u64,
+    transition_count: u64,
 }
 
 /// A request that the replica sent, with the send time and the replica's transition count
-/// (`generation`) at that time.
+/// at that time.
 type SentRequest = (Correlation, Request, Monotonic, u64);
 
 /// The code around the replica: it supplies inputs, executes effects and checks invariants.
@@ -96,7 +96,7 @@ fn observe(replica: &Replica) -> ObservedState {
         leader_id: state.leader_id(),
         voted: state.voted_key(),
         high_watermark: replica.log().high_watermark(),
-        generation: replica.inspect().generation(),
+        transition_count: replica.inspect().generation(),
     }
 }
 
@@ -234,8 +234,8 @@ impl<'a> Host<'a> {
             }
             Some(Completion::Installed(snapshot)) => {
                 let records = random.control_records();
-                let mut read = ControlLog::new(VoterSet::empty());
-                let is_valid = read.load_snapshot(snapshot.offset, records.clone()).is_ok();
+                let mut control = ControlLog::new(VoterSet::empty());
+                let is_valid = control.load_snapshot(snapshot.offset, records.clone()).is_ok();
                 let records = if is_valid { records } else { Vec::new() };
                 self.disk.log.clear();
                 self.disk.snapshots.clear();

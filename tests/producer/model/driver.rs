@@ -93,11 +93,11 @@ impl Driver {
             Operation::Append { origin, guard, batches, append_outcome } => {
                 let producer = batches.first().map_or(0, |spec| spec.producer);
                 let guard = self.guard(*guard, producer);
-                let context = AppendContext { origin: *origin, guard, version: 0 };
+                let context = AppendContext { origin: *origin, guard, txn_version: 0 };
                 self.append(context, *append_outcome, batches, data_batch)
             }
             Operation::Marker { origin, spec, version, append_outcome } => {
-                let context = AppendContext { origin: *origin, guard: None, version: *version };
+                let context = AppendContext { origin: *origin, guard: None, txn_version: *version };
                 self.append(context, *append_outcome, &[*spec], marker)
             }
             Operation::Verify { producer, epoch_delta, sequence, bump } => {
@@ -113,7 +113,7 @@ impl Driver {
                 self.complete_transactions();
                 StepOutcome::Other
             }
-            Operation::HighWatermark(increase) => {
+            Operation::AdvanceHighWatermark(increase) => {
                 let model = &mut self.model;
                 model.high_watermark = (model.high_watermark + increase).min(model.end_offset);
                 self.states.on_high_watermark(model.high_watermark);
@@ -145,7 +145,7 @@ impl Driver {
         specs: &[C],
         build_batch: impl Fn(&Model, C, i64) -> ProducerBatch,
     ) -> StepOutcome {
-        let version = TransactionVersion::new(context.version);
+        let version = TransactionVersion::new(context.txn_version);
         let guard = context.guard.map(guard_of);
         let mut append = self.states.begin(context.origin).with_guard(guard);
         if context.origin != Origin::Replication {
@@ -170,9 +170,9 @@ impl Driver {
             drop(append);
             return StepOutcome::Appended { pushes, append_outcome };
         }
-        let stored: Vec<_> = self.states.staged(&append).collect();
+        let staged: Vec<_> = self.states.staged(&append).collect();
         self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
-        for (id, entry) in stored {
+        for (id, entry) in staged {
             assert_eq!(
                 self.states.producer(id),
                 Some(&entry),
@@ -262,8 +262,8 @@ fn data_batch(model: &Model, spec: DataSpec, now: i64) -> ProducerBatch {
 }
 
 fn marker(model: &Model, spec: MarkerSpec, now: i64) -> ProducerBatch {
-    let coordinator = model.producer_state(spec.producer).map_or(0, |it| it.coordinator_epoch);
-    let coordinator = coordinator + spec.coordinator_epoch_delta;
+    let current = model.producer_state(spec.producer).map_or(0, |it| it.coordinator_epoch);
+    let coordinator_epoch = current + spec.coordinator_epoch_delta;
     ProducerBatch {
         producer_id: spec.producer,
         producer_epoch: epoch_of(model, spec.producer, spec.epoch_delta),
@@ -271,7 +271,7 @@ fn marker(model: &Model, spec: MarkerSpec, now: i64) -> ProducerBatch {
         last_offset: model.end_offset,
         content: Content::Marker(EndMarker {
             kind: spec.kind,
-            coordinator_epoch: coordinator.max(0),
+            coordinator_epoch: coordinator_epoch.max(0),
             timestamp: Timestamp::from_millis(now),
         }),
         position: None,

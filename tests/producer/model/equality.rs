@@ -2,7 +2,7 @@
 //! is unconfirmed between its marker and `confirm_completed` (Kafka's `completeTxn`).
 
 use super::driver::{Driver, Step, StepOutcome, run};
-use super::operation::{operations, verify};
+use super::operation::{operations, verify_mode};
 use super::reference::Outcome;
 use crate::seed::cases;
 use kafka_coordination::producer::{
@@ -18,7 +18,7 @@ proptest! {
 
     #[test]
     fn ps_19_the_state_equals_a_model_of_the_whole_history(
-        verify in verify(),
+        verify in verify_mode(),
         operations in operations(80),
     ) {
         run(verify, &operations, compare)?;
@@ -60,8 +60,8 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
     prop_assert_eq!(unreplicated, model.unreplicated());
     let pending: Vec<_> = { state.verifications.iter() }
         .map(|(producer, it)| {
-            let bump = it.supports_epoch_bump();
-            (*producer, it.guard().number(), it.lowest_sequence(), it.epoch(), bump)
+            let supports_bump = it.supports_epoch_bump();
+            (*producer, it.guard().number(), it.lowest_sequence(), it.epoch(), supports_bump)
         })
         .collect();
     let expected: Vec<_> = { model.pending_verifications.iter() }
@@ -100,7 +100,7 @@ fn the_operations_reach_every_outcome() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..RUNS {
-        let input = (verify(), operations(80)).new_tree(&mut runner);
+        let input = (verify_mode(), operations(80)).new_tree(&mut runner);
         let (verify, operations) = input.unwrap().current();
         run(verify, &operations, |driver, step| {
             if let StepOutcome::Appended { pushes, .. } = &step.outcome {

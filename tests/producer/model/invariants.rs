@@ -5,7 +5,7 @@
 //! between its marker and `confirm_completed` (Kafka's `completeTxn`).
 
 use super::driver::{Driver, EXPIRATION_MS, PushedBatch, Step, StepOutcome, config, run};
-use super::operation::{AppendOutcome, operations, verify};
+use super::operation::{AppendOutcome, operations, verify_mode};
 use crate::seed::cases;
 use kafka_coordination::producer::{
     Content, ExportedProducers, MAX_SEQUENCE, Origin, ProducerBatch, ProducerEntry, ProducerRow,
@@ -25,7 +25,7 @@ where
     C: FnMut(&mut Driver, &Step) -> TestCaseResult,
 {
     let mut runner = TestRunner::new(cases(CASES));
-    let input = (verify(), operations(80));
+    let input = (verify_mode(), operations(80));
     let result =
         runner.run(&input, |(verify, operations)| run(verify, &operations, check()).map(|_| ()));
     if let Err(error) = result {
@@ -206,8 +206,8 @@ fn ps_7_epochs_of_a_known_producer_never_decrease() {
             for producer in &step.after.producers {
                 if let Some(before) = find_producer(&step.before, producer.producer_id) {
                     prop_assert!(producer.entry.epoch() >= before.entry.epoch());
-                    let coordinator = producer.entry.coordinator_epoch();
-                    prop_assert!(coordinator >= before.entry.coordinator_epoch());
+                    let coordinator_epoch = producer.entry.coordinator_epoch();
+                    prop_assert!(coordinator_epoch >= before.entry.coordinator_epoch());
                 }
             }
             Ok(())
@@ -330,7 +330,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
             for (index, push) in pushes(step).iter().enumerate() {
                 let needs_verification =
                     matches!(push.context.origin, Origin::Client | Origin::Coordinator);
-                let starts = push.verdict == Ok(ProducerVerdict::New)
+                let starts_transaction = push.verdict == Ok(ProducerVerdict::New)
                     && needs_verification
                     && !push.batch.is_marker()
                     && push.batch.is_transactional()
@@ -338,7 +338,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
                 let is_first = pushes(step)[..index]
                     .iter()
                     .all(|it| it.batch.producer_id != push.batch.producer_id);
-                if starts && is_first {
+                if starts_transaction && is_first {
                     let pending = { step.before.verifications.iter() }
                         .find(|(producer, _)| *producer == push.batch.producer_id);
                     let guard = pending.map(|(_, it)| it.guard().number());
@@ -354,7 +354,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
 fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transaction() {
     after_each_step(|| {
         |driver, step| {
-            let Some(push) = committed(step).last().filter(|it| it.context.version >= 2) else {
+            let Some(push) = committed(step).last().filter(|it| it.context.txn_version >= 2) else {
                 return Ok(());
             };
             let batch = push.batch;
@@ -386,9 +386,9 @@ fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transacti
 fn ps_17_a_late_transaction_stays_late() {
     after_each_step(|| {
         |driver, _| {
-            let steps = [0, 1, 1_199_999, 1_200_000, 1_200_100, 10_000_000, i64::MAX];
-            let late = steps.map(|after| {
-                let now = Timestamp::from_millis(driver.now).saturating_add(after);
+            let delays_ms = [0, 1, 1_199_999, 1_200_000, 1_200_100, 10_000_000, i64::MAX];
+            let late = delays_ms.map(|delay_ms| {
+                let now = Timestamp::from_millis(driver.now).saturating_add(delay_ms);
                 driver.states.has_late_transaction(now)
             });
             prop_assert!(late.is_sorted());

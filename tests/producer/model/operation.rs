@@ -18,6 +18,7 @@ pub(crate) enum Operation {
     Marker {
         origin: Origin,
         spec: MarkerSpec,
+        /// The transaction version.
         version: u8,
         append_outcome: AppendOutcome,
     },
@@ -28,7 +29,7 @@ pub(crate) enum Operation {
         bump: EpochBump,
     },
     CompleteTransactions,
-    HighWatermark(i64),
+    AdvanceHighWatermark(i64),
     Expire,
     AdvanceTime(i64),
     Snapshot,
@@ -40,6 +41,7 @@ pub(crate) enum AppendOutcome {
     Commit,
     /// Committed, but `confirm_completed` (Kafka's `completeTxn`) is not called yet.
     CommitWithoutCompleting,
+    /// The append is dropped without a commit.
     Drop,
 }
 
@@ -180,7 +182,7 @@ pub(crate) fn operation() -> impl Strategy<Value = Operation> {
         4 => marker(),
         5 => verify,
         1 => Just(Operation::CompleteTransactions),
-        2 => (0_i64..6).prop_map(Operation::HighWatermark),
+        2 => (0_i64..6).prop_map(Operation::AdvanceHighWatermark),
         1 => Just(Operation::Expire),
         2 => (0_i64..60).prop_map(Operation::AdvanceTime),
         1 => Just(Operation::Snapshot),
@@ -191,6 +193,6 @@ pub(crate) fn operations(max_len: usize) -> impl Strategy<Value = Vec<Operation>
     prop::collection::vec(operation(), 0..max_len)
 }
 
-pub(crate) fn verify() -> impl Strategy<Value = Verify> {
+pub(crate) fn verify_mode() -> impl Strategy<Value = Verify> {
     prop_oneof![2 => Just(Verify::On), 1 => Just(Verify::Off)]
 }

@@ -1,7 +1,7 @@
 //! Followers, snapshots and replays reproduce the leader's state (PS-8, PS-12).
 
 use super::driver::{Driver, config, run};
-use super::operation::{Operation, operations, verify};
+use super::operation::{Operation, operations, verify_mode};
 use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
@@ -34,7 +34,10 @@ fn replicate(
 fn leader(verify: Verify, operations: &[Operation]) -> Driver {
     let replicated: Vec<_> = { operations.iter() }
         .filter(|it| {
-            !matches!(it, Operation::Expire | Operation::HighWatermark(_) | Operation::Snapshot)
+            !matches!(
+                it,
+                Operation::Expire | Operation::AdvanceHighWatermark(_) | Operation::Snapshot
+            )
         })
         .cloned()
         .chain([Operation::CompleteTransactions])
@@ -47,7 +50,7 @@ proptest! {
 
     #[test]
     fn ps_8_a_follower_ends_in_the_leaders_state(
-        verify in verify(),
+        verify in verify_mode(),
         operations in operations(80),
         append_sizes in prop::collection::vec(1_usize..9, 1..20),
     ) {
@@ -73,30 +76,30 @@ proptest! {
 
     #[test]
     fn ps_12_a_snapshot_and_a_replay_restore_the_state(
-        verify in verify(),
+        verify in verify_mode(),
         operations in operations(80),
         split_index in any::<prop::sample::Index>(),
     ) {
         let leader = leader(verify, &operations);
         let split_index = split_index.index(leader.log.len() + 1);
-        let mut before = ProducerStates::new(config(verify));
-        replicate(&mut before, &leader.log[..split_index]);
+        let mut original = ProducerStates::new(config(verify));
+        replicate(&mut original, &leader.log[..split_index]);
         let mut bytes = Vec::new();
-        before.encode_snapshot(&mut bytes);
+        original.encode_snapshot(&mut bytes);
 
-        let offset = before.map_end_offset();
-        let mut after = ProducerStates::new(config(verify));
+        let offset = original.map_end_offset();
+        let mut restored = ProducerStates::new(config(verify));
         // A time before all records, so that no producer expires.
         let now = Timestamp::from_millis(0);
-        after.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
-        prop_assert_eq!(after.map_end_offset(), offset);
-        replicate(&mut after, &leader.log[split_index..]);
-        check_rebuilt_state(&after.export(), &leader.states.export(), offset)?;
+        restored.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
+        prop_assert_eq!(restored.map_end_offset(), offset);
+        replicate(&mut restored, &leader.log[split_index..]);
+        check_rebuilt_state(&restored.export(), &leader.states.export(), offset)?;
     }
 
     #[test]
     fn ps_12_a_rebuild_restores_the_state(
-        verify in verify(),
+        verify in verify_mode(),
         operations in operations(80),
         append_sizes in prop::collection::vec(1_usize..9, 1..20),
         is_corrupt in prop::collection::vec(any::<bool>(), 20),
@@ -132,8 +135,8 @@ proptest! {
         for stray in states.forget_stray_snapshots(segments.iter().copied()) {
             files.remove(&stray);
         }
-        let loaded = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
-        check_rebuilt_state(&states.export(), &leader.states.export(), loaded)?;
+        let loaded_offset = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
+        check_rebuilt_state(&states.export(), &leader.states.export(), loaded_offset)?;
         prop_assert_eq!(states.map_end_offset(), log_end);
         // The snapshots of the last two segments and of the log end offset exist again, unless the
         // log is empty.
@@ -157,14 +160,14 @@ fn rebuild(
     let now = Timestamp::from_millis(0);
     let base_offsets = segments.iter().copied();
     let mut rebuild = states.rebuild(base_offsets, 0, log_end, MissingSnapshots::Scan, from);
-    let mut loaded = 0;
+    let mut loaded_offset = 0;
     while let Some(step) = rebuild.next_step(states) {
         match step {
             RebuildStep::Delete(offsets) => files.retain(|offset, _| !offsets.contains(offset)),
             RebuildStep::Load(offset) => {
                 if let Ok(snapshot) = Snapshot::parse(&files[&offset]) {
                     states.load_snapshot(offset, snapshot.iter(), now).unwrap();
-                    loaded = offset;
+                    loaded_offset = offset;
                 } else {
                     states.forget_snapshot(offset);
                     files.remove(&offset);
@@ -185,7 +188,7 @@ fn rebuild(
             step => panic!("unknown step {step:?}"),
         }
     }
-    loaded
+    loaded_offset
 }
 
 /// Compares a state that was rebuilt from the snapshot at `offset` with the original state.

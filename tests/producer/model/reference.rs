@@ -73,7 +73,7 @@ pub(crate) struct Model {
 pub(crate) struct AppendContext {
     pub(crate) origin: Origin,
     pub(crate) guard: Option<u64>,
-    pub(crate) version: u8,
+    pub(crate) txn_version: u8,
 }
 
 impl Model {
@@ -259,11 +259,11 @@ impl Model {
                 if context.origin == Origin::Client {
                     return Err(ErrorCode::InvalidRecord);
                 }
-                let is_late = context.version >= 2
+                let is_late_marker = context.txn_version >= 2
                     && txn_first_offset.is_some()
                     && epoch == current_epoch
                     && epoch < i16::MAX;
-                if epoch < current_epoch || is_late {
+                if epoch < current_epoch || is_late_marker {
                     return Err(ErrorCode::InvalidProducerEpoch);
                 }
                 if state.is_some_and(|it| it.coordinator_epoch > marker.coordinator_epoch) {
@@ -281,28 +281,28 @@ impl Model {
         epoch: i16,
         base_sequence: i32,
     ) -> bool {
-        let newest = state.and_then(|it| it.batches.last());
+        let last_batch = state.and_then(|it| it.batches.last());
         if let Some(pending) = pending {
-            if pending.supports_epoch_bump && base_sequence != 0 && newest.is_none() {
+            if pending.supports_epoch_bump && base_sequence != 0 && last_batch.is_none() {
                 return false;
             }
             // The sequences in these tests are less than 2^30 apart. An offset commit has sequence
             // -1.
-            let is_above = if pending.lowest_sequence < 0 {
+            let is_above_lowest = if pending.lowest_sequence < 0 {
                 true
             } else {
                 let distance = (i64::from(base_sequence) - i64::from(pending.lowest_sequence))
                     .rem_euclid(SEQUENCE_MODULUS);
                 distance > 0 && distance < SEQUENCE_MODULUS / 2
             };
-            if is_above {
+            if is_above_lowest {
                 return false;
             }
         }
         match state {
             None => true,
             Some(state) if state.epoch == epoch => {
-                let next = newest.map_or(0, |it| (it.1 + 1).rem_euclid(SEQUENCE_MODULUS));
+                let next = last_batch.map_or(0, |it| (it.1 + 1).rem_euclid(SEQUENCE_MODULUS));
                 i64::from(base_sequence) == next
             }
             Some(state) => state.epoch == -1 || base_sequence == 0,
@@ -326,6 +326,8 @@ impl Model {
         self.end_offset = batch.last_offset + 1;
     }
 
+    /// Starts a transaction verification (KIP-890). Returns its guard, or `None` if the transaction
+    /// is already open.
     pub(crate) fn verify(
         &mut self,
         producer: i64,

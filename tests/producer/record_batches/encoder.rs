@@ -6,8 +6,7 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::producer::{Content, ProducerBatch};
 use kafka_protocol::records::{
-    Compression as Algorithm, Record, RecordBatchEncoder, RecordEncodeOptions,
-    TimestampType as Type,
+    Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType,
 };
 use proptest::prelude::*;
 
@@ -28,7 +27,7 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
                 partition_leader_epoch: epoch,
                 producer_id,
                 producer_epoch,
-                timestamp_type: Type::Creation,
+                timestamp_type: TimestampType::Creation,
                 offset: base_offset + i64::from(index),
                 sequence: if base_sequence < 0 { -1 } else { base_sequence + index },
                 timestamp,
@@ -54,7 +53,7 @@ proptest! {
         // offsets.
         prop_assume!(first.producer_id >= 0 || records.len() == 1);
         let mut bytes = BytesMut::new();
-        let options = RecordEncodeOptions { version: 2, compression: Algorithm::None };
+        let options = RecordEncodeOptions { version: 2, compression: Compression::None };
         RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
         let batch = RecordBatch::read(&bytes).unwrap();
         batch.check_checksum().unwrap();

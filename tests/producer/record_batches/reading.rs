@@ -82,8 +82,8 @@ fn long_records_and_tombstones_are_read_as_they_were_written() {
             written[usize::try_from(delta).unwrap() % 4]
         );
     }
-    let none = encode_records(header, []).unwrap_err();
-    assert_eq!(none, Error::Count { count: 0, last_offset_delta: 0, bytes: 0 });
+    let no_records = encode_records(header, []).unwrap_err();
+    assert_eq!(no_records, Error::Count { count: 0, last_offset_delta: 0, bytes: 0 });
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn kraft_control_records_have_no_producer() {
 
 #[test]
 fn log_append_time_overrides_record_timestamps() {
-    let bytes = bytes(kafka::APPEND_TIME);
+    let bytes = bytes(kafka::LOG_APPEND_TIME);
     let batch = RecordBatch::read(&bytes).unwrap();
     assert_eq!(batch.header().timestamp_type, TimestampType::LogAppendTime);
     let record = batch.records().unwrap().next().unwrap().unwrap();
@@ -148,14 +148,14 @@ fn log_append_time_overrides_record_timestamps() {
 fn concatenated_batches_are_read_in_order() {
     let all: Vec<u8> = kafka::ALL.iter().flat_map(|hex| bytes(hex)).collect();
     let mut rest = all.as_slice();
-    let mut read = 0;
+    let mut count = 0;
     while !rest.is_empty() {
         let (batch, remaining) = RecordBatch::read_first(rest).unwrap();
-        assert_eq!(batch.bytes(), bytes(kafka::ALL[read]));
+        assert_eq!(batch.bytes(), bytes(kafka::ALL[count]));
         rest = remaining;
-        read += 1;
+        count += 1;
     }
-    assert_eq!(read, kafka::ALL.len());
+    assert_eq!(count, kafka::ALL.len());
     let first = bytes(kafka::COMMIT);
     assert_eq!(
         RecordBatch::read(&all).err(),

@@ -58,21 +58,11 @@ pub(crate) type WrittenEpochs = Option<(i32, i32, i32)>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// A batch was appended to the log, or failed to be, with these streams group records.
-    Append {
-        error: ErrorCode,
-        records: BTreeMap<String, WrittenEpochs>,
-    },
-    Set {
-        call: CallId,
-        group_id: String,
-        epoch: i32,
-        behaviour: Behaviour,
-    },
-    Delete {
-        call: CallId,
-        group_id: String,
-        behaviour: Behaviour,
-    },
+    Append { error: ErrorCode, records: BTreeMap<String, WrittenEpochs> },
+    /// The plugin was called to store a topology description.
+    Set { call: CallId, group_id: String, epoch: i32, behaviour: Behaviour },
+    /// The plugin was called to delete a topology description.
+    Delete { call: CallId, group_id: String, behaviour: Behaviour },
 }
 
 /// A deferred event, which completes when its write is committed or fails.
@@ -90,6 +80,7 @@ pub(crate) enum Deferred {
         request: RequestId,
         group_ids: Vec<String>,
     },
+    /// A `DeleteGroups` request whose tombstones are being written.
     Tombstones {
         request: RequestId,
         results: BTreeMap<String, ErrorCode>,
@@ -97,7 +88,7 @@ pub(crate) enum Deferred {
     GroupExpiration {
         request: RequestId,
     },
-    /// A classic `JoinGroup` that must wait for the plugin to delete the group's description.
+    /// A classic `JoinGroup` that must wait for the plugin to delete the topology description.
     ClassicJoin {
         request: RequestId,
         group_id: String,
@@ -238,7 +229,8 @@ impl Broker {
         self.run();
     }
 
-    /// Reports that a describe found no description for this epoch, even if the plugin has one.
+    /// Reports that `StreamsGroupDescribe` found no topology description for this epoch, even if
+    /// the plugin has one.
     pub(crate) fn report_missing_description(&mut self, group_id: &str, epoch: TopologyEpoch) {
         self.manager.described(group_id, epoch, GetEnding::Missing, &self.log.groups());
         self.run();
@@ -320,7 +312,7 @@ impl Broker {
             (Deferred::DeleteGroups { request, group_ids }, Ok(())) => {
                 let groups = self.log.groups();
                 for group_id in &group_ids {
-                    self.record_overlap(group_id);
+                    self.detect_overlap(group_id);
                 }
                 let ids = group_ids.iter().map(String::as_str);
                 let operation = self.manager.delete_groups(ids, &groups, self.now);
@@ -355,7 +347,7 @@ impl Broker {
         }
     }
 
-    fn record_overlap(&mut self, group_id: &str) {
+    fn detect_overlap(&mut self, group_id: &str) {
         self.has_overlapped |= self.manager.is_busy(group_id);
     }
 

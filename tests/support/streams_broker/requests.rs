@@ -24,7 +24,7 @@ impl Broker {
             topology_epoch,
             description: Description::WellFormed,
         };
-        self.record_overlap(group_id);
+        self.detect_overlap(group_id);
         let operation = self.manager.push(&push, &self.log.groups(), &mut ZeroRandom, self.now);
         self.requests.insert(operation, request);
         self.run();
@@ -113,7 +113,7 @@ impl Broker {
 
     /// Asks the plugin to delete the group's description before a classic join converts the group.
     pub(super) fn start_conversion_to_classic(&mut self, request: RequestId, group_id: &str) {
-        self.record_overlap(group_id);
+        self.detect_overlap(group_id);
         match self.manager.classic_join(group_id, &self.log.groups(), self.now) {
             ClassicJoin::Pending(operation) => drop(self.requests.insert(operation, request)),
             // `Admitted` means that the group got a member or its description was deleted

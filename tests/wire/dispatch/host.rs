@@ -53,8 +53,8 @@ fn group_env<T>(image: &ClusterImage, call: impl FnOnce(&mut GroupEnv<'_>) -> T)
     call(&mut GroupEnv { now: Monotonic::from_millis(0), time: NOW, image, random })
 }
 
-/// Polls a shard whose log has no followers.
-fn poll<S: Shard>(
+/// Polls a shard, whose log has no followers, until it is idle. Returns its outputs.
+fn drain<S: Shard>(
     (shard, log): &mut (S, PartitionLog),
     env: &mut S::Env<'_>,
     batches: &mut Vec<BatchHeader>,
@@ -135,7 +135,7 @@ impl Host {
             let topology = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
             let shard = GroupShard::with_topology(config.with_streams_groups(streams), topology, 0);
             let mut groups = (shard, log(GroupShard::TOPIC, index));
-            group_env(&host.image, |env| poll(&mut groups, env, &mut Vec::new()));
+            group_env(&host.image, |env| drain(&mut groups, env, &mut Vec::new()));
             host.groups.insert(index, groups);
             let shard = TransactionShard::new(TransactionConfig::default(), 0);
             host.transactions.insert(index, (shard, log(TransactionShard::TOPIC, index)));
@@ -184,10 +184,10 @@ impl Host {
             Call::Group(call) => self.groups.get_mut(&call.partition()).and_then(|it| {
                 group_env(&self.image, |env| {
                     let reply = call.start(&mut it.0, &mut it.1, REQUEST, env);
-                    let mut outputs = poll(it, env, &mut self.offset_batches);
+                    let mut outputs = drain(it, env, &mut self.offset_batches);
                     while let Some(call) = it.0.poll_plugin_call() {
                         call_plugin(self.plugin.as_mut(), call, &mut it.0, env);
-                        outputs.extend(poll(it, env, &mut self.offset_batches));
+                        outputs.extend(drain(it, env, &mut self.offset_batches));
                     }
                     match outputs.pop() {
                         Some(GroupOutput::Respond { response, .. }) => Some(response.into()),
@@ -232,7 +232,7 @@ impl Host {
         };
         let mut it = self.transactions.remove(&partition)?;
         let mut reply = call(&mut it.0, &mut it.1, env);
-        let mut outputs = poll(&mut it, env, &mut Vec::new());
+        let mut outputs = drain(&mut it, env, &mut Vec::new());
         while let Some(output) = outputs.pop() {
             match output {
                 TransactionOutput::Respond { response, .. } => reply = Some(response.into()),
@@ -240,7 +240,7 @@ impl Host {
                     let outcome = self.run(Call::write_marker(marker, partition.clone())).into();
                     let outcomes = [(partition.topic.as_str(), partition.partition, outcome)];
                     it.0.coordinator().marked(mark, outcomes, env);
-                    outputs.extend(poll(&mut it, env, &mut Vec::new()));
+                    outputs.extend(drain(&mut it, env, &mut Vec::new()));
                 }
                 other => panic!("{other:?}"),
             }

@@ -94,8 +94,8 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
     let not_coordinator = ErrorCode::NotCoordinator;
 
     let fetched = serve!(host, OffsetFetch, 9, offset_fetch(&groups));
-    let first = |index: usize| fetched.groups[index].topics[0].partitions[0].committed_offset;
-    assert_eq!([0, 2, 3].map(first), [0, 2, 3]);
+    let offset_of = |index: usize| fetched.groups[index].topics[0].partitions[0].committed_offset;
+    assert_eq!([0, 2, 3].map(offset_of), [0, 2, 3]);
     assert_eq!(error_codes(&fetched.into()), [OK, not_coordinator, OK, OK]);
 
     let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());

@@ -19,7 +19,8 @@ fn serve(host: &mut Host, version: i16, request: StreamsRequest) -> StreamsRespo
     host.complete(version, exchange)
 }
 
-/// Serves Kafka's joining heartbeat (`index` 0) or its next heartbeat (1), with `change` applied.
+/// Serves a heartbeat that Kafka encoded, with `change` applied: the join (`index` 0) or the next
+/// heartbeat (1).
 fn heartbeat(
     host: &mut Host,
     index: usize,
@@ -57,10 +58,10 @@ fn rename_changelog(join: &mut HeartbeatRequest, name: &str) {
 #[test]
 fn describe_responses_equal_kafkas() {
     let mut host = host_with_group();
-    let reported = heartbeat(&mut host, 1, |it| {
+    let response = heartbeat(&mut host, 1, |it| {
         (it.standby_tasks, it.warmup_tasks) = (Some(Vec::new()), Some(Vec::new()));
     });
-    assert!(!reported.unwrap().is_description_required);
+    assert!(!response.unwrap().is_description_required);
     let api = StreamsApi::Describe;
     for version in api.versions() {
         let response = serve(&mut host, version, request(api, version, 0));

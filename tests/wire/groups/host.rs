@@ -30,7 +30,7 @@ pub(super) struct Host {
     pub(super) image: ClusterImage,
     log_end: i64,
     now: Monotonic,
-    requests: u64,
+    last_request_id: u64,
 }
 
 /// The group "billing", with a static member as its leader and one dynamic member.
@@ -60,7 +60,7 @@ fn billing_group_record() -> GroupRecord<'static> {
 }
 
 /// The record of a committed offset for `orders-0`.
-fn offset(group_id: &'static str) -> GroupRecord<'static> {
+fn offset_record(group_id: &'static str) -> GroupRecord<'static> {
     GroupRecord::OffsetCommit {
         key: OffsetCommitKey { group_id: group_id.into(), topic: "orders".into(), partition: 0 },
         value: Some(OffsetCommitValue {
@@ -86,14 +86,14 @@ impl Host {
         image.apply(&delta).unwrap();
         let config = GroupConfig::default().with_offset_metadata_max(4);
         let mut groups = GroupCoordinator::new(config);
-        for record in [billing_group_record(), offset("billing"), offset("simple")] {
+        for record in [billing_group_record(), offset_record("billing"), offset_record("simple")] {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             record.encode_key(&mut key).unwrap();
             record.encode_value(&mut value).unwrap();
             groups.replay(&key, Some(&value)).unwrap();
         }
         let now = Monotonic::from_millis(0);
-        let mut host = Self { groups, image, log_end: 3, now, requests: 0 };
+        let mut host = Self { groups, image, log_end: 3, now, last_request_id: 0 };
         host.call(GroupCoordinator::loaded);
         host
     }
@@ -113,8 +113,8 @@ impl Host {
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
     ) -> GroupAnswer {
-        self.requests += 1;
-        let id = RequestId(self.requests);
+        self.last_request_id += 1;
+        let id = RequestId(self.last_request_id);
         self.call(|groups, env| call(groups, id, env));
         loop {
             match self.groups.poll_effect() {

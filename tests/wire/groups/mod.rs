@@ -2,7 +2,7 @@
 //!
 //! `kafka.txt` has three lines for each API at each version: a request, the response of the
 //! coordinator whose state [`Host::new`] sets up, and the `NOT_COORDINATOR` response. Each line has
-//! its kind (`request`, `response` or `rejected`), the API key, the version, and the message in hex,
+//! its kind (`request`, `response` or `refused`), the API key, the version, and the message in hex,
 //! header included. `Groups.java` writes the file; run it as `../altered/README.md` describes.
 
 mod host;

@@ -184,11 +184,11 @@ fn a_commit_creates_no_group_whose_id_is_too_long_for_list_groups() {
     commit.topics.drain(..2);
     let mut txn_commit = txn_request(5).with_group_id(group_id);
     txn_commit.topics.drain(..2);
-    let list = |host: &mut Host| encoded(16, 2, &host.serve(kafka_request(16, 2), 2));
+    let list_groups = |host: &mut Host| encoded(16, 2, &host.serve(kafka_request(16, 2), 2));
     for (key, version, request) in [(8, 9, commit.into()), (28, 5, txn_commit.into())] {
         let mut host = Host::new();
         let response = host.serve(with_invalid_utf_8(key, version, &request), version);
-        assert_eq!(list(&mut host), list(&mut Host::new()));
+        assert_eq!(list_groups(&mut host), list_groups(&mut Host::new()));
         let codes = match response {
             ResponseKind::OffsetCommit(response) => codes!(response),
             ResponseKind::TxnOffsetCommit(response) => codes!(response),

@@ -60,7 +60,7 @@ fn a_voter_advertises_its_supported_kraft_versions() {
 #[test]
 fn a_broker_is_distinguished_from_a_controller_by_its_apis() {
     let request_prefix = header_prefix(18, 4);
-    let result = |apis: &[i16]| {
+    let decode_with_apis = |apis: &[i16]| {
         let apis = apis.iter().map(|api_key| (*api_key, 0..=0));
         let response = api_versions_response(apis, SupportedVersions::ALL, 4);
         decode_answer(
@@ -71,10 +71,10 @@ fn a_broker_is_distinguished_from_a_controller_by_its_apis() {
         .unwrap()
     };
     // `Produce`, `Fetch`, `Metadata`, `ApiVersions`, `DescribeQuorum`, `AddRaftVoter`.
-    assert_eq!(result(&[0, 1, 3, 18, 55, 80]), Response::Broker);
+    assert_eq!(decode_with_apis(&[0, 1, 3, 18, 55, 80]), Response::Broker);
     let supported_versions = Some(SupportedVersions::ALL);
     let controller = Response::ApiVersions { error: ErrorCode::None, supported_versions };
-    assert_eq!(result(&[1, 18, 52, 53, 54, 55, 59, 80]), controller);
+    assert_eq!(decode_with_apis(&[1, 18, 52, 53, 54, 55, 59, 80]), controller);
 }
 
 /// KIP-511 specifies this fallback.

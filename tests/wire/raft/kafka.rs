@@ -3,6 +3,8 @@
 //!
 //! The correlation id is 7, the client id `raft-client-1`, and the cluster id `cluster`. The
 //! directory ids are in `super::REPLICA_1` and `super::REPLICA_2`.
+//!
+//! The constants that end in `_INVALID` are responses with the top-level error `INVALID_REQUEST`.
 
 /// The hex encoding of a message at each API version.
 pub(super) type HexByVersion = &'static [(i16, &'static str)];

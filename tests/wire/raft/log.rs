@@ -53,8 +53,8 @@ fn encoded_batches_round_trip() {
 
     let mut written = encoded(&data_batch_of(3));
     written.extend(encoded(&control_batch()));
-    let read = log_batches(&written.into()).unwrap();
-    let offsets: Vec<_> = read.iter().map(|it| (it.base_offset, it.last_offset)).collect();
+    let decoded = log_batches(&written.into()).unwrap();
+    let offsets: Vec<_> = decoded.iter().map(|it| (it.base_offset, it.last_offset)).collect();
     assert_eq!(offsets, [(10, 12), (14, 15)]);
 }
 

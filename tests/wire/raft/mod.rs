@@ -26,8 +26,8 @@ const REPLICA_2: ReplicaKey = ReplicaKey::from_wire(2, 0x0123_4567_89ab_cdef_fed
 const CORRELATION_ID: i32 = 7;
 
 fn from_hex(hex: &str) -> Bytes {
-    let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(digit).collect::<Vec<_>>().into()
+    let byte_at = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte_at).collect::<Vec<_>>().into()
 }
 
 fn listener() -> ListenerName {
@@ -68,7 +68,7 @@ pub(crate) fn sample_request(key: ApiKey, version: i16) -> RequestKind {
         ApiKey::EndQuorumEpoch => kafka::END_QUORUM_EPOCH,
         _ => kafka::FETCH_SNAPSHOT,
     };
-    let (_, hex) = requests.iter().find(|(written, _)| *written == version).unwrap();
+    let (_, hex) = requests.iter().find(|(it, _)| *it == version).unwrap();
     let mut bytes = from_hex(hex);
     RequestHeader::decode(&mut bytes, key.request_header_version(version)).unwrap();
     RequestKind::decode(key, &mut bytes, version).unwrap()

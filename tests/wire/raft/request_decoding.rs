@@ -14,7 +14,7 @@ use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::kraft::{Asked, Received};
 use kafka_protocol::messages::begin_quorum_epoch_request::LeaderEndpoint;
 use kafka_protocol::messages::{
-    ApiKey, BeginQuorumEpochRequest as Message, RequestHeader as Header,
+    ApiKey, BeginQuorumEpochRequest as WireBeginEpoch, RequestHeader as WireHeader,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
@@ -172,9 +172,9 @@ fn the_body_of_api_versions_is_ignored() {
 }
 
 /// A `BeginQuorumEpoch` request with these fields.
-fn begin_quorum_epoch(message: &Message) -> Received {
+fn begin_quorum_epoch(message: &WireBeginEpoch) -> Received {
     let mut out = Vec::new();
-    let header = Header::default().with_request_api_key(53).with_request_api_version(1);
+    let header = WireHeader::default().with_request_api_key(53).with_request_api_version(1);
     header.encode(&mut out, 2).unwrap();
     message.encode(&mut out, 1).unwrap();
     Received::decode(out.into()).unwrap()
@@ -182,7 +182,7 @@ fn begin_quorum_epoch(message: &Message) -> Received {
 
 #[test]
 fn a_request_without_its_one_partition_is_not_for_the_metadata_partition() {
-    let received = begin_quorum_epoch(&Message::default());
+    let received = begin_quorum_epoch(&WireBeginEpoch::default());
     let Ok(Asked::BeginQuorumEpoch(header, request)) = received.asked(&listener()) else {
         panic!("{received:?}")
     };
@@ -194,7 +194,7 @@ fn a_request_without_its_one_partition_is_not_for_the_metadata_partition() {
 fn listener_names_are_upper_cased_and_a_blank_one_is_an_invalid_request() {
     let with_listener_name = |name| {
         let endpoint = LeaderEndpoint::default().with_name(StrBytes::from_static_str(name));
-        begin_quorum_epoch(&Message::default().with_leader_endpoints(vec![endpoint]))
+        begin_quorum_epoch(&WireBeginEpoch::default().with_leader_endpoints(vec![endpoint]))
     };
     let received = with_listener_name("controller");
     let Ok(Asked::BeginQuorumEpoch(_, request)) = received.asked(&listener()) else {

@@ -53,10 +53,14 @@ fn vote_requests_equal_kafkas() {
 
 #[test]
 fn a_pre_vote_cannot_be_sent_to_a_peer_that_lacks_it() {
-    for (version, common) in [(0, 0), (1, 1), (-1, -1)] {
+    for (version, common_version) in [(0, 0), (1, 1), (-1, -1)] {
         let rejected = encode_request(&vote(true), &SENDER, &peer(52, version), 1).unwrap_err();
-        let expected =
-            WireError::UnsupportedVersion { api_key: 52, version: common, first: 2, last: 2 };
+        let expected = WireError::UnsupportedVersion {
+            api_key: 52,
+            version: common_version,
+            first: 2,
+            last: 2,
+        };
         assert_eq!(rejected, expected);
         assert_eq!(rejected.code(), ErrorCode::UnsupportedVersion);
     }
@@ -144,10 +148,11 @@ fn voter_change_requests_equal_kafkas() {
 #[test]
 fn only_api_versions_is_sent_on_a_new_connection() {
     assert_encodes(18, kafka::API_VERSIONS, |_| Request::ApiVersions);
-    let unknown = PeerVersions::default();
-    let (request_prefix, _) = encode_request(&Request::ApiVersions, &SENDER, &unknown, 1).unwrap();
+    let new_peer = PeerVersions::default();
+    let (request_prefix, _) = encode_request(&Request::ApiVersions, &SENDER, &new_peer, 1).unwrap();
     assert_eq!(request_prefix.api_version, 4);
-    let rejected = encode_request(&vote(false), &SENDER, &unknown, 1).map_err(|error| error.code());
+    let rejected =
+        encode_request(&vote(false), &SENDER, &new_peer, 1).map_err(|error| error.code());
     assert_eq!(rejected, Err(ErrorCode::UnsupportedVersion));
 }
 

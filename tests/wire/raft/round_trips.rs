@@ -23,11 +23,11 @@ const SENDER: RequestSender<'_> =
     RequestSender { cluster_id: "cluster", client_id: "raft-client-1" };
 
 /// A peer that supports each API from its first version (13 for `Fetch`) to that version plus
-/// `version`.
-fn peer(version: i16) -> PeerVersions {
+/// `extra_versions`.
+fn peer(extra_versions: i16) -> PeerVersions {
     let apis = served_versions().map(|(key, versions)| {
         let first = if key == 1 { 13 } else { *versions.start() };
-        (key, first..=first + version)
+        (key, first..=first + extra_versions)
     });
     PeerVersions::of(&api_versions_response(apis, SupportedVersions::ALL, 4))
 }
@@ -36,7 +36,7 @@ fn replica() -> impl Strategy<Value = ReplicaKey> {
     (0..=i32::MAX, any::<u128>()).prop_map(|(id, directory)| ReplicaKey::from_wire(id, directory))
 }
 
-fn log_end() -> impl Strategy<Value = OffsetAndEpoch> {
+fn offset_and_epoch() -> impl Strategy<Value = OffsetAndEpoch> {
     (any::<i64>(), any::<i32>()).prop_map(|(offset, epoch)| OffsetAndEpoch::new(offset, epoch))
 }
 
@@ -55,12 +55,18 @@ fn high_watermark_strategy() -> impl Strategy<Value = KnownHighWatermark> {
 }
 
 fn request() -> impl Strategy<Value = Request> {
-    let vote = (option::of(replica()), replica(), any::<i32>(), log_end(), any::<bool>());
+    let vote = (option::of(replica()), replica(), any::<i32>(), offset_and_epoch(), any::<bool>());
     let begin = (option::of(replica()), any::<i32>(), any::<i32>(), endpoints());
     let end = (any::<i32>(), any::<i32>(), vec(replica(), 0..5), endpoints());
-    let fetch =
-        (replica(), any::<i32>(), log_end(), any::<i32>(), any::<i32>(), high_watermark_strategy());
-    let snapshot = (replica(), any::<i32>(), log_end(), any::<i64>(), any::<i32>());
+    let fetch = (
+        replica(),
+        any::<i32>(),
+        offset_and_epoch(),
+        any::<i32>(),
+        any::<i32>(),
+        high_watermark_strategy(),
+    );
+    let snapshot = (replica(), any::<i32>(), offset_and_epoch(), any::<i64>(), any::<i32>());
     prop_oneof![
         vote.prop_map(|(voter, candidate, epoch, log_end, is_pre_vote)| {
             Request::Vote(VoteRequest { voter, candidate, epoch, log_end, is_pre_vote })
@@ -77,16 +83,18 @@ fn request() -> impl Strategy<Value = Request> {
                 leader_endpoints,
             })
         }),
-        fetch.prop_map(|(replica, leader_epoch, log_end, max_wait_ms, max_bytes, known)| {
-            Request::Fetch(FetchRecordsRequest {
-                replica,
-                leader_epoch,
-                log_end,
-                max_wait_ms,
-                max_bytes,
-                high_watermark: known,
-            })
-        }),
+        fetch.prop_map(
+            |(replica, leader_epoch, log_end, max_wait_ms, max_bytes, high_watermark)| {
+                Request::Fetch(FetchRecordsRequest {
+                    replica,
+                    leader_epoch,
+                    log_end,
+                    max_wait_ms,
+                    max_bytes,
+                    high_watermark,
+                })
+            }
+        ),
         snapshot.prop_map(|(replica, leader_epoch, snapshot, position, max_bytes)| {
             Request::FetchSnapshot(FetchSnapshotRequest {
                 replica,
@@ -174,14 +182,15 @@ fn response_with<T: core::fmt::Debug>(
 /// Generates an API key, a response to encode (`Reply`), and the `Response` that it decodes to at
 /// the latest version.
 fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
-    let optional_log_end = || {
+    let optional_position = || {
         option::of(
             (0..=i64::MAX, 0..=i32::MAX)
                 .prop_map(|(offset, epoch)| OffsetAndEpoch::new(offset, epoch)),
         )
     };
-    let fetched = (option::of(0..=i64::MAX), any::<i64>(), optional_log_end(), optional_log_end());
-    let chunk = (log_end(), any::<i64>(), any::<i64>());
+    let fetched =
+        (option::of(0..=i64::MAX), any::<i64>(), optional_position(), optional_position());
+    let chunk = (offset_and_epoch(), any::<i64>(), any::<i64>());
     prop_oneof![
         response_with(any::<bool>()).prop_map(|it| (
             52,

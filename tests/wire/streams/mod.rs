@@ -1,6 +1,6 @@
 //! Streams group requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
-//! Each line of `kafka.txt` has a kind, the API key, the version and bytes. The kind `rejected` is a
+//! Each line of `kafka.txt` has a kind, the API key, the version and bytes. The kind `refused` is a
 //! `NOT_COORDINATOR` response. A `request` line is followed by an `altered` line: for each byte of
 //! the body, replaced by each of [`REPLACEMENT_BYTES`], the CRC-32C of the body as Kafka re-encodes
 //! it without unknown tagged fields, or 0 if Kafka rejects it. `Streams.java` writes the file; run

@@ -308,7 +308,7 @@ fn old_clients_receive_invalid_producer_epoch() {
     let fenced = ErrorCode::ProducerFenced;
     let (old, new) = (ErrorCode::InvalidProducerEpoch.code(), fenced.code());
     for version in 0..=5 {
-        let code = |first| if version < first { old } else { new };
+        let code = |min_version| if version < min_version { old } else { new };
         assert_eq!(init_producer_id_response(Err(fenced), version).error_code, code(4));
         assert_eq!(end_transaction_response(Err(fenced), version).error_code, code(2));
         assert_eq!(add_offsets_response(Err(fenced), version).error_code, code(2));

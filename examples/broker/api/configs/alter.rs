@@ -1,6 +1,6 @@
 //! `IncrementalAlterConfigs`, and `AlterConfigs`, which replaces all configs of a resource.
 
-use super::string;
+use super::str_bytes;
 use crate::api_error::ApiError;
 use crate::config::resource::BROKER;
 use crate::config::static_config;
@@ -28,10 +28,10 @@ pub(in crate::api) fn incremental(
         let (kind, name) = (resource.resource_type, resource.resource_name);
         ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: true }
     });
-    let respond = |altered: ResourceConfigChanges, (code, message)| {
+    let respond = |resource: ResourceConfigChanges, (code, message)| {
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(altered.kind)
-            .with_resource_name(altered.name)
+            .with_resource_type(resource.kind)
+            .with_resource_name(resource.name)
             .with_error_code(code)
             .with_error_message(message)
     };
@@ -48,10 +48,10 @@ pub(in crate::api) fn legacy(
         let (kind, name) = (resource.resource_type, resource.resource_name);
         ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: false }
     });
-    let respond = |altered: ResourceConfigChanges, (code, message)| {
+    let respond = |resource: ResourceConfigChanges, (code, message)| {
         alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(altered.kind)
-            .with_resource_name(altered.name)
+            .with_resource_type(resource.kind)
+            .with_resource_name(resource.name)
             .with_error_code(code)
             .with_error_message(message)
     };
@@ -67,14 +67,14 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
         let value = value.filter(|_| kind == BROKER)?;
         let reason = static_config::parse(&format!("{name}={value}")).err()?;
         // Truncated, because the message is repeated for each resource.
-        Some(string(reason.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>()))
+        Some(str_bytes(reason.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>()))
     };
     let code = ErrorCode::InvalidRequest.code();
     match request {
         RequestKind::IncrementalAlterConfigs(request) => {
             let reason = request.resources.iter().find_map(|resource| {
-                let mut set = resource.configs.iter().filter(|it| it.config_operation == SET);
-                set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
+                let mut configs = resource.configs.iter().filter(|it| it.config_operation == SET);
+                configs.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
             let responses = request.resources.into_iter().map(|resource| {
                 incremental_alter_configs_response::AlterConfigsResourceResponse::default()
@@ -91,8 +91,8 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
         }
         RequestKind::AlterConfigs(request) => {
             let reason = request.resources.iter().find_map(|resource| {
-                let mut set = resource.configs.iter();
-                set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
+                let mut configs = resource.configs.iter();
+                configs.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
             let responses = request.resources.into_iter().map(|resource| {
                 alter_configs_response::AlterConfigsResourceResponse::default()
@@ -119,15 +119,15 @@ fn alter_all<T>(
     }
     let alter = |resource: ResourceConfigChanges| {
         let count = counts.get(&(resource.kind, resource.name.clone())).copied();
-        let altered = if count == Some(1) {
+        let result = if count == Some(1) {
             alter(local, &resource, validate_only)
         } else {
             let message = "Each resource must appear at most once.";
             Err(ApiError::new(ErrorCode::InvalidRequest, message))
         };
-        let error = altered
+        let error = result
             .err()
-            .map(|ApiError { code, message, .. }| (code.code(), Some(string(message))));
+            .map(|ApiError { code, message, .. }| (code.code(), Some(str_bytes(message))));
         respond(resource, error.unwrap_or((ErrorCode::None.code(), None)))
     };
     resources.into_iter().map(alter).collect()

@@ -1,6 +1,6 @@
 //! `DescribeConfigs`.
 
-use super::{source_id, string};
+use super::{source_id, str_bytes};
 use crate::api_error::ApiError;
 use crate::config::definitions::{ConfigDefinition, DEFINITIONS};
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
@@ -19,8 +19,8 @@ use std::collections::HashSet;
 /// What the response includes in addition to the values.
 #[derive(Clone, Copy)]
 struct DescribeOptions {
-    has_synonyms: bool,
-    has_documentation: bool,
+    include_synonyms: bool,
+    include_documentation: bool,
 }
 
 pub(in crate::api) fn handle(
@@ -30,8 +30,8 @@ pub(in crate::api) fn handle(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let options = DescribeOptions {
-        has_synonyms: request.include_synonyms,
-        has_documentation: request.include_documentation,
+        include_synonyms: request.include_synonyms,
+        include_documentation: request.include_documentation,
     };
     // Duplicates are removed, or a small request could produce a huge response.
     let mut seen = HashSet::new();
@@ -46,7 +46,7 @@ pub(in crate::api) fn handle(
         match described {
             Ok(configs) => result.with_configs(configs),
             Err(ApiError { code, message, .. }) => {
-                result.with_error_code(code.code()).with_error_message(Some(string(message)))
+                result.with_error_code(code.code()).with_error_message(Some(str_bytes(message)))
             }
         }
     });
@@ -128,7 +128,7 @@ fn resource_configs(
         }
         synonyms.extend(broker_synonyms(defaults, definition));
         config(definition, definition.name, value, source, options)
-            .with_synonyms(if options.has_synonyms { synonyms } else { Vec::new() })
+            .with_synonyms(if options.include_synonyms { synonyms } else { Vec::new() })
     };
     definitions.iter().map(config).collect()
 }
@@ -141,7 +141,7 @@ fn broker_configs(
 ) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &'static ConfigDefinition| {
         let (value, source) = defaults.value(definition);
-        let synonyms = broker_synonyms(defaults, definition).filter(|_| options.has_synonyms);
+        let synonyms = broker_synonyms(defaults, definition).filter(|_| options.include_synonyms);
         let config = config(definition, definition.broker_synonym?, value, source, options);
         Some(config.with_read_only(!is_clustered).with_synonyms(synonyms.collect()))
     };
@@ -159,7 +159,7 @@ fn describe_dynamic_config(
     let mut definitions = DEFINITIONS.iter().chain(group::DEFINITIONS);
     let known_definition = definitions.find(|definition| definition.broker_synonym == Some(key));
     let (name, value) =
-        (string(key.to_owned()), known_definition.map(|_| string(value.to_owned())));
+        (str_bytes(key.to_owned()), known_definition.map(|_| str_bytes(value.to_owned())));
     let synonym = DescribeConfigsSynonym::default()
         .with_name(name.clone())
         .with_value(value.clone())
@@ -167,7 +167,7 @@ fn describe_dynamic_config(
     DescribeConfigsResourceResult::default()
         .with_name(name)
         .with_value(value)
-        .with_synonyms(options.has_synonyms.then_some(synonym).into_iter().collect())
+        .with_synonyms(options.include_synonyms.then_some(synonym).into_iter().collect())
         .with_is_sensitive(known_definition.is_none())
         .with_config_source(source_id(source))
         .with_config_type(known_definition.map_or(0, |definition| definition.kind.id()))
@@ -181,10 +181,10 @@ fn config(
     source: ConfigSource,
     options: DescribeOptions,
 ) -> DescribeConfigsResourceResult {
-    let documentation = options.has_documentation.then(|| string(definition.documentation));
+    let documentation = options.include_documentation.then(|| str_bytes(definition.documentation));
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(name))
-        .with_value(Some(string(value)))
+        .with_value(Some(str_bytes(value)))
         .with_config_source(source_id(source))
         .with_config_type(definition.kind.id())
         .with_documentation(documentation)
@@ -201,8 +201,9 @@ fn broker_synonyms(
         overrides.filter_map(move |(value, source)| Some(synonym(name?, value, source)));
     // Kafka's list starts at the config's own broker synonym, so it is empty if that synonym has no
     // value.
-    let is_set = defaults.overrides(definition).next().is_some();
-    let is_listed = |(other, _): &(&str, &str)| is_set || name.is_none_or(|name| name == *other);
+    let has_override = defaults.overrides(definition).next().is_some();
+    let is_listed =
+        |(other, _): &(&str, &str)| has_override || name.is_none_or(|name| name == *other);
     let default_synonym = definition.default_synonym.filter(is_listed);
     let default_synonym =
         default_synonym.map(|(name, value)| synonym(name, value.to_owned(), ConfigSource::Default));
@@ -212,6 +213,6 @@ fn broker_synonyms(
 fn synonym(name: &'static str, value: String, source: ConfigSource) -> DescribeConfigsSynonym {
     DescribeConfigsSynonym::default()
         .with_name(StrBytes::from_static_str(name))
-        .with_value(Some(string(value)))
+        .with_value(Some(str_bytes(value)))
         .with_source(source_id(source))
 }

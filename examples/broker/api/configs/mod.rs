@@ -19,7 +19,7 @@ pub(super) const fn source_id(source: ConfigSource) -> i8 {
     }
 }
 
-pub(super) fn string(value: impl Into<Cow<'static, str>>) -> StrBytes {
+pub(super) fn str_bytes(value: impl Into<Cow<'static, str>>) -> StrBytes {
     match value.into() {
         Cow::Borrowed(value) => StrBytes::from_static_str(value),
         Cow::Owned(value) => StrBytes::from_string(value),

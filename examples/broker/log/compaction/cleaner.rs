@@ -27,7 +27,7 @@ pub(super) struct Cleaner {
     /// removes them.
     pub(super) delete_retention_ms: Option<i64>,
     pub(super) now: i64,
-    pub(super) codec_bytes: usize,
+    pub(super) decompression_bytes: usize,
 }
 
 impl Cleaner {
@@ -36,12 +36,12 @@ impl Cleaner {
     pub(super) fn clean<'b>(
         &mut self,
         batch: &RecordBatch<'b>,
-        is_last: bool,
+        is_last_in_group: bool,
     ) -> Option<Cow<'b, [u8]>> {
         let may_discard = self.transactions.may_discard(batch);
         match self.filter(batch, may_discard) {
             Ok(Some(retained)) => Some(retained),
-            Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
+            Ok(None) if !is_last_in_group && !self.is_last_of_producer(batch) => None,
             Ok(None) if batch.header().count > 0 => {
                 Some(Cow::Owned(without_records(batch.bytes())))
             }
@@ -66,7 +66,7 @@ impl Cleaner {
         }
         let should_retain = |record: &Record<'_>| self.should_retain(header, record, is_expired);
         let (mut retained, mut needs_horizon) = (0, may_discard);
-        let mut records = Records::of(batch, self.codec_bytes);
+        let mut records = Records::of(batch, self.decompression_bytes);
         while let Some(record) = records.next()? {
             if should_retain(&record) {
                 retained += 1;
@@ -81,9 +81,12 @@ impl Cleaner {
             _ if retained == header.count && new_horizon.is_none() => {
                 Some(Cow::Borrowed(batch.bytes()))
             }
-            _ => {
-                Some(Cow::Owned(with_records(batch, should_retain, new_horizon, self.codec_bytes)?))
-            }
+            _ => Some(Cow::Owned(with_records(
+                batch,
+                should_retain,
+                new_horizon,
+                self.decompression_bytes,
+            )?)),
         })
     }
 

@@ -78,7 +78,7 @@ pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
     let reclaimed = rolled.and_then(|()| run(log, now, CompactionTrigger::OutOfSpace));
-    // Count one appended byte after an error, so that the next scheduled check retries.
+    // After an error, count one byte as newly appended, so that the next scheduled check retries.
     reclaimed.map(drop).inspect_err(|_| lock(log).local.dirty_appends.bytes += 1)
 }
 
@@ -99,7 +99,7 @@ fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::
 impl CompactionPass {
     fn begin(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> Option<Self> {
         let plan = lock(log).plan(now, trigger)?;
-        let offset_map = OffsetMap::read(&plan);
+        let offset_map = OffsetMap::build(&plan);
         let last_records = last_records_of_producers(log, &plan);
         let CompactionPlan {
             first_uncleanable_offset,
@@ -108,7 +108,7 @@ impl CompactionPass {
             config,
             keeps_tombstones,
             files,
-            codec_bytes,
+            decompression_bytes,
             ..
         } = plan;
         groups.retain(|group| group.base() < offset_map.end_offset);
@@ -118,7 +118,7 @@ impl CompactionPass {
             last_records,
             delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
             now: now.as_millis(),
-            codec_bytes,
+            decompression_bytes,
         };
         Some(Self { groups: groups.into(), cleaner, first_uncleanable_offset, files })
     }
@@ -147,8 +147,8 @@ impl CompactionPass {
                 // A snapshot may list a transaction as ongoing, and this pass may remove that
                 // transaction's marker.
                 files.delete_snapshots_before(group.end)?;
-                let all = batches.read(group.base(), group.end, usize::MAX, true);
-                replacement::replace(files, &group.segments, &all.chunks, &aborted)?;
+                let contents = batches.read(group.base(), group.end, usize::MAX, true);
+                replacement::replace(files, &group.segments, &contents.chunks, &aborted)?;
             }
             return Ok(Some(RewrittenGroup { group, batches, aborted }));
         }

@@ -22,7 +22,7 @@ pub(super) struct OffsetMap {
 
 impl OffsetMap {
     /// Builds the map from as many keys as fit in memory, but at least one.
-    pub(super) fn read(plan: &CompactionPlan) -> Self {
+    pub(super) fn build(plan: &CompactionPlan) -> Self {
         let mut offset_map = Self {
             offsets: HashMap::new(),
             end_offset: plan.first_uncleanable_offset,
@@ -44,7 +44,7 @@ impl OffsetMap {
 
     /// Adds the keys of a batch. Breaks with the offset of the first record whose key does not fit.
     fn add(&mut self, batch: &RecordBatch<'_>, plan: &CompactionPlan) -> ControlFlow<i64> {
-        let mut records = Records::of(batch, plan.codec_bytes);
+        let mut records = Records::of(batch, plan.decompression_bytes);
         // An unreadable batch is retained whole, and its remaining records supersede nothing.
         while let Ok(Some(record)) = records.next() {
             let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());

@@ -25,12 +25,13 @@ pub(super) struct CompactionPlan {
     pub(super) files: Option<Files>,
     /// The memory for the offset map, and the memory limit for decompression.
     pub(super) offset_map_bytes: usize,
-    pub(super) codec_bytes: usize,
+    pub(super) decompression_bytes: usize,
 }
 
 /// Segments that are merged into one.
 #[derive(Debug)]
 pub(super) struct SegmentGroup {
+    /// The base offset of each segment.
     pub(super) segments: Vec<i64>,
     /// The end offset of the last segment.
     pub(super) end: i64,
@@ -86,7 +87,7 @@ impl Log {
         Some(CompactionPlan {
             first_uncleanable_offset: until,
             first_dirty_offset,
-            groups: local.groups(until),
+            groups: local.group_segments(until),
             aborted: self.state.aborted_between(start, until),
             config,
             // A lagging replica must still find the tombstones and markers.
@@ -94,7 +95,7 @@ impl Log {
                 || local.resources.is_replicated,
             files: local.files.clone(),
             offset_map_bytes: local.resources.compaction_bytes,
-            codec_bytes: local.resources.codec_bytes,
+            decompression_bytes: local.resources.decompression_bytes,
         })
     }
 }
@@ -115,8 +116,8 @@ impl LocalLog {
         }
         let lag_cutoff = now.as_millis().saturating_sub(config.min_lag_ms);
         let first_too_recent = self.segments.inactive_until(until).find(|(segment, end)| {
-            let new = first_dirty_offset.max(*segment)..*end;
-            !new.is_empty() && self.batches.max_timestamp_within(new) > lag_cutoff
+            let dirty = first_dirty_offset.max(*segment)..*end;
+            !dirty.is_empty() && self.batches.max_timestamp_within(dirty) > lag_cutoff
         });
         Some(first_too_recent.map_or(until, |(segment, _)| segment))
     }
@@ -126,20 +127,21 @@ impl LocalLog {
         &self,
         config: CompactionConfig,
         start: i64,
-        from: i64,
+        first_dirty_offset: i64,
         until: i64,
         now: Timestamp,
     ) -> bool {
-        let dirty_bytes = self.batches.size_within(from..until) as f64;
+        let dirty_bytes = self.batches.size_within(first_dirty_offset..until) as f64;
         let total_bytes = self.batches.size_within(start..until) as f64;
-        let first = self.batches.timestamp_at(from).filter(|first| *first > 0);
-        let age = first.map_or(0, |first| now.as_millis().saturating_sub(first));
+        let first_timestamp =
+            self.batches.timestamp_at(first_dirty_offset).filter(|first| *first > 0);
+        let age = first_timestamp.map_or(0, |first| now.as_millis().saturating_sub(first));
         dirty_bytes > 0.0
             && (dirty_bytes / total_bytes > config.min_dirty_ratio || age > config.max_lag_ms)
     }
 
     /// Groups consecutive segments that fit into one segment. Kafka: `groupSegmentsBySize`.
-    fn groups(&self, until: i64) -> Vec<SegmentGroup> {
+    fn group_segments(&self, until: i64) -> Vec<SegmentGroup> {
         let mut groups: Vec<SegmentGroup> = Vec::new();
         for (segment, end) in self.segments.inactive_until(until) {
             let LogSlice { chunks, size: bytes, .. } =

@@ -11,8 +11,8 @@ const NO_TIMESTAMP: i64 = -1;
 /// The time after which tombstones and markers may be removed, if it is set.
 pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
     let attributes = i16::from_be_bytes(batch_fields::ATTRIBUTES.get(batch));
-    let is_set = attributes & DELETE_HORIZON_FLAG != 0;
-    is_set.then(|| i64::from_be_bytes(batch_fields::BASE_TIMESTAMP.get(batch)))
+    let has_horizon = attributes & DELETE_HORIZON_FLAG != 0;
+    has_horizon.then(|| i64::from_be_bytes(batch_fields::BASE_TIMESTAMP.get(batch)))
 }
 
 /// Returns the batch without its records.
@@ -35,12 +35,12 @@ pub(super) fn with_records(
     batch: &RecordBatch<'_>,
     should_retain: impl Fn(&Record<'_>) -> bool,
     horizon: Option<i64>,
-    limit: usize,
+    max_growth: usize,
 ) -> io::Result<Vec<u8>> {
     let header = batch.header();
     let base_timestamp = horizon.unwrap_or_else(|| header.base_timestamp.as_millis());
     let (mut count, mut max_timestamp) = (0_i32, NO_TIMESTAMP);
-    let mut bytes = records::rewrite(batch, header.compression, limit, |record, out| {
+    let mut bytes = records::rewrite(batch, header.compression, max_growth, |record, out| {
         if should_retain(record) {
             let timestamp = record.timestamp.as_millis();
             records::put_record(

@@ -34,7 +34,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         21 => client_step(),
         2 => Just(Step::Compact),
-        1 => Just(Step::CompactForSpace),
+        1 => Just(Step::ReclaimSpace),
         2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::FailIo(after, count)),
         2 => (concurrent_steps(), concurrent_steps())
             .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
@@ -50,13 +50,13 @@ proptest! {
     #[test]
     fn compaction_retains_the_latest_value_of_each_key(
         steps in prop::collection::vec(step(), 1..120),
-        deletes: bool,
+        has_delete_policy: bool,
         compaction_bytes in prop::sample::select(vec![200, usize::MAX]),
         has_files in prop::bool::weighted(0.8),
         compression in prop::sample::select(vec!["producer", "gzip", "snappy", "lz4", "zstd"]),
     ) {
         injection::clear();
-        let mut config = config(deletes);
+        let mut config = config(has_delete_policy);
         config.resources = Arc::new(LogResources { compaction_bytes, ..LogResources::default() });
         let mut fixture = Fixture::new(config, has_files, compression);
         for step in steps {
@@ -90,9 +90,9 @@ fn rounds() -> impl Iterator<Item = Step> {
 
 #[test]
 fn the_log_survives_a_crash_before_any_file_operation() {
-    for deletes in [false, true] {
+    for has_delete_policy in [false, true] {
         for operations in 0.. {
-            let mut fixture = Fixture::new(config(deletes), true, "producer");
+            let mut fixture = Fixture::new(config(has_delete_policy), true, "producer");
             injection::crash_after(operations);
             for step in rounds() {
                 fixture.step(step);
@@ -147,9 +147,9 @@ fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
 /// The process keeps running, so acknowledged appends are stored and failed appends are not.
 #[test]
 fn the_log_survives_the_failure_of_any_file_operation() {
-    for (deletes, failures) in [(true, 1), (false, 4)] {
+    for (has_delete_policy, failures) in [(true, 1), (false, 4)] {
         for operations in 0.. {
-            let mut fixture = Fixture::new(config(deletes), true, "producer");
+            let mut fixture = Fixture::new(config(has_delete_policy), true, "producer");
             fixture.step(Step::FailIo(operations, failures));
             for step in rounds() {
                 fixture.step(step);
@@ -227,22 +227,22 @@ fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
         compaction.min_dirty_ratio = 0.5;
         compaction.max_lag_ms = 100;
     });
-    let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
+    let try_compact = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
     for key in 0..5 {
         write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(0))]);
     }
-    assert!(is_compacted(&fixture), "the whole log is dirty");
+    assert!(try_compact(&fixture), "the whole log is dirty");
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(1))]);
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(2))]);
-    assert!(!is_compacted(&fixture), "two of six batches are dirty");
+    assert!(!try_compact(&fixture), "two of six batches are dirty");
     fixture.now += 101;
-    assert!(is_compacted(&fixture), "max.compaction.lag.ms is exceeded");
+    assert!(try_compact(&fixture), "max.compaction.lag.ms is exceeded");
 }
 
 #[test]
 fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
     let mut fixture = fixture(|_, compaction| compaction.min_lag_ms = 100);
-    let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
+    let try_compact = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
     for producer in [
         NON_IDEMPOTENT_PRODUCER,
         NON_IDEMPOTENT_PRODUCER,
@@ -252,9 +252,9 @@ fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
     ] {
         write(&mut fixture, producer, &[(0, Some(0))]);
     }
-    assert!(!is_compacted(&fixture), "the records are within min.compaction.lag.ms");
+    assert!(!try_compact(&fixture), "the records are within min.compaction.lag.ms");
     fixture.now += 100;
-    assert!(is_compacted(&fixture));
+    assert!(try_compact(&fixture));
     fixture.send(Append::Marker(0, true));
     assert_eq!(offsets(&fixture), [1, 2, 3, 4], "records from the open transaction on are kept");
 }
@@ -321,7 +321,7 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
             &(0..KEY_COUNT).map(|key| (key, value)).collect::<Vec<_>>(),
         );
     }
-    fixture.step(Step::CompactForSpace);
+    fixture.step(Step::ReclaimSpace);
     assert!(offsets(&fixture).is_empty());
 }
 

@@ -13,8 +13,8 @@ use std::sync::Arc;
 /// A batch in the model.
 #[derive(Clone, Debug)]
 struct ModelBatch {
-    base: i64,
-    next: i64,
+    base_offset: i64,
+    end_offset: i64,
     timestamp: i64,
     bytes: Bytes,
 }
@@ -32,9 +32,9 @@ impl Model {
     }
 
     /// Generates the next batch.
-    fn next(&mut self) -> (Bytes, BatchHeader) {
+    fn next_batch(&mut self) -> (Bytes, BatchHeader) {
         let timestamp = i64::try_from(self.random_below(1_000)).unwrap();
-        let records = i32::try_from(self.random_below(5)).unwrap();
+        let offset_delta = i32::try_from(self.random_below(5)).unwrap();
         // Mostly small batches, and occasionally one that fills a chunk.
         let size = if self.random_below(50) == 0 { 70_000 } else { 1 + self.random_below(3_000) };
         let marker = EndMarker {
@@ -44,13 +44,14 @@ impl Model {
         };
         let marker = encode_marker(self.end, 0, 1, 0, marker);
         let mut header = *RecordBatch::read(&marker).unwrap().header();
-        header.last_offset_delta = records;
+        header.last_offset_delta = offset_delta;
         let bytes: Vec<_> =
             (0..=u8::MAX).cycle().skip(self.batches.len() % 256).take(size).collect();
         let bytes = Bytes::from(bytes);
-        let next = self.end + i64::from(records) + 1;
-        self.batches.push(ModelBatch { base: self.end, next, timestamp, bytes: bytes.clone() });
-        self.end = next;
+        let end_offset = self.end + i64::from(offset_delta) + 1;
+        let base_offset = self.end;
+        self.batches.push(ModelBatch { base_offset, end_offset, timestamp, bytes: bytes.clone() });
+        self.end = end_offset;
         (bytes, header)
     }
 
@@ -61,13 +62,14 @@ impl Model {
     /// The expected result of a read: the bytes, and the offset after them.
     fn read(&self, offset: i64, until: i64, max: usize, min_one_batch: bool) -> (Vec<u8>, i64) {
         let (mut bytes, mut end) = (Vec::new(), offset);
-        for batch in self.batches.iter().filter(|batch| batch.next > offset && batch.next <= until)
+        for batch in
+            self.batches.iter().filter(|it| it.end_offset > offset && it.end_offset <= until)
         {
             if bytes.len() + batch.bytes.len() > max && !(min_one_batch && bytes.is_empty()) {
                 break;
             }
             bytes.extend_from_slice(&batch.bytes);
-            end = batch.next;
+            end = batch.end_offset;
         }
         (bytes, end)
     }
@@ -76,14 +78,14 @@ impl Model {
 fn assert_equal(batches: &Batches, model: &mut Model) {
     assert_eq!((batches.len(), batches.size()), (model.batches.len(), model.size()));
     assert_eq!(batches.end(), model.end);
-    let start = model.batches.first().map_or(model.end, |batch| batch.base);
+    let start = model.batches.first().map_or(model.end, |batch| batch.base_offset);
     assert_eq!(batches.start(), start);
 
     let offset = start
         + i64::try_from(model.random_below(usize::try_from(model.end - start).unwrap() + 1))
             .unwrap();
     let ends: Vec<_> =
-        model.batches.iter().map(|batch| batch.next).filter(|end| *end >= offset).collect();
+        model.batches.iter().map(|batch| batch.end_offset).filter(|end| *end >= offset).collect();
     let until = if ends.is_empty() { model.end } else { ends[model.random_below(ends.len())] };
     let (max, min_one_batch) = (model.random_below(200_000), model.random_below(2) == 0);
     let slice = batches.read(offset, until, max, min_one_batch);
@@ -101,7 +103,7 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
         let index = model.random_below(model.batches.len());
         let batch = &model.batches[index];
         assert_eq!(batches.get(index), Some(batch.bytes.clone()));
-        assert_eq!(batches.index_of(batch.base), index);
+        assert_eq!(batches.index_of(batch.base_offset), index);
     }
 }
 
@@ -124,12 +126,12 @@ fn reads_match_the_model() {
                 2 if model.batches.len() > 3 => {
                     let kept = model.batches.len() - model.random_below(3) - 1;
                     let first_removed = model.batches.drain(kept..).next().unwrap();
-                    model.end = batches.end_below(first_removed.next - 1);
-                    assert_eq!(model.end, first_removed.base);
+                    model.end = batches.end_below(first_removed.end_offset - 1);
+                    assert_eq!(model.end, first_removed.base_offset);
                     batches.truncate(model.end);
                 }
                 _ => {
-                    let (bytes, header) = model.next();
+                    let (bytes, header) = model.next_batch();
                     batches.push(bytes, &header);
                 }
             }
@@ -146,7 +148,7 @@ fn reads_match_the_model() {
 fn small_batches_are_concatenated_into_large_chunks() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));
     let mut model = Model { random: Pcg32::new(0, 0), batches: Vec::new(), end: 0 };
-    let (_, mut header) = model.next();
+    let (_, mut header) = model.next_batch();
     let count = 10_000;
     for _ in 0..count {
         header.base_offset = batches.end();

@@ -1,7 +1,7 @@
 //! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
 //! the file's name.
 
-use super::crash::{NOW, config, observed, random_producers};
+use super::crash::{NOW, config, observed_state, random_producers};
 use crate::log::{Log, LogContext, RecoveryStats, index};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -19,17 +19,17 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(name: &str, start: i64) -> Self {
+    fn new(name: &str, log_start_offset: i64) -> Self {
         let (directory, config) = (Directory::new(name).unwrap(), config(None));
         let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
         let mut random_producers = random_producers(1);
-        while log.local.segments.bases().len() < 3
+        while log.local.segments.base_offsets().len() < 3
             || log.local.segments.active_bytes() < 250
             || directory.files("txnindex").unwrap().is_empty()
         {
             random_producers.step(&mut log);
         }
-        log.delete_records(start, NOW).unwrap();
+        log.delete_records(log_start_offset, NOW).unwrap();
         Self { files: directory.contents(), directory, config, log }
     }
 
@@ -57,7 +57,7 @@ impl Fixture {
     }
 
     fn assert_intact(&self, opened: &Log, what: &str) {
-        assert_eq!(observed(opened), observed(&self.log), "{what}");
+        assert_eq!(observed_state(opened), observed_state(&self.log), "{what}");
         let bytes =
             |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).chunks.concat();
         assert!(bytes(opened) == bytes(&self.log), "{what}");
@@ -65,15 +65,15 @@ impl Fixture {
 }
 
 /// The bits to flip: all bits of each batch's bytes before the CRC, and one bit of every other
-/// byte.
+/// byte. Each pair is the byte's position in its batch and the bit's position in the segment.
 fn bits_to_flip(segment: &[u8]) -> Vec<(usize, usize)> {
     let (mut bits_to_flip, mut batch) = (Vec::new(), 0);
     while batch < segment.len() {
         let length = u32::from_be_bytes(segment[batch + 8..batch + 12].try_into().unwrap());
         let size = 12 + length as usize;
-        let of_byte = |at: usize| if at < 17 { 0..8 } else { at % 8..at % 8 + 1 };
+        let bits_of = |at: usize| if at < 17 { 0..8 } else { at % 8..at % 8 + 1 };
         bits_to_flip.extend(
-            (0..size).flat_map(|at| of_byte(at).map(move |bit| (at, (batch + at) * 8 + bit))),
+            (0..size).flat_map(|at| bits_of(at).map(move |bit| (at, (batch + at) * 8 + bit))),
         );
         batch += size;
     }
@@ -91,10 +91,10 @@ fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
     let fixture = Fixture::new("flipped-segment", 0);
     for path in fixture.directory.files("log").unwrap() {
         let original_bytes = &fixture.files[&path];
-        for (in_batch, bit) in bits_to_flip(original_bytes) {
+        for (byte_in_batch, bit) in bits_to_flip(original_bytes) {
             let what = format!("{}, bit {bit}", path.display());
             flip(&path, original_bytes, bit);
-            if (12..16).contains(&in_batch) {
+            if (12..16).contains(&byte_in_batch) {
                 // A single node has only one leader epoch, so the stored value is ignored.
                 fixture.assert_intact(&fixture.open().unwrap().0, &what);
                 fixture.restore();
@@ -209,7 +209,7 @@ fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
     }
     fs::remove_file(&path).unwrap();
     fixture.assert_open_fails(&path, "missing");
-    // Earlier versions wrote no marker.
+    // Earlier versions wrote no `OFFSET.start` marker file.
     fs::remove_file(fixture.directory.files("start").unwrap().pop().unwrap()).unwrap();
     fs::write(&path, "1000").unwrap();
     fixture.assert_open_fails(&path, "beyond the end");
@@ -220,13 +220,17 @@ fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
 #[test]
 fn a_corrupt_cleaned_file_deletes_no_segment() {
     let fixture = Fixture::new("list", 0);
-    let bases = fixture.log.local.segments.bases();
+    let bases = fixture.log.local.segments.base_offsets();
     let (list, first) = (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
     for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
         fs::write(&list, &content).unwrap();
-        let is_last = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
-        let named = if is_last || content.len() < 3 { &list } else { fixture.directory.path() };
-        fixture.assert_open_fails(named, &content);
+        let lists_active_segment = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
+        let reported_path = if lists_active_segment || content.len() < 3 {
+            &list
+        } else {
+            fixture.directory.path()
+        };
+        fixture.assert_open_fails(reported_path, &content);
     }
     fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
     fixture.assert_open_fails(first.unwrap(), "a replacement without its new segment");

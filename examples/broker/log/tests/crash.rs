@@ -2,7 +2,7 @@
 
 use super::leader::marker;
 use crate::log::{Log, LogConfig, LogContext, RecoveryStats};
-use crate::self_test::client::{BatchProducer, batch_of};
+use crate::self_test::client::{BatchProducer, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction, RecordBatch};
@@ -48,7 +48,7 @@ impl RandomProducers {
             let count = usize::try_from(self.random_below(3)).unwrap() + 1;
             let sequence = self.sequences.entry(id).or_default();
             let writer = BatchProducer { id, epoch: 0, sequence: *sequence, transactional };
-            let records = batch_of(writer, &vec![NOW.as_millis(); count], 10).unwrap();
+            let records = batch_from(writer, &vec![NOW.as_millis(); count], 10).unwrap();
             *sequence += i32::try_from(count).unwrap();
             log.produce(&records, NOW).unwrap();
         }
@@ -67,7 +67,7 @@ pub(super) struct ObservedState {
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
-pub(super) fn observed(log: &Log) -> ObservedState {
+pub(super) fn observed_state(log: &Log) -> ObservedState {
     let producers = log.state.producers().producers().map(|(id, entry)| {
         let newest = entry.window().newest();
         (id, entry.coordinator_epoch(), entry.current_transaction(), newest)
@@ -83,10 +83,10 @@ pub(super) fn observed(log: &Log) -> ObservedState {
 }
 
 /// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
-fn assert_cached_batches(opened: &Log, original: &Log) {
+fn assert_cached_batches(reopened: &Log, original: &Log) {
     for (id, entry) in original.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
-        let restored = opened.state.producers().producer(id).unwrap();
+        let restored = reopened.state.producers().producer(id).unwrap();
         let restored: Vec<_> = restored.window().iter().collect();
         assert!(all.ends_with(&restored) && restored.is_empty() == all.is_empty(), "producer {id}");
     }
@@ -104,9 +104,9 @@ pub(super) fn random_producers(seed: u64) -> RandomProducers {
 /// producer, so no fixed fraction of the log bounds it for every seed.
 fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
     let snapshots = &log.local.snapshots;
-    let windows = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());
-    let before_latest = *snapshots.iter().nth_back(1)?;
-    let needed = windows.map(|batch| batch.first_offset()).fold(before_latest, i64::min);
+    let cached = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());
+    let second_latest = *snapshots.iter().nth_back(1)?;
+    let needed = cached.map(|batch| batch.first_offset()).fold(second_latest, i64::min);
     snapshots.range(..=needed).next_back().copied()
 }
 
@@ -121,16 +121,16 @@ fn recovery_restores_the_log_after_every_append() {
         for step in 0..STEPS {
             random_producers.step(&mut log);
             let crashed_copy = directory.copy_as_if_crashed(&format!("image-{seed}")).unwrap();
-            let (opened, recovered) = open(&crashed_copy, &config);
-            assert_eq!(observed(&opened), observed(&log), "seed {seed}, step {step}");
-            assert_cached_batches(&opened, &log);
+            let (reopened, stats) = open(&crashed_copy, &config);
+            assert_eq!(observed_state(&reopened), observed_state(&log), "seed {seed}, step {step}");
+            assert_cached_batches(&reopened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
-                let after = log.local.batches.len() - log.local.batches.index_of(snapshot);
-                assert_eq!(recovered.snapshots_loaded, 1, "seed {seed}, step {step}");
-                assert!(recovered.batches_replayed <= after, "seed {seed}, step {step}");
+                let after_snapshot = log.local.batches.len() - log.local.batches.index_of(snapshot);
+                assert_eq!(stats.snapshots_loaded, 1, "seed {seed}, step {step}");
+                assert!(stats.batches_replayed <= after_snapshot, "seed {seed}, step {step}");
                 snapshot_checks += 1;
             }
-            assert_eq!(recovered.truncated_bytes, 0);
+            assert_eq!(stats.truncated_bytes, 0);
         }
     }
     assert!(snapshot_checks > 0);
@@ -145,7 +145,7 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
     let (mut log, _) = open(&directory, &config);
     let mut append = |id: i64, sequence: i32| {
         let writer = BatchProducer { id, epoch: 0, sequence, transactional: false };
-        log.produce(&batch_of(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
+        log.produce(&batch_from(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
     };
     // Producer 0 is idle, 1 is slow, and 3 is new.
     (0..9).for_each(|sequence| append(0, sequence));
@@ -155,10 +155,10 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
     }
     append(1, 9);
     append(3, 0);
-    let (opened, recovered) = open(&directory, &config);
+    let (reopened, stats) = open(&directory, &config);
     let batches = |log: &Log, id| log.state.producers().producer(id).unwrap().window().len();
-    assert_eq!([0, 1, 2, 3].map(|id| batches(&opened, id)), [1, 5, 5, 1]);
-    assert_eq!((recovered.snapshots_loaded, recovered.batches_replayed), (1, 4 * 5 + 2));
+    assert_eq!([0, 1, 2, 3].map(|id| batches(&reopened, id)), [1, 5, 5, 1]);
+    assert_eq!((stats.snapshots_loaded, stats.batches_replayed), (1, 4 * 5 + 2));
 }
 
 #[test]
@@ -168,24 +168,24 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
     let (mut log, _) = open(&directory, &config);
     let mut random_producers = random_producers(1);
     // The observed state of the log, by the size of its last segment.
-    let mut before = BTreeMap::new();
-    while before.len() < 3 || directory.files("log").unwrap().len() < 4 {
+    let mut states = BTreeMap::new();
+    while states.len() < 3 || directory.files("log").unwrap().len() < 4 {
         random_producers.step(&mut log);
         if directory.files("log").unwrap().len() == 4 {
             let last = directory.files("log").unwrap().pop().unwrap();
-            before.insert(fs::metadata(last).unwrap().len(), observed(&log));
+            states.insert(fs::metadata(last).unwrap().len(), observed_state(&log));
         }
     }
     let (full_len, shortest) =
-        (*before.last_key_value().unwrap().0, *before.first_key_value().unwrap().0);
+        (*states.last_key_value().unwrap().0, *states.first_key_value().unwrap().0);
     for len in shortest..=full_len {
         let crashed_copy = directory.copy_as_if_crashed("cut-image").unwrap();
         let last = crashed_copy.files("log").unwrap().pop().unwrap();
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
-        let (opened, recovered) = open(&crashed_copy, &config);
-        let (bytes, expected) = before.range(..=len).next_back().unwrap();
-        assert_eq!(observed(&opened), *expected, "{len} bytes");
-        assert_eq!(recovered.truncated_bytes as u64, len - bytes);
+        let (reopened, stats) = open(&crashed_copy, &config);
+        let (bytes, expected) = states.range(..=len).next_back().unwrap();
+        assert_eq!(observed_state(&reopened), *expected, "{len} bytes");
+        assert_eq!(stats.truncated_bytes as u64, len - bytes);
     }
 }
 
@@ -211,11 +211,11 @@ fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
     for step in 0..STEPS {
         random_producers.step(&mut log);
         let crashed_copy = directory.copy_as_if_crashed("retention-image").unwrap();
-        let (opened, _) = open(&crashed_copy, &config);
-        assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
-        let (opened, original) = (observed(&opened), observed(&log));
-        assert_eq!((opened.start, opened.end), (original.start, original.end), "step {step}");
-        assert_eq!(opened.last_stable_offset, original.last_stable_offset, "step {step}");
+        let (reopened, _) = open(&crashed_copy, &config);
+        assert_eq!(aborted_batches(&reopened), aborted_batches(&log), "step {step}");
+        let (reopened, original) = (observed_state(&reopened), observed_state(&log));
+        assert_eq!((reopened.start, reopened.end), (original.start, original.end), "step {step}");
+        assert_eq!(reopened.last_stable_offset, original.last_stable_offset, "step {step}");
     }
     assert!(log.start() > 0);
     let (logs, snapshots) = (directory.files("log").unwrap(), directory.files("snapshot").unwrap());

@@ -9,16 +9,16 @@ use std::os::unix::fs::symlink;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
-fn config(segment_bytes: u64) -> LogContext {
+fn log_context(segment_bytes: u64) -> LogContext {
     let log_config = LogConfig { segment_bytes, ..LogConfig::default() };
     LogContext { config: log_config, ..LogContext::default() }
 }
 
 #[test]
 fn appends_fail_on_a_full_disk_and_resume_afterwards() {
-    let config = config(200);
+    let context = log_context(200);
     let directory = Directory::new("disk").unwrap();
-    let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
     let mut append = || log.produce(&batch(&[1], 100).unwrap(), NOW);
     assert_eq!(append().map(|it| it.offsets.start), Ok(0));
     // Writes to the second segment fail with ENOSPC.
@@ -30,20 +30,20 @@ fn appends_fail_on_a_full_disk_and_resume_afterwards() {
     fs::remove_file(full).unwrap();
     assert_eq!(append().map(|it| it.offsets.start), Ok(1));
     assert_eq!(append().map(|it| it.offsets.start), Ok(2));
-    let (opened, _) = Log::open(&config, directory.path(), NOW).unwrap();
+    let (opened, _) = Log::open(&context, directory.path(), NOW).unwrap();
     assert_eq!((opened.start(), opened.end()), (0, 3));
 }
 
 /// A partial batch remains when a failed write cannot be rolled back.
 #[test]
 fn the_next_append_removes_a_partial_batch() {
-    let config = config(1_000);
+    let context = log_context(1_000);
     let directory = Directory::new("part").unwrap();
-    let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
     for end in 1..4 {
         log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
         let crashed_copy = directory.copy_as_if_crashed("part-image").unwrap();
-        let (opened, recovered) = Log::open(&config, crashed_copy.path(), NOW).unwrap();
+        let (opened, recovered) = Log::open(&context, crashed_copy.path(), NOW).unwrap();
         assert_eq!((opened.end(), recovered.truncated_bytes), (end, 0));
         let file = directory.files("log").unwrap().pop().unwrap();
         let mut bytes = fs::read(&file).unwrap();

@@ -109,7 +109,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Appended, ErrorCode> {
         self.state.advance_high_watermark(self.end());
-        if let Some(start) = self.start_by_size() {
+        if let Some(start) = self.start_offset_by_size() {
             let _ = self.advance_start(start, now);
         }
         appended.map_err(|error| error.code())
@@ -117,13 +117,13 @@ impl Log {
 
     pub(crate) fn delete_records(&mut self, offset: i64, now: Timestamp) -> Result<(), ErrorCode> {
         self.may_delete_records().then_some(()).ok_or(ErrorCode::PolicyViolation)?;
-        self.store_start(offset)?;
+        self.persist_start_offset(offset)?;
         let _ = self.advance_start(offset, now);
         Ok(())
     }
 
     pub(crate) fn enforce_retention(&mut self, now: Timestamp) -> io::Result<()> {
-        let start = self.start_by_retention(now);
+        let start = self.start_offset_by_retention(now);
         self.advance_start(start.unwrap_or(0), now)
     }
 

@@ -1,7 +1,7 @@
 //! The log of a replica in a cluster: truncation, leader epochs, a lost tail, and the high
 //! watermark.
 
-use super::crash::{NOW, config, observed, random_producers};
+use super::crash::{NOW, config, observed_state, random_producers};
 use super::leader::partition;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{CompactionConfig, Log, LogContext, LogResources, compact};
@@ -13,7 +13,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs::{self, OpenOptions};
 use std::sync::{Arc, Mutex};
 
-fn replicated() -> LogContext {
+fn replica_context() -> LogContext {
     LogContext {
         resources: Arc::new(LogResources { is_replicated: true, ..LogResources::default() }),
         ..config(None)
@@ -21,7 +21,7 @@ fn replicated() -> LogContext {
 }
 
 fn open(directory: &Directory) -> Log {
-    Log::open(&replicated(), directory.path(), NOW).unwrap().0
+    Log::open(&replica_context(), directory.path(), NOW).unwrap().0
 }
 
 /// Writes a log in `steps` steps, with a new leader epoch after every ten.
@@ -38,10 +38,10 @@ fn bytes(log: &Log) -> Vec<u8> {
     log.read(0..i64::MAX, usize::MAX, true).chunks.concat()
 }
 
-fn assert_same(found: &Log, expected: &Log, what: &str) {
-    assert_eq!(observed(found), observed(expected), "{what}");
-    assert_eq!(found.leader_epochs(), expected.leader_epochs(), "{what}");
-    assert!(bytes(found) == bytes(expected), "{what}");
+fn assert_same(actual: &Log, expected: &Log, what: &str) {
+    assert_eq!(observed_state(actual), observed_state(expected), "{what}");
+    assert_eq!(actual.leader_epochs(), expected.leader_epochs(), "{what}");
+    assert!(bytes(actual) == bytes(expected), "{what}");
 }
 
 /// The contents of the files with this extension that are not empty.
@@ -50,7 +50,7 @@ fn files(directory: &Directory, extension: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| fs::read(path).unwrap()).filter(|it| !it.is_empty()).collect()
 }
 
-fn snapshots_end_at(directory: &Directory, end: i64) -> bool {
+fn has_no_snapshot_above(directory: &Directory, end: i64) -> bool {
     let last = directory.files("snapshot").unwrap().pop();
     last.is_none_or(|path| path <= directory.path().join(format!("{end:020}.snapshot")))
 }
@@ -63,17 +63,17 @@ fn truncate(log: &mut Log, end_offset: i64) -> Result<(), ErrorCode> {
 fn a_truncated_log_equals_a_log_that_never_had_the_records() {
     for seed in super::seed::seeds(2) {
         for steps in (0..40).step_by(3) {
-            let [short_directory, whole] =
+            let [short_dir, long_dir] =
                 ["short", "long"].map(|it| Directory::new(&format!("truncated-{it}")).unwrap());
             let (expected, mut log) =
-                (write_log(&short_directory, seed, steps), write_log(&whole, seed, 40));
+                (write_log(&short_dir, seed, steps), write_log(&long_dir, seed, 40));
             truncate(&mut log, expected.end()).unwrap();
             let what = format!("seed {seed}, {steps} steps");
             assert!(bytes(&log) == bytes(&expected), "{what}");
-            assert!(snapshots_end_at(&whole, expected.end()), "{what}");
-            assert_same(&open(&whole), &expected, &what);
+            assert!(has_no_snapshot_above(&long_dir, expected.end()), "{what}");
+            assert_same(&open(&long_dir), &expected, &what);
             for extension in ["log", "txnindex"] {
-                assert_eq!(files(&whole, extension), files(&short_directory, extension), "{what}");
+                assert_eq!(files(&long_dir, extension), files(&short_dir, extension), "{what}");
             }
         }
     }
@@ -121,19 +121,19 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
     write_log(&directory, 1, 40);
     for steps in 0..40 {
-        let (crashed_copy, short_directory) = (
+        let (crashed_copy, short_dir) = (
             directory.copy_as_if_crashed("lost-tail-image").unwrap(),
             Directory::new("lost-tail-short").unwrap(),
         );
-        let expected = write_log(&short_directory, 1, steps);
-        let (segments, lengths) =
-            (crashed_copy.files("log").unwrap(), files(&short_directory, "log"));
+        let expected = write_log(&short_dir, 1, steps);
+        let (segments, short_segments) =
+            (crashed_copy.files("log").unwrap(), files(&short_dir, "log"));
         let (last_segment_index, length) =
-            (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
+            (short_segments.len().saturating_sub(1), short_segments.last().map_or(0, Vec::len));
         let file = OpenOptions::new().write(true).open(&segments[last_segment_index]).unwrap();
-        let is_whole = file.metadata().unwrap().len() == length as u64;
-        file.set_len(length as u64 + if is_whole { 0 } else { 5 }).unwrap();
-        if is_whole || steps % 2 == 0 {
+        let is_segment_intact = file.metadata().unwrap().len() == length as u64;
+        file.set_len(length as u64 + if is_segment_intact { 0 } else { 5 }).unwrap();
+        if is_segment_intact || steps % 2 == 0 {
             segments[last_segment_index + 1..]
                 .iter()
                 .for_each(|path| fs::remove_file(path).unwrap());
@@ -141,8 +141,8 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
         for _ in 0..2 {
             assert_same(&open(&crashed_copy), &expected, &format!("{steps} steps"));
         }
-        assert!(snapshots_end_at(&crashed_copy, expected.end()));
-        assert_eq!(files(&crashed_copy, "txnindex"), files(&short_directory, "txnindex"));
+        assert!(has_no_snapshot_above(&crashed_copy, expected.end()));
+        assert_eq!(files(&crashed_copy, "txnindex"), files(&short_dir, "txnindex"));
         let epochs =
             fs::read_to_string(crashed_copy.path().join("leader-epoch-checkpoint")).unwrap();
         assert!(
@@ -154,9 +154,9 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
 /// Checks that the log opens only after an unclean shutdown, and returns the opened log.
 fn open_unclean(directory: &Directory) -> Log {
     let before = directory.contents();
-    Log::open(&replicated(), directory.path(), NOW).unwrap_err();
+    Log::open(&replica_context(), directory.path(), NOW).unwrap_err();
     assert!(directory.contents() == before);
-    let context = LogContext { had_unclean_shutdown: true, ..replicated() };
+    let context = LogContext { had_unclean_shutdown: true, ..replica_context() };
     Log::open(&context, directory.path(), NOW).unwrap().0
 }
 
@@ -166,18 +166,15 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     let directory = Directory::new("zeroed").unwrap();
     write_log(&directory, 1, 40);
     for steps in 1..40 {
-        let [short_directory, longer_directory] =
+        let [short_dir, longer_dir] =
             ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
-        let expected = write_log(&short_directory, 1, steps);
-        let size =
-            bytes(&write_log(&longer_directory, 1, steps + 1)).len() - bytes(&expected).len();
+        let expected = write_log(&short_dir, 1, steps);
+        let size = bytes(&write_log(&longer_dir, 1, steps + 1)).len() - bytes(&expected).len();
         if size == 0 {
             continue;
         }
-        let (crashed_copy, segments) = (
-            directory.copy_as_if_crashed("zeroed-image").unwrap(),
-            files(&longer_directory, "log"),
-        );
+        let (crashed_copy, segments) =
+            (directory.copy_as_if_crashed("zeroed-image").unwrap(), files(&longer_dir, "log"));
         let path = crashed_copy.files("log").unwrap().swap_remove(segments.len() - 1);
         let (mut content, start) =
             (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
@@ -219,8 +216,12 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
     let directory = Directory::new("checkpointed").unwrap();
     let log = write_log(&directory, 1, 40);
     let aborted = *log.state.transaction_index(0..i64::MAX).last().unwrap();
-    let verified =
-        Log::verify(partition(), &replicated(), directory.path().to_owned(), aborted.last_offset);
+    let verified = Log::verify(
+        partition(),
+        &replica_context(),
+        directory.path().to_owned(),
+        aborted.last_offset,
+    );
     let (mut opened, _) = verified.unwrap().recover(NOW).unwrap();
     assert_eq!(opened.state.high_watermark(), aborted.last_offset);
     assert!(opened.last_stable_offset() <= aborted.first_offset);
@@ -242,7 +243,7 @@ fn write_uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
 #[test]
 fn retention_stops_at_the_high_watermark() {
     for (retention_bytes, retention_ms) in [(Some(1), None), (None, Some(1))] {
-        let (directory, mut context) = (Directory::new("retained").unwrap(), replicated());
+        let (directory, mut context) = (Directory::new("retained").unwrap(), replica_context());
         (context.config.retention_bytes, context.config.retention_ms) =
             (retention_bytes, retention_ms);
         let mut log = write_uncommitted(&mut context, &directory);
@@ -256,7 +257,8 @@ fn retention_stops_at_the_high_watermark() {
 
 #[test]
 fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
-    let (directory, mut context) = (Directory::new("compacted-replica").unwrap(), replicated());
+    let (directory, mut context) =
+        (Directory::new("compacted-replica").unwrap(), replica_context());
     context.config.compaction = Some(CompactionConfig {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,

@@ -75,12 +75,12 @@ impl LocalController {
         // Port 0 is a placeholder. Responses replace it with an address that the client can reach.
         let listeners = [EndpointEntry { name: LISTENER.into(), ..EndpointEntry::default() }];
         let end_points = (&listeners).into();
-        let node = RegisterBrokerRecord { broker_id: NODE_ID, end_points, ..Default::default() };
+        let broker = RegisterBrokerRecord { broker_id: NODE_ID, end_points, ..Default::default() };
         let features = FEATURES.iter().map(|&(name, feature_level)| {
             MetadataRecord::from(FeatureLevelRecord { name: name.into(), feature_level })
         });
-        state.load(&publisher, features.chain([node.into()]))?;
-        if let Some((journal, _)) = journal.stored() {
+        state.load(&publisher, features.chain([broker.into()]))?;
+        if let Some((journal, _)) = journal.lock_metadata() {
             let empty = ConfigOverrides::new();
             let topics = journal.topics().flat_map(|(id, topic)| topic_records(id, topic, None));
             let groups = journal.group_configs().iter().flat_map(|(group_id, configs)| {
@@ -92,7 +92,7 @@ impl LocalController {
         }
         publisher.replicas.update(|replication, _| replication.set_broker_epoch(0));
         state.loader.publish().map_or(Ok(()), |update| publisher.open(&update, false))?;
-        journal.stored().map_or(Ok(()), |(mut journal, store)| journal.recover(store))?;
+        journal.lock_metadata().map_or(Ok(()), |(mut journal, store)| journal.recover(store))?;
         let local = Self { state: Mutex::new(state), journal, publisher, default_partitions };
         let Publisher { coordinators, store, .. } = &*local.publisher;
         coordinators.load(store.as_deref(), |name| local.create_missing_topic(name))?;
@@ -197,7 +197,7 @@ impl LocalController {
         let topic = self.topics().by_id(topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
         self.journal.write(|journal, store| journal.delete_topic(topic_id, &store.reserve))?;
         state.commit(&self.publisher, [RemoveTopicRecord { topic_id }.into()])?;
-        if let Some((mut journal, store)) = self.journal.stored() {
+        if let Some((mut journal, store)) = self.journal.lock_metadata() {
             journal.finish_deletion(topic_id, store);
         }
         info!(topic = %topic.name, "topic deleted");
@@ -250,6 +250,7 @@ impl State {
         faults.first().map_or(Ok(()), |fault| Err(io::Error::other(fault.to_string())))
     }
 
+    /// Loads records, and publishes the resulting metadata image to the broker.
     fn commit<'a>(
         &mut self,
         publisher: &Publisher,

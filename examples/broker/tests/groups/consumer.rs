@@ -47,7 +47,7 @@ impl Consumer {
         self.owned_partitions.iter().map(|topic| topic.partitions.len()).sum()
     }
 
-    fn request(&self) -> ConsumerGroupHeartbeatRequest {
+    fn heartbeat_request(&self) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(StrBytes::from_static_str(self.group).into())
             .with_member_id(self.id.clone())
@@ -59,7 +59,7 @@ impl Consumer {
     /// Joins, and returns the error code.
     pub(super) async fn join(&mut self, topics: &[&'static str]) -> Result<i16, Failure> {
         let names = topics.iter().map(|topic| StrBytes::from_static_str(topic).into());
-        let request = self.request().with_subscribed_topic_names(Some(names.collect()));
+        let request = self.heartbeat_request().with_subscribed_topic_names(Some(names.collect()));
         self.send(
             request.with_rebalance_timeout_ms(TIMEOUT_MS).with_topic_partitions(Some(Vec::new())),
         )
@@ -68,7 +68,7 @@ impl Consumer {
 
     pub(super) async fn join_with_regex(&mut self, regex: &'static str) -> Result<i16, Failure> {
         let regex = Some(StrBytes::from_static_str(regex));
-        let request = self.request().with_subscribed_topic_regex(regex);
+        let request = self.heartbeat_request().with_subscribed_topic_regex(regex);
         self.send(
             request.with_rebalance_timeout_ms(TIMEOUT_MS).with_topic_partitions(Some(Vec::new())),
         )
@@ -77,11 +77,14 @@ impl Consumer {
 
     /// Sends a heartbeat with its owned partitions.
     pub(super) async fn heartbeat(&mut self) -> Result<i16, Failure> {
-        self.send(self.request().with_topic_partitions(Some(self.owned_partitions.clone()))).await
+        self.send(
+            self.heartbeat_request().with_topic_partitions(Some(self.owned_partitions.clone())),
+        )
+        .await
     }
 
     pub(super) async fn leave(&mut self) -> Result<i16, Failure> {
-        let request = self.request().with_member_epoch(-1);
+        let request = self.heartbeat_request().with_member_epoch(-1);
         Ok(self.client.call(self.version, &request).await?.error_code)
     }
 

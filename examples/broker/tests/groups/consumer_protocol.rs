@@ -126,7 +126,7 @@ async fn topic_changes(
     topic: &TestTopic,
     mut members: [&mut Consumer; 2],
 ) -> Result<(), Failure> {
-    let group_stats = || test_broker.broker.state_stats().groups;
+    let group_stats = || test_broker.broker.group_and_session_stats().groups;
     let before = group_stats();
     client.create("unrelated", 1).await?;
     heartbeat(&mut members).await?;

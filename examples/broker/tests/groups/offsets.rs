@@ -26,9 +26,9 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let topic = client.create("committed", 2).await?;
     for version in 2..=9 {
         let offset = i64::from(version);
-        let committed = commit(&mut client, version, &commit_request(&topic, offset)).await?;
+        let codes = commit(&mut client, version, &commit_request(&topic, offset)).await?;
         checks.equal(
-            committed,
+            codes,
             vec![0, OFFSET_METADATA_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION],
             format_args!("OffsetCommit {version} to an empty group: an error code per partition"),
         );

@@ -20,9 +20,9 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut joining = Vec::new();
     for _ in 0..MEMBERS {
         let mut member = Member::connect(test_broker.address, "waiting").await?;
-        member.id = member.client.call(9, &member.request()).await?.member_id;
+        member.id = member.client.call(9, &member.join_request()).await?.member_id;
         let tagged_field = Bytes::from(vec![b'r'; MEGABYTE]);
-        let request = member.request().with_unknown_tagged_field(99, tagged_field);
+        let request = member.join_request().with_unknown_tagged_field(99, tagged_field);
         let bytes = crate::self_test::client::encode(9, 1, &request)?;
         drop(request);
         member.client.send(&bytes).await?;

@@ -1,6 +1,6 @@
 //! Requests of admin clients and tools.
 
-use super::{join, start, start_with, string};
+use super::{join, start, start_with, str_bytes};
 use crate::args::{Args, Endpoint};
 use crate::config::ConfigOverrides;
 use crate::storage::{Metadata, Store, StoredTopic};
@@ -41,14 +41,14 @@ async fn every_operation_is_authorized() {
     for (is_requested, [group, topic, cluster]) in
         [(true, [3400, 3576, 8096]), (false, [i32::MIN; 3])]
     {
-        let request = DescribeGroupsRequest::default().with_groups(vec![string("gone").into()]);
+        let request = DescribeGroupsRequest::default().with_groups(vec![str_bytes("gone").into()]);
         let request = request.with_include_authorized_operations(is_requested);
         assert_eq!(client.call(5, &request).await.unwrap().groups[0].authorized_operations, group);
         let not_found = client.call(6, &request).await.unwrap();
         assert_eq!(not_found.groups[0].authorized_operations, i32::MIN);
 
         let request = ConsumerGroupDescribeRequest::default()
-            .with_group_ids(vec![string("group").into()])
+            .with_group_ids(vec![str_bytes("group").into()])
             .with_include_authorized_operations(is_requested);
         assert_eq!(client.call(1, &request).await.unwrap().groups[0].authorized_operations, group);
 
@@ -80,7 +80,7 @@ async fn duplicate_entries_are_described_once() {
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|it| it.error_code).collect::<Vec<_>>(), [0]);
 
-    let ids = vec![string("id").into(); 2];
+    let ids = vec![str_bytes("id").into(); 2];
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
     assert_eq!(client.call(0, &request).await.unwrap().transaction_states.len(), 1);
 }
@@ -103,7 +103,7 @@ async fn delete_topics_rejects_a_topic_given_by_both_name_and_id() {
 #[tokio::test]
 async fn invalid_metadata_requests_get_kafkas_errors() {
     let (_, mut client) = start_with(Args { auto_create: false, ..Args::default() }).await;
-    let requested = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
+    let requested = MetadataRequestTopic::default().with_name(Some(str_bytes("a/b").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     assert_eq!(
         client.call(12, &request).await.unwrap().topics[0].error_code,
@@ -121,9 +121,9 @@ async fn invalid_metadata_requests_get_kafkas_errors() {
         ("topic", -1, INVALID_REQUEST),
         ("other", 0, INVALID_REQUEST),
     ] {
-        let cursor = Cursor::default().with_topic_name(string(name).into());
+        let cursor = Cursor::default().with_topic_name(str_bytes(name).into());
         let request = DescribeTopicPartitionsRequest::default()
-            .with_topics(vec![TopicRequest::default().with_name(string("topic").into())])
+            .with_topics(vec![TopicRequest::default().with_name(str_bytes("topic").into())])
             .with_cursor(Some(cursor.with_partition_index(partition)));
         assert_eq!(client.call(0, &request).await.unwrap().topics[0].error_code, expected);
     }
@@ -136,10 +136,10 @@ async fn patterns_have_the_syntax_of_re2j() {
     for (pattern, expected) in
         [(r"\Qa.b\E", 0), (r"[\w-.]+", 0), (r"\pL+", 0), ("a**", INVALID_REGULAR_EXPRESSION)]
     {
-        let request = join(pattern).with_subscribed_topic_regex(Some(string(pattern)));
+        let request = join(pattern).with_subscribed_topic_regex(Some(str_bytes(pattern)));
         assert_eq!(client.call(1, &request).await.unwrap().error_code, expected, "{pattern}");
-        let request =
-            ListTransactionsRequest::default().with_transactional_id_pattern(Some(string(pattern)));
+        let request = ListTransactionsRequest::default()
+            .with_transactional_id_pattern(Some(str_bytes(pattern)));
         assert_eq!(client.call(2, &request).await.unwrap().error_code, expected, "{pattern}");
     }
 }
@@ -155,11 +155,11 @@ async fn every_response_that_names_the_broker_has_the_advertised_address() {
     for key_type in [0, 1] {
         let request = FindCoordinatorRequest::default().with_key_type(key_type);
         let single = client.call(3, &request).await.unwrap();
-        let request = request.with_coordinator_keys(vec![string("key")]);
+        let request = request.with_coordinator_keys(vec![str_bytes("key")]);
         let batched = client.call(6, &request).await.unwrap().coordinators.remove(0);
         found.extend([(single.host, single.port), (batched.host, batched.port)]);
     }
-    assert_eq!(found, vec![(string("kafka.example"), 19_092); 6]);
+    assert_eq!(found, vec![(str_bytes("kafka.example"), 19_092); 6]);
 }
 
 /// Earlier releases accepted the value 0 for these configs, so a stored topic may have it.

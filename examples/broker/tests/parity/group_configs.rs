@@ -1,6 +1,6 @@
 //! The configs of groups: described, altered, applied and stored.
 
-use super::{join, start, start_with, string};
+use super::{join, start, start_with, str_bytes};
 use crate::args::Args;
 use crate::config::ConfigOverrides;
 use crate::internal::OFFSETS_TOPIC;
@@ -51,7 +51,7 @@ async fn a_group_lists_all_its_configs_and_an_altered_session_timeout() {
     let mut client = start().await;
     let resource = DescribeConfigsResource::default()
         .with_resource_type(GROUP_RESOURCE)
-        .with_resource_name(string("readers"))
+        .with_resource_name(str_bytes("readers"))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let listed = client.call(4, &request).await.unwrap().results.remove(0);
@@ -102,8 +102,8 @@ async fn group_configs_survive_a_restart_and_deletion_of_the_offsets_topic() {
     let (test_broker, mut client) = start_with(args(&third)).await;
     assert_eq!(heartbeat_interval(&mut client, "readers").await, altered);
 
-    let offsets = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
-    test_broker.broker.metadata_source.local().unwrap().delete_topic(offsets).unwrap();
+    let topic_id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
+    test_broker.broker.metadata_source.local().unwrap().delete_topic(topic_id).unwrap();
     assert_eq!(heartbeat_interval(&mut client, "readers").await, altered);
 
     set_heartbeat_interval(&mut client, None).await;

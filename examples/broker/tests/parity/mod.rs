@@ -23,16 +23,16 @@ async fn start() -> Client {
     start_with(Args::default()).await.1
 }
 
-fn string(string: &str) -> StrBytes {
+fn str_bytes(string: &str) -> StrBytes {
     StrBytes::from_string(string.to_owned())
 }
 
 /// The first heartbeat of a member of a consumer group.
 fn join(group: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
-        .with_group_id(string(group).into())
-        .with_member_id(string("member"))
+        .with_group_id(str_bytes(group).into())
+        .with_member_id(str_bytes("member"))
         .with_rebalance_timeout_ms(60_000)
-        .with_subscribed_topic_names(Some(vec![string("topic").into()]))
+        .with_subscribed_topic_names(Some(vec![str_bytes("topic").into()]))
         .with_topic_partitions(Some(Vec::new()))
 }

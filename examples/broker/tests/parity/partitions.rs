@@ -1,12 +1,12 @@
 //! Parity with Kafka for `Produce`, `ListOffsets`, `DeleteRecords` and transactional requests.
 
-use super::{start, start_with, string};
+use super::{start, start_with, str_bytes};
 use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
 use crate::self_test::client::{
-    BatchProducer, Client, TestTopic, batch, batch_of, encode, produce,
+    BatchProducer, Client, TestTopic, batch, batch_from, encode, produce,
 };
 use crate::self_test::transactional::TransactionalProducer;
 use crate::tests::configs::create_with;
@@ -137,10 +137,10 @@ async fn append_errors_include_the_log_start_offset() {
     let mut client = start().await;
     let topic = create_with(&mut client, "topic", &[("max.message.bytes", "200")]).await.unwrap();
     let producer = |sequence| BatchProducer { id: 7, epoch: 0, sequence, transactional: false };
-    send_one(&mut client, &topic, batch_of(producer(0), &[1, 1, 1], 1).unwrap()).await;
+    send_one(&mut client, &topic, batch_from(producer(0), &[1, 1, 1], 1).unwrap()).await;
     assert_eq!(delete_records(&mut client, &topic, &[2]).await, [2]);
     for (records, expected) in [
-        (batch_of(producer(9), &[1], 1).unwrap(), (OUT_OF_ORDER_SEQUENCE_NUMBER, 2)),
+        (batch_from(producer(9), &[1], 1).unwrap(), (OUT_OF_ORDER_SEQUENCE_NUMBER, 2)),
         (batch(&[1 << 60], 1).unwrap(), (INVALID_TIMESTAMP, 2)),
         (batch(&[1], 200).unwrap(), (MESSAGE_TOO_LARGE, -1)),
         (Bytes::new(), (INVALID_RECORD, -1)),
@@ -156,7 +156,7 @@ async fn a_duplicate_gets_the_append_time_of_the_stored_batch() {
     let configs = [("message.timestamp.type", "LogAppendTime")];
     let topic = create_with(&mut client, "topic", &configs).await.unwrap();
     let producer = BatchProducer { id: 7, epoch: 0, sequence: 0, transactional: false };
-    let records = batch_of(producer, &[1], 1).unwrap();
+    let records = batch_from(producer, &[1], 1).unwrap();
     let first = send_one(&mut client, &topic, records.clone()).await;
     assert!(first.log_append_time_ms > 1);
     sleep(Duration::from_millis(5)).await;
@@ -205,7 +205,7 @@ async fn list_offsets_rejects_what_kafka_rejects() {
 async fn a_marker_for_an_unknown_partition_of_the_offsets_topic_is_rejected() {
     let (test_broker, mut client) = start_with(Args::default()).await;
     test_broker.broker.metadata_source.ensure_topic(OFFSETS_TOPIC).unwrap();
-    let topic = WritableTxnMarkerTopic::default().with_name(string(OFFSETS_TOPIC).into());
+    let topic = WritableTxnMarkerTopic::default().with_name(str_bytes(OFFSETS_TOPIC).into());
     let topics = vec![topic.with_partition_indexes(vec![7])];
     let markers = vec![WritableTxnMarker::default().with_topics(topics)];
     let response = client.call(1, &WriteTxnMarkersRequest::default().with_markers(markers)).await;
@@ -213,7 +213,7 @@ async fn a_marker_for_an_unknown_partition_of_the_offsets_topic_is_rejected() {
         response.unwrap().markers[0].topics[0].partitions[0].error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
-    let offsets = TestTopic { id: TopicId::ZERO, name: string(OFFSETS_TOPIC) };
+    let offsets = TestTopic { id: TopicId::ZERO, name: str_bytes(OFFSETS_TOPIC) };
     assert_eq!(list_offsets(&mut client, 9, &offsets, vec![at_timestamp(-1)]).await, [(0, 0)]);
 }
 
@@ -223,7 +223,7 @@ async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     for name in [TRANSACTION_STATE_TOPIC, OFFSETS_TOPIC] {
-        let topic = TestTopic { id: TopicId::ZERO, name: string(name) };
+        let topic = TestTopic { id: TopicId::ZERO, name: str_bytes(name) };
         assert_eq!(producer.add(&topic, 0).await.unwrap(), TOPIC_AUTHORIZATION_FAILED, "{name}");
     }
 }

@@ -1,6 +1,6 @@
 //! Version-specific behaviour that old clients depend on.
 
-use super::{start, string};
+use super::{start, str_bytes};
 use crate::self_test::client::{batch, encode, produce};
 use crate::tests::error_codes::INVALID_REQUEST;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -9,8 +9,8 @@ use kafka_protocol::messages::{
 };
 
 fn api_versions_request(name: &str) -> ApiVersionsRequest {
-    let request = ApiVersionsRequest::default().with_client_software_name(string(name));
-    request.with_client_software_version(string(name))
+    let request = ApiVersionsRequest::default().with_client_software_name(str_bytes(name));
+    request.with_client_software_version(str_bytes(name))
 }
 
 #[tokio::test]
@@ -34,6 +34,7 @@ async fn produce_is_advertised_from_version_0_and_served_from_3() {
 
     let topic = client.create("topic", 1).await.unwrap();
     let mut request = encode(3, 1, &produce(&topic, 0, batch(&[1], 1).unwrap())).unwrap();
+    // Overwrite the API version in the header.
     request[3] = 2;
     client.send(&request).await.unwrap();
     assert!(client.receive().await.unwrap().is_none());
@@ -51,7 +52,7 @@ async fn create_topics_takes_defaults_in_every_version() {
     for version in 2..=7 {
         let topics = [(-1, -1), (2, -1), (-1, 1)].map(|(partitions, replicas)| {
             CreatableTopic::default()
-                .with_name(string(&format!("v{version}p{partitions}r{replicas}")).into())
+                .with_name(str_bytes(&format!("v{version}p{partitions}r{replicas}")).into())
                 .with_num_partitions(partitions)
                 .with_replication_factor(replicas)
         });
@@ -65,7 +66,7 @@ async fn create_topics_takes_defaults_in_every_version() {
 #[tokio::test]
 async fn find_coordinator_succeeds_with_the_error_message_none() {
     let mut client = start().await;
-    let request = FindCoordinatorRequest::default().with_key(string("group"));
+    let request = FindCoordinatorRequest::default().with_key(str_bytes("group"));
     for version in 1..=3 {
         let response = client.call(version, &request).await.unwrap();
         assert_eq!((response.error_code, response.error_message.as_deref()), (0, Some("NONE")));

@@ -110,6 +110,7 @@ impl Cluster {
         (broker, directory)
     }
 
+    /// Applies these records on every broker, as if the metadata log had committed them.
     pub(super) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
         self.nodes.iter_mut().for_each(|node| node.apply(records));
     }

@@ -1,10 +1,10 @@
 //! Coordinators on replicated partitions, and transactions that span brokers.
 
 use super::cluster::{Cluster, partition_change, topic_records, wait_until};
-use super::{BOTH_REPLICAS, MINUTE_MS, SECOND_HAS_LOW_MEMORY, TWO_BROKERS, record, send};
+use super::{BOTH_REPLICAS, LOW_MEMORY_ON_BROKER_1, MINUTE_MS, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::Codec;
-use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_of};
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_from};
 use crate::self_test::transactional::TransactionalProducer;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
@@ -88,8 +88,8 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let topic = cluster.create(BOTH_REPLICAS, &[]);
         cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
         cluster.commit(&topic_records(&TRANSACTION_STATE, &[1, 0], &[]));
-        for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
-            let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
+        for (node, first_id) in cluster.nodes.iter_mut().zip([0, 1_000]) {
+            let block = ProducerIdBlock::new(first_id, ProducerIdBlock::LENGTH).ok();
             node.quorum().producer_ids.handle_allocation_response(block);
             node.start_fetching();
         }
@@ -134,7 +134,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 
 #[tokio::test]
 async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit() {
-    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
+    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
@@ -149,9 +149,9 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit(
     cluster.commit(&partition_change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
     let concurrent_produce = async {
         let topics = broker.topics();
-        let state = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
+        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
         wait_until("an unreplicated append", || {
-            state.with_log(|log| log.end_offset() > log.high_watermark())
+            partition.with_log(|log| log.end_offset() > log.high_watermark())
         })
         .await;
         assert_eq!(broker.network.decompression_permits.available_permits(), 1);
@@ -201,7 +201,7 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
     let broker = std::sync::Arc::clone(&cluster.nodes[0].broker);
     let (topics, now) = (broker.topics(), broker.replicas.timestamp());
     let producer = BatchProducer { id, epoch, sequence: 0, transactional: true };
-    let records = batch_of(producer, &[1], 1).unwrap();
+    let records = batch_from(producer, &[1], 1).unwrap();
     let validator = &topics.by_name("payments").unwrap().config.validator;
     let batch = validator.validate_with(&records, 12, now, &mut Codec(usize::MAX)).unwrap();
     let partition = topics.partition("payments", 0).unwrap();

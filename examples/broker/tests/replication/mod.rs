@@ -3,7 +3,7 @@
 mod cluster;
 mod coordinators;
 
-use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_from, produce};
 use crate::self_test::fetcher::Fetcher;
 use crate::storage::disk::injection;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const MINUTE_MS: i32 = 60_000;
 const TWO_BROKERS: &[&[&str]] = &[&[], &[]];
-const SECOND_HAS_LOW_MEMORY: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
+const LOW_MEMORY_ON_BROKER_1: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
 const BOTH_REPLICAS: &[i32] = &[0, 1];
 
 fn record() -> Bytes {
@@ -34,7 +34,7 @@ fn record() -> Bytes {
 
 /// Builds a one-record batch of a fixed idempotent producer, with this sequence number.
 fn nth_batch(sequence: i32) -> Bytes {
-    batch_of(BatchProducer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
+    batch_from(BatchProducer { id: 9, epoch: 0, sequence, transactional: false }, &[1], 10).unwrap()
 }
 
 /// Produces with `acks=all` if there is a timeout, otherwise with `acks=1`.
@@ -213,14 +213,15 @@ async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
     let fetches = || leader.stats.fetches.full.value() + leader.stats.fetches.incremental.value();
     wait_until("the follower retries its fetch", || fetches() > 5).await;
     assert!((5..10).contains(&follower.log().end()));
-    let is_proposed = |it: &kafka_coordination::partition::Partition| it.has_pending_isr_change();
-    assert!(!leader.replicas.inspect(|it| it.manager().partitions().any(is_proposed)));
+    let is_changing_isr =
+        |it: &kafka_coordination::partition::Partition| it.has_pending_isr_change();
+    assert!(!leader.replicas.inspect(|it| it.manager().partitions().any(is_changing_isr)));
 
     assert_eq!(delete_records(&mut client, &topic, 12).await, (0, 12));
     cluster.await_convergence([0, 1], 15).await;
 }
 
-/// Appends `batch_count` batches, each 1% of the memory limit in [`SECOND_HAS_LOW_MEMORY`].
+/// Appends `batch_count` batches, each 1% of the memory limit in [`LOW_MEMORY_ON_BROKER_1`].
 async fn produce_batches(client: &mut Client, topic: &TestTopic, batch_count: usize) {
     for _ in 0..batch_count {
         assert_eq!(send(client, topic, batch(&[1], 10_000).unwrap(), None).await.0, 0);
@@ -230,12 +231,12 @@ async fn produce_batches(client: &mut Client, topic: &TestTopic, batch_count: us
 #[tokio::test]
 async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
     for (isr, leader_batches) in [(&[0][..], 20), (BOTH_REPLICAS, 5)] {
-        let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
-        let large = cluster.create(BOTH_REPLICAS, &[]);
+        let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
+        let followed_topic = cluster.create(BOTH_REPLICAS, &[]);
         let led_topic = TestTopic { name: StrBytes::from_static_str("led"), ..orders_topic(8) };
         cluster.commit(&topic_records(&led_topic, &[1], &[]));
-        cluster.commit(&partition_change(&large, None, BOTH_REPLICAS, isr));
-        produce_batches(&mut cluster.nodes[0].client().await, &large, 150).await;
+        cluster.commit(&partition_change(&followed_topic, None, BOTH_REPLICAS, isr));
+        produce_batches(&mut cluster.nodes[0].client().await, &followed_topic, 150).await;
         cluster.nodes[1].start_fetching();
         let fetches = &cluster.nodes[0].broker.stats.fetches;
         wait_until("the follower retries its fetch", || {
@@ -249,7 +250,7 @@ async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
 
 #[tokio::test]
 async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
-    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
+    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     produce_batches(&mut cluster.nodes[0].client().await, &topic, 88).await;
@@ -259,7 +260,7 @@ async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
 
 #[tokio::test]
 async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
-    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
+    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
@@ -291,7 +292,10 @@ async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
     assert_eq!(send(&mut client, &new, record(), Some(MINUTE_MS)).await, (0, 0));
     cluster.await_convergence([0, 1], 1).await;
     let resolved = consumer.fetch(&[]).await.unwrap();
-    assert_eq!((resolved.session_id, resolved.with_records()), (unknown.session_id, vec![0]));
+    assert_eq!(
+        (resolved.session_id, resolved.partitions_with_records()),
+        (unknown.session_id, vec![0])
+    );
     for node in &cluster.nodes {
         assert!(!node.directory.path().join(format!("topics/{}", old.id)).exists());
     }
@@ -322,11 +326,11 @@ async fn a_shutdown_is_clean_only_if_every_file_is_flushed() {
         assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
         // The broker runs on the thread of the test.
         injection::crash_after(successful_file_ops);
-        let closed = cluster.nodes[0].broker.publisher.close();
+        let shutdown = cluster.nodes[0].broker.publisher.close();
         injection::clear();
         let rejected = send(&mut client, &topic, record(), None).await;
         assert_eq!(rejected.0, ErrorCode::NotLeaderOrFollower.code());
-        if closed.is_ok() {
+        if shutdown.is_ok() {
             // The checkpoint, three files of the log, and its directories.
             assert!(successful_file_ops > 8, "{successful_file_ops}");
             let checkpoint =

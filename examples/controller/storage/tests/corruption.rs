@@ -36,14 +36,14 @@ fn a_directory_that_lacks_a_file_is_rejected() {
     let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
     disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
     drop(disk);
-    let missing = [dir.file("00000000000000000000.log"), dir.0.join("meta.properties")];
-    for file in missing.iter().chain([&dir.0.join(METADATA_LOG_DIR)]) {
+    let required = [dir.file("00000000000000000000.log"), dir.0.join("meta.properties")];
+    for file in required.iter().chain([&dir.0.join(METADATA_LOG_DIR)]) {
         let moved_path = dir.0.join("away");
         fs::rename(file, &moved_path).unwrap();
         assert!(dir.open().is_err(), "without {}", file.display());
         fs::rename(&moved_path, file).unwrap();
     }
-    fs::copy(&missing[0], dir.file("00000000000000000002.log")).unwrap();
+    fs::copy(&required[0], dir.file("00000000000000000002.log")).unwrap();
     assert!(dir.open().is_err(), "two segments, of which only one would be read");
     fs::remove_file(dir.file("00000000000000000002.log")).unwrap();
     let Recovered { meta: recovered_meta, storage, .. } = dir.open().unwrap();
@@ -70,8 +70,8 @@ fn a_corrupt_snapshot_does_not_replace_the_log() {
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
     // The footer is a batch of its own.
-    let header = intact.len() - footer_length();
-    for bytes in [&flipped[..], &intact[..intact.len() - 1], &intact[..header], &[]] {
+    let footer_start = intact.len() - footer_length();
+    for bytes in [&flipped[..], &intact[..intact.len() - 1], &intact[..footer_start], &[]] {
         disk.snapshots.begin_receiving(id).unwrap();
         disk.snapshots.write_chunk(bytes).unwrap();
         assert!(disk.snapshots.finish_receiving().is_err(), "{} bytes", bytes.len());
@@ -79,7 +79,7 @@ fn a_corrupt_snapshot_does_not_replace_the_log() {
     }
     drop(disk);
     let path = dir.file("00000000000000000100-0000000002.checkpoint");
-    for bytes in [&flipped[..], &intact[..header], &[]] {
+    for bytes in [&flipped[..], &intact[..footer_start], &[]] {
         fs::write(&path, bytes).unwrap();
         assert!(dir.open().is_err(), "{} bytes", bytes.len());
         assert_eq!(fs::read(dir.file("00000000000000000000.log")).unwrap(), log);

@@ -15,7 +15,7 @@ use super::pages::{MetadataTable, Pages, Slot, committed_slot_mut};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
-use crate::slab::{Named, Registry};
+use crate::slab::{Named, NamedSlab};
 use crate::time::Timestamp;
 use undo_log::{ChangeKind, UndoEntry};
 
@@ -105,8 +105,8 @@ pub(in crate::group) struct OffsetStore {
     pub(super) metadata_max: usize,
     /// The maximum total size of the group ids and topic names in the records of one commit.
     pub(super) names_max_bytes: usize,
-    pub(super) groups: Registry<Group, [u8]>,
-    topics: Registry<Topic, [u8]>,
+    pub(super) groups: NamedSlab<Group, [u8]>,
+    topics: NamedSlab<Topic, [u8]>,
     pub(super) offset_metadata: MetadataTable,
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The keys of `pending`, ordered by partition and then producer id.
@@ -116,7 +116,7 @@ pub(in crate::group) struct OffsetStore {
     /// `undo_start` is the position of the first entry; positions wrap around.
     undo_log: VecDeque<UndoEntry>,
     undo_start: u32,
-    /// The number of offset records applied so far.
+    /// The number of offset records applied so far, which gives each its position in log order.
     sequence: u64,
     /// The number of committed offsets.
     offsets: usize,
@@ -131,8 +131,8 @@ impl OffsetStore {
             retention_ms: config.retention_ms,
             metadata_max: config.metadata_max,
             names_max_bytes: config.batch_max_bytes.max(OffsetsConfig::default().batch_max_bytes),
-            groups: Registry::new(seed),
-            topics: Registry::new(seed),
+            groups: NamedSlab::new(seed),
+            topics: NamedSlab::new(seed),
             offset_metadata: MetadataTable::new(seed),
             pending: BTreeMap::new(),
             pending_index: BTreeSet::new(),
@@ -303,7 +303,7 @@ impl OffsetStore {
 
     #[inline]
     pub(super) fn set_created(&mut self, group_key: u32, is_created: bool) {
-        let Some(group) = self.groups.occupied_mut(group_key) else { return };
+        let Some(group) = self.groups.existing_mut(group_key) else { return };
         if group.is_created != is_created {
             group.is_created = is_created;
             group.references += 1;
@@ -354,7 +354,7 @@ impl OffsetStore {
                 let mut last = slot.partition;
                 let follows = |next: &Slot| {
                     let previous = core::mem::replace(&mut last, next.partition);
-                    previous < last && Slot::share_page(previous, last)
+                    previous < last && Slot::is_same_page(previous, last)
                 };
                 1 + slots.clone().take_while(follows).count()
             };
@@ -377,11 +377,7 @@ impl OffsetStore {
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
         while let Some(current) = committed_slot_mut(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.undo_log.push_back(UndoEntry {
-                key,
-                kind: ChangeKind::Committed,
-                before: *current,
-            });
+            self.undo_log.push_back(UndoEntry { key, kind: ChangeKind::Stored, before: *current });
             *current = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
@@ -407,10 +403,10 @@ impl OffsetStore {
     /// Like `set_committed`, but schedules no expiration. See [`Pages::entry`] for `additional`.
     fn replace_slot(&mut self, key: Key, mut slot: Slot, additional: impl FnOnce() -> usize) {
         slot.change = self.position();
-        let Some(group) = self.groups.occupied_mut(key.group) else { return };
+        let Some(group) = self.groups.existing_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, additional, &mut self.bytes);
         let Some((current, is_new_page)) = entry else { return };
-        let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Committed };
+        let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Stored };
         let had_offset = !current.is_vacant();
         self.undo_log.push_back(UndoEntry { key, kind, before: core::mem::replace(current, slot) });
         if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
@@ -426,7 +422,7 @@ impl OffsetStore {
     /// the next expiration.
     #[cold]
     fn update_offset_counts(&mut self, group_key: u32, is_removed: bool) {
-        let Some(group) = self.groups.occupied_mut(group_key) else { return };
+        let Some(group) = self.groups.existing_mut(group_key) else { return };
         group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
         let key_bytes = heap::long_key_bytes(&group.name);
@@ -442,8 +438,8 @@ impl OffsetStore {
     }
 
     fn expires_at(&self, value: &OffsetCommitValue<'_>) -> i64 {
-        let retained = value.commit_time.saturating_add(self.retention_ms);
-        value.expire_time.unwrap_or(retained).as_millis()
+        let retention_end = value.commit_time.saturating_add(self.retention_ms);
+        value.expire_time.unwrap_or(retention_end).as_millis()
     }
 
     /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
@@ -457,7 +453,7 @@ impl OffsetStore {
     /// Sets the due time of a group, and updates the `due` index.
     #[cold]
     fn set_due(&mut self, group_key: u32, at: i64) {
-        let Some(group) = self.groups.occupied_mut(group_key) else { return };
+        let Some(group) = self.groups.existing_mut(group_key) else { return };
         let previous = core::mem::replace(&mut group.due, at);
         if previous != NEVER {
             self.due.remove(&(previous, group_key));
@@ -475,7 +471,7 @@ impl OffsetStore {
         since: Option<Timestamp>,
     ) {
         let group_key = self.intern_group(group_id);
-        let Some(group) = self.groups.occupied_mut(group_key) else { return };
+        let Some(group) = self.groups.existing_mut(group_key) else { return };
         group.needs_check = true;
         if group.offsets == 0 {
             self.schedule_expiration(group_key, NEXT_EXPIRATION);
@@ -490,9 +486,9 @@ impl OffsetStore {
     pub(super) fn reschedule_expiration(&mut self, group_key: u32) {
         let Some(group) = self.groups.get_mut(group_key) else { return };
         group.needs_check = false;
-        let is_unused = group.offsets == 0 && group.is_created;
+        let lacks_offsets = group.offsets == 0 && group.is_created;
         let earliest = self.slots(group_key, None).map(|(_, slot)| self.slot_due_time(slot)).min();
-        let due = if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) };
+        let due = if lacks_offsets { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) };
         self.set_due(group_key, due);
         self.remove_if_unused(group_key);
     }
@@ -569,7 +565,7 @@ impl OffsetStore {
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let is_used = self.slots(group, Some(topic)).next().is_some()
             || self.pending_topic_keys(group, topic).next().is_some();
-        let Some(entry) = self.topics.occupied_mut(topic) else { return };
+        let Some(entry) = self.topics.existing_mut(topic) else { return };
         if !is_used {
             entry.groups.remove(&group);
         }

@@ -11,7 +11,7 @@ use crate::group::runtime::UndoLog;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeKind {
-    Committed,
+    Stored,
     Removed,
     /// The pending offset of this producer.
     Pending(i64),
@@ -38,7 +38,7 @@ impl UndoLog for OffsetStore {
             let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_front() else { return };
             self.offset_metadata.release(before.metadata);
             match kind {
-                ChangeKind::Committed => {}
+                ChangeKind::Stored => {}
                 ChangeKind::Removed => self.remove_deleted_slot(key, self.undo_start),
                 ChangeKind::Pending(_) => self.release(key),
                 ChangeKind::Created(_) => self.release_group(key.group),
@@ -54,7 +54,7 @@ impl UndoLog for OffsetStore {
             && let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_back()
         {
             match kind {
-                ChangeKind::Committed | ChangeKind::Removed => self.restore_slot(key, before),
+                ChangeKind::Stored | ChangeKind::Removed => self.restore_slot(key, before),
                 ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
                     self.offset_metadata.release(after.metadata);
@@ -88,7 +88,7 @@ impl OffsetStore {
     fn restore_slot(&mut self, key: Key, before: Slot) {
         let keeps_slot =
             !before.is_vacant() || self.undo_index(&before, key, self.undo_log.len()).is_some();
-        let Some(group) = self.groups.occupied_mut(key.group) else { return };
+        let Some(group) = self.groups.existing_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
         let Some((current, _)) = entry else { return };
         let after = core::mem::replace(current, before);
@@ -112,7 +112,7 @@ impl OffsetStore {
     }
 
     fn remove_slot(&mut self, key: Key) {
-        let Some(group) = self.groups.occupied_mut(key.group) else { return };
+        let Some(group) = self.groups.existing_mut(key.group) else { return };
         if group.pages.remove(key.topic, key.partition, &mut self.bytes) {
             self.release_topic(key);
             self.remove_if_unused(key.group);
@@ -124,7 +124,7 @@ impl OffsetStore {
         let index = slot.change.wrapping_sub(self.undo_start) as usize;
         let entry = self.undo_log.get(index).filter(|_| index < end_index)?;
         let is_same_slot =
-            entry.key == key && matches!(entry.kind, ChangeKind::Committed | ChangeKind::Removed);
+            entry.key == key && matches!(entry.kind, ChangeKind::Stored | ChangeKind::Removed);
         is_same_slot.then_some(index)
     }
 

@@ -52,7 +52,7 @@ struct Candidate {
 }
 
 struct AssignorState {
-    /// By subtopology and partition.
+    /// Sorted by subtopology and partition.
     tasks: Vec<Task>,
     /// Each subtopology's range in `tasks`.
     subtopologies: Vec<Range<usize>>,
@@ -358,7 +358,7 @@ struct Process {
     heap: LoadHeap,
 }
 
-/// How many tasks each member and each process has so far, in both roles.
+/// How many active and standby tasks each member (`counts`) and each process has so far.
 struct Loads {
     counts: Vec<u64>,
     process_of: Vec<usize>,

@@ -1,4 +1,6 @@
 //! The schemas of the APIs for groups and their members.
+//!
+//! `private_tag` marks a field that `kafka-protocol` lacks, which is kept as a tagged field.
 
 use crate::wire::fields::ERROR_MESSAGE;
 use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};

@@ -8,7 +8,7 @@ use crate::wire::validation::schema::{
 
 /// The streams group requests, sorted by API key.
 pub(in crate::wire::validation) const REQUESTS: &[Message] =
-    &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
+    &[HEARTBEAT, DESCRIBE, TOPOLOGY_DESCRIPTION_UPDATE];
 
 const STRINGS: FieldKind = Array(&String);
 
@@ -88,7 +88,7 @@ const DESCRIBE: Message = Message {
     ..streams_request(StreamsApi::Describe)
 };
 
-const NODE: FieldKind = Struct(&[
+const TOPOLOGY_NODE: FieldKind = Struct(&[
     Field::new("name", String),
     Field::new("node_type", INT8),
     Field::new("source_topics", STRINGS),
@@ -97,23 +97,29 @@ const NODE: FieldKind = Struct(&[
     Field::new("successors", STRINGS),
 ]);
 
-const DESCRIPTION: FieldKind = Struct(&[
+const TOPOLOGY_DESCRIPTION: FieldKind = Struct(&[
     Field::new(
         "subtopologies",
-        Array(&Struct(&[Field::new("subtopology_id", String), Field::new("nodes", Array(&NODE))])),
+        Array(&Struct(&[
+            Field::new("subtopology_id", String),
+            Field::new("nodes", Array(&TOPOLOGY_NODE)),
+        ])),
     ),
     Field::new(
         "global_stores",
-        Array(&Struct(&[Field::new("source", NODE), Field::new("processor", NODE)])),
+        Array(&Struct(&[
+            Field::new("source", TOPOLOGY_NODE),
+            Field::new("processor", TOPOLOGY_NODE),
+        ])),
     ),
 ]);
 
-const DESCRIPTION_UPDATE: Message = Message {
+const TOPOLOGY_DESCRIPTION_UPDATE: Message = Message {
     fields: &[
         Field::new("group_id", String),
         Field::new("member_id", String),
         Field::new("topology_epoch", INT32),
-        Field::new("topology_description", DESCRIPTION),
+        Field::new("topology_description", TOPOLOGY_DESCRIPTION),
     ],
     ..streams_request(StreamsApi::TopologyDescriptionUpdate)
 };

@@ -221,7 +221,7 @@ impl Model {
     }
 
     /// The partitions to read, in order.
-    pub(crate) fn visit(context: &Context) -> Vec<SessionEntry> {
+    pub(crate) fn partitions_to_read(context: &Context) -> Vec<SessionEntry> {
         match &context.state {
             ContextState::Error(_) => Vec::new(),
             ContextState::Sessionless(entries)
@@ -238,7 +238,7 @@ impl Model {
     fn included(
         context: &Context,
         read_results: &[(PartitionKey, ReadResult)],
-        updates_reported: bool,
+        update_cache: bool,
     ) -> Vec<bool> {
         let uses_topic_ids = context.version >= 13;
         let listed = |entries: &[SessionEntry], key: &PartitionKey| {
@@ -256,8 +256,8 @@ impl Model {
                 let mut include = |(key, read_result): &(PartitionKey, ReadResult)| {
                     let entry = session.entry_mut(key);
                     let includes =
-                        entry.is_some_and(|entry| entry.includes(read_result, updates_reported));
-                    if includes && updates_reported && read_result.records > 0 {
+                        entry.is_some_and(|entry| entry.must_respond(read_result, update_cache));
+                    if includes && update_cache && read_result.records > 0 {
                         session.move_to_end(key);
                     }
                     includes

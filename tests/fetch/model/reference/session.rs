@@ -51,35 +51,35 @@ impl SessionEntry {
         self.is_resolved.then_some(self.key.name.as_str())
     }
 
-    /// Whether a response includes the read result. If `updates_reported`, caches its offsets as
+    /// Whether a response includes the read result. If `update_cache`, caches its offsets as
     /// the last reported offsets.
-    pub(crate) fn includes(&mut self, read_result: &ReadResult, updates_reported: bool) -> bool {
-        let mut includes = read_result.records > 0;
+    pub(crate) fn must_respond(&mut self, read_result: &ReadResult, update_cache: bool) -> bool {
+        let mut must_respond = read_result.records > 0;
         if self.high_watermark != read_result.high_watermark {
-            includes = true;
-            if updates_reported {
+            must_respond = true;
+            if update_cache {
                 self.high_watermark = read_result.high_watermark;
             }
         }
         if self.log_start != read_result.log_start {
-            includes = true;
-            if updates_reported {
+            must_respond = true;
+            if update_cache {
                 self.log_start = read_result.log_start;
             }
         }
         if read_result.has_preferred_replica {
-            includes = true;
+            must_respond = true;
         }
         if read_result.error.code() != 0 {
-            includes = true;
-            if updates_reported {
+            must_respond = true;
+            if update_cache {
                 self.high_watermark = -1;
             }
         }
         if read_result.has_diverging_epoch {
-            includes = true;
+            must_respond = true;
         }
-        includes
+        must_respond
     }
 }
 
@@ -113,6 +113,7 @@ pub(crate) fn add_requested_partitions(
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     pub(crate) id: i32,
+    /// Whether a consumer or a follower created the session.
     pub(crate) fetcher: FetcherKind,
     /// Whether a consumer or a follower sent the last request.
     pub(crate) last_fetcher: FetcherKind,

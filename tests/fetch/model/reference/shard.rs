@@ -61,19 +61,19 @@ impl Shard {
         session.last_used = now;
         self.eviction_maps.last_used.insert((now, session.id));
         if session.cached_size != -1 {
-            let old = (session.is_privileged(), session.cached_size, session.id);
-            self.eviction_maps.evictable_by_privileged.remove(&old);
-            self.eviction_maps.evictable_by_all.remove(&old);
+            let old_key = (session.is_privileged(), session.cached_size, session.id);
+            self.eviction_maps.evictable_by_privileged.remove(&old_key);
+            self.eviction_maps.evictable_by_all.remove(&old_key);
             self.partitions -= session.cached_size;
         }
         session.cached_size = session.entries.len() as i64;
-        let new = (session.is_privileged(), session.cached_size, session.id);
-        let is_old = exceeds(self.eviction_ms, session.created, now);
-        if !session.is_privileged() || is_old {
-            self.eviction_maps.evictable_by_privileged.insert(new);
+        let new_key = (session.is_privileged(), session.cached_size, session.id);
+        let is_age_over_threshold = exceeds(self.eviction_ms, session.created, now);
+        if !session.is_privileged() || is_age_over_threshold {
+            self.eviction_maps.evictable_by_privileged.insert(new_key);
         }
-        if is_old {
-            self.eviction_maps.evictable_by_all.insert(new);
+        if is_age_over_threshold {
+            self.eviction_maps.evictable_by_all.insert(new_key);
         }
         self.partitions += session.cached_size;
     }

@@ -43,6 +43,7 @@ pub(crate) enum Event {
     LogStart(usize, i32, u8, u8),
     Truncate(usize, i32, u8),
     Leader(usize, i32, LeaderEvent),
+    /// Creates a topic. The flag tells whether this broker hosts its replicas.
     Create(usize, bool),
     Delete(usize),
     /// Deletes and creates a topic in one metadata update.
@@ -53,9 +54,11 @@ pub(crate) enum Event {
     FollowerAcl(bool),
     /// Sets whether a follower is in the ISR.
     InSync(usize, i32, usize, bool),
+    /// Bumps the broker epoch of a follower.
     BrokerEpoch(usize),
     PreferredReplica(usize, i32, Option<u8>),
     Throttle(usize, i32, ReplicationThrottle),
+    /// Sets whether the remote tier responds at once.
     RemoteReady(usize, i32, bool),
 }
 

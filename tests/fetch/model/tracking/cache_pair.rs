@@ -156,7 +156,7 @@ impl CachePair {
     }
 
     /// Whether the tracked cache may be exported and re-imported, which invalidates open contexts.
-    fn is_reimported(&self) -> bool {
+    fn may_be_reimported(&self) -> bool {
         self.disabled_rule.is_some_and(VisitRule::is_implemented_by_cache)
     }
 
@@ -175,15 +175,13 @@ impl CachePair {
         if spec.advances_offsets {
             for (key, offset) in core::mem::take(&mut fetcher.next_offsets) {
                 fetcher.set_offset(&key, offset);
-                let epoch = self.broker_state.logs.get(&(key.name.clone(), key.partition));
+                let log = self.broker_state.logs.get(&(key.name.clone(), key.partition));
                 let params = kafka_coordination::fetch::FetchParams {
                     fetch_offset: offset,
                     log_start_offset: -1,
                     max_bytes: 45,
                     leader_epoch: None,
-                    last_fetched_epoch: epoch
-                        .map(|log| log.leader_epoch)
-                        .filter(|_| offset % 2 == 0),
+                    last_fetched_epoch: log.map(|log| log.leader_epoch).filter(|_| offset % 2 == 0),
                 };
                 requested.push((key, params));
             }
@@ -256,8 +254,8 @@ impl CachePair {
         };
         let passes = self.read(&delayed);
         self.record_follower_progress(origin, &passes)?;
-        let may_be_delayed = spec.may_be_delayed && !self.is_reimported();
-        if Self::can_complete(&delayed, &passes, may_be_delayed)? || self.is_reimported() {
+        let may_be_delayed = spec.may_be_delayed && !self.may_be_reimported();
+        if Self::can_complete(&delayed, &passes, may_be_delayed)? || self.may_be_reimported() {
             if let Some(event) = spec.event_before_response {
                 self.apply_event(event)?;
             }
@@ -388,16 +386,17 @@ impl CachePair {
         let kind = untracked.kind();
         let untracked_reads = Self::reads(&self.untracked, None, &untracked, &passes.0);
         let tracked_reads = Self::reads(&self.tracked, self.disabled_rule, &tracked, &passes.1);
-        let size = |instance: &CacheInstance,
-                    context: &FetchContext,
-                    reads: &[(PartitionRead, &PartitionOutcome)]| {
-            let reads: Vec<_> = reads.iter().map(|(read, _)| *read).collect();
-            instance.cache.response_size(context, &reads)
-        };
+        let response_size =
+            |instance: &CacheInstance,
+             context: &FetchContext,
+             reads: &[(PartitionRead, &PartitionOutcome)]| {
+                let reads: Vec<_> = reads.iter().map(|(read, _)| *read).collect();
+                instance.cache.response_size(context, &reads)
+            };
         check_equal(
             "size",
-            &size(&self.untracked, &untracked, &untracked_reads),
-            &size(&self.tracked, &tracked, &tracked_reads),
+            &response_size(&self.untracked, &untracked, &untracked_reads),
+            &response_size(&self.tracked, &tracked, &tracked_reads),
         )?;
         if completion == Completion::Drop {
             return Ok(());
@@ -427,7 +426,7 @@ impl CachePair {
         }
         if completion == Completion::Respond
             && kind == ContextKind::Incremental
-            && self.is_reimported()
+            && self.may_be_reimported()
         {
             self.clear_marks_of_disabled_rule(response.session_id, &tracked.2);
         }
@@ -475,12 +474,12 @@ impl CachePair {
     /// complete the affected delayed fetches.
     fn apply_event(&mut self, event: Event) -> Comparison {
         let mut notified = BTreeSet::new();
-        let mut expected = BTreeSet::new();
+        let mut affected = BTreeSet::new();
         for mark in self.broker_state.marks(event) {
             let is_enabled = self.disabled_rule != Some(mark.rule);
             let Some((id, name, partition)) = mark.partition else {
                 let all = 0..self.delayed.len();
-                expected.extend(all.clone());
+                affected.extend(all.clone());
                 if is_enabled {
                     self.tracked.cache.mark_all();
                     notified.extend(all);
@@ -488,7 +487,7 @@ impl CachePair {
                 continue;
             };
             let key = PartitionKey { id, name, partition };
-            expected.extend(self.affected_fetches(&key, mark.change));
+            affected.extend(self.affected_fetches(&key, mark.change));
             if is_enabled {
                 notified.extend(self.mark(&key, mark.change)?);
             }
@@ -498,13 +497,13 @@ impl CachePair {
         self.reset_progress(&before);
         if matches!(event, Event::RemoteReady(..)) {
             // The remote tier itself wakes the fetches that wait for it.
-            expected.extend(0..self.delayed.len());
+            affected.extend(0..self.delayed.len());
             notified.extend(0..self.delayed.len());
         }
         if self.disabled_rule.is_none() {
-            check_equal("notified fetches", &expected, &notified)?;
+            check_equal("notified fetches", &affected, &notified)?;
         }
-        for index in expected.into_iter().rev() {
+        for index in affected.into_iter().rev() {
             let delayed = self.delayed.remove(index);
             let passes = self.read(&delayed);
             if Self::can_complete(&delayed, &passes, true)? {
@@ -579,11 +578,11 @@ impl CachePair {
 
     /// Resets the follower progress of each partition that has a new log or a new leader epoch.
     fn reset_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
-        let id = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
+        let id_and_epoch = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
         let keys: BTreeSet<_> = before.keys().chain(self.broker_state.logs.keys()).collect();
         for log_key in keys {
             let log = self.broker_state.logs.get(log_key);
-            if id(log) == id(before.get(log_key)) {
+            if id_and_epoch(log) == id_and_epoch(before.get(log_key)) {
                 continue;
             }
             for broker in FOLLOWERS {
@@ -609,7 +608,7 @@ impl CachePair {
             &without_tracking_fields(&untracked, profiles_differ),
             &without_tracking_fields(&tracked, profiles_differ),
         )?;
-        if self.has_non_owner_request || self.is_reimported() {
+        if self.has_non_owner_request || self.may_be_reimported() {
             return Ok(());
         }
         check_equal("progress", &self.untracked.progress, &self.progress(&tracked))

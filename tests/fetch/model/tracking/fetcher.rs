@@ -275,7 +275,7 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchSpec> {
             last_epoch_lag,
         },
     );
-    let origin = (
+    let session = (
         0..FETCHER_COUNT,
         prop_oneof![60 => Just(None), 1 => (0..FETCHER_COUNT).prop_map(Some)],
         prop::bool::weighted(0.02),
@@ -306,12 +306,12 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchSpec> {
             1 => Just(Completion::Drop),
         ],
     );
-    (origin, lists, options).prop_map(|(origin, lists, options)| FetchSpec {
-        fetcher: origin.0,
-        sender: origin.1,
-        restarts_session: origin.2,
-        uses_topic_ids: origin.3,
-        origin_change: origin.4,
+    (session, lists, options).prop_map(|(session, lists, options)| FetchSpec {
+        fetcher: session.0,
+        sender: session.1,
+        restarts_session: session.2,
+        uses_topic_ids: session.3,
+        origin_change: session.4,
         requested: lists.0,
         forgotten: lists.1,
         advances_offsets: lists.2,

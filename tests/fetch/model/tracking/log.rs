@@ -31,6 +31,7 @@ pub(crate) struct Log {
     /// The start offset of the current leader epoch.
     pub(crate) epoch_start_offset: i64,
     pub(crate) is_offline: bool,
+    /// The followers in the replica assignment. Like `isr`, it omits the leader.
     pub(crate) replicas: BTreeSet<i32>,
     pub(crate) isr: BTreeSet<i32>,
     /// The rack whose consumers get a preferred read replica.

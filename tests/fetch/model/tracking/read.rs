@@ -1,5 +1,5 @@
-//! How a broker reads the partitions that a context visits: the checks before the read, the read,
-//! and the byte limit of the whole response.
+//! How a broker reads the partitions that `FetchCache::visit` returns: the checks before the read,
+//! the read, and the byte limit of the whole response.
 
 use super::broker_state::{BrokerState, PARTITIONS_PER_TOPIC};
 use super::log::{Log, ReplicationThrottle};
@@ -45,6 +45,7 @@ pub(crate) struct ReadPass {
     /// The number of partitions that were rejected before the read.
     pub(crate) rejected: usize,
     bytes: i64,
+    /// Whether an error, a diverging epoch or a preferred replica rules out a delayed fetch.
     completes_at_once: bool,
     is_remote_pending: bool,
 }
@@ -140,11 +141,11 @@ impl ReadPass {
             }
             outcome.leader_log_end = Some(log.end_offset);
         }
-        self.fetch(log, origin, &mut outcome, budget);
+        self.read_records(log, origin, &mut outcome, budget);
         outcome
     }
 
-    fn fetch(
+    fn read_records(
         &mut self,
         log: &Log,
         origin: FetchOrigin,

@@ -22,24 +22,24 @@ pub(crate) enum BrokerChange {
     /// High watermark and log start offset.
     Offsets(usize, i32, i64, i64),
     /// Deletes the topic, or creates it with a new id if it does not exist.
-    Topic(usize),
+    ToggleTopic(usize),
 }
 
 impl BrokerState {
     pub(crate) fn new() -> Self {
         let mut broker_state =
             Self { topics: BTreeMap::new(), offsets: BTreeMap::new(), next_id: 1 };
-        (0..TOPICS.len()).for_each(|topic| broker_state.apply(BrokerChange::Topic(topic)));
+        (0..TOPICS.len()).for_each(|topic| broker_state.apply(BrokerChange::ToggleTopic(topic)));
         broker_state
     }
 
     pub(crate) fn apply(&mut self, change: BrokerChange) {
         match change {
             BrokerChange::Offsets(topic, partition, high_watermark, log_start) => {
-                let index = (TOPICS[topic].to_owned(), partition);
-                self.offsets.insert(index, (high_watermark, log_start));
+                let key = (TOPICS[topic].to_owned(), partition);
+                self.offsets.insert(key, (high_watermark, log_start));
             }
-            BrokerChange::Topic(topic) => {
+            BrokerChange::ToggleTopic(topic) => {
                 if self.topics.remove(TOPICS[topic]).is_none() {
                     self.topics.insert(TOPICS[topic].to_owned(), TopicId::from_u128(self.next_id));
                     self.next_id += 1;
@@ -79,6 +79,6 @@ pub(crate) fn change() -> impl Strategy<Value = BrokerChange> {
                 BrokerChange::Offsets(topic, partition, high_watermark, log_start)
             },
         ),
-        1 => (0..TOPICS.len()).prop_map(BrokerChange::Topic),
+        1 => (0..TOPICS.len()).prop_map(BrokerChange::ToggleTopic),
     ]
 }

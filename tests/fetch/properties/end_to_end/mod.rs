@@ -80,8 +80,8 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
 /// Which of the invariants a run is checked against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Invariant {
-    SameKeys,
-    SameState,
+    SamePartitions,
+    SameAsSessionless,
     Recovers,
 }
 
@@ -95,7 +95,7 @@ struct Simulation {
     reported: BTreeMap<(String, i32), ReadResult>,
     sent: Vec<Request>,
     invariant: Invariant,
-    processed: usize,
+    compared_responses: usize,
 }
 
 impl Simulation {
@@ -109,7 +109,7 @@ impl Simulation {
             reported: BTreeMap::new(),
             sent: Vec::new(),
             invariant,
-            processed: 0,
+            compared_responses: 0,
         }
     }
 
@@ -199,7 +199,7 @@ impl Simulation {
         self.sent.push(request.clone());
         let throttle_ms = if delivery == Delivery::Throttled { 50 } else { 0 };
         let (kind, response) = self.broker.respond(&self.broker_state, &request, throttle_ms);
-        if kind == ContextKind::Incremental && self.invariant == Invariant::SameKeys {
+        if kind == ContextKind::Incremental && self.invariant == Invariant::SamePartitions {
             let session = self.broker.session(request.metadata.session_id).unwrap();
             let keys = session.partitions.iter().map(|it| PartitionKey {
                 id: it.topic_id,
@@ -219,9 +219,9 @@ impl Simulation {
             return Ok(None);
         }
         let verdict = self.receive(&response);
-        let reports_all = verdict.is_processable() && throttle_ms == 0;
-        if reports_all && self.invariant == Invariant::SameState {
-            self.processed += 1;
+        let is_up_to_date = verdict.is_processable() && throttle_ms == 0;
+        if is_up_to_date && self.invariant == Invariant::SameAsSessionless {
+            self.compared_responses += 1;
             self.compare()?;
         }
         Ok(Some(verdict))
@@ -304,11 +304,11 @@ fn run(
     operations: &[Operation],
     invariant: Invariant,
 ) -> Result<Simulation, TestCaseError> {
-    let mut run = Simulation::new(slots, invariant);
+    let mut simulation = Simulation::new(slots, invariant);
     for operation in operations {
-        run.step(operation)?;
+        simulation.step(operation)?;
     }
-    Ok(run)
+    Ok(simulation)
 }
 
 proptest! {
@@ -319,7 +319,7 @@ proptest! {
         slots in 0..3_u32,
         operations in operations(),
     ) {
-        run(slots, &operations, Invariant::SameKeys)?;
+        run(slots, &operations, Invariant::SamePartitions)?;
     }
 
     #[test]
@@ -327,7 +327,7 @@ proptest! {
         slots in 0..3_u32,
         operations in operations(),
     ) {
-        run(slots, &operations, Invariant::SameState)?;
+        run(slots, &operations, Invariant::SameAsSessionless)?;
     }
 
     #[test]

@@ -74,6 +74,7 @@ const PROTOCOLS: [&[&str]; 5] = [&["x", "y"], &["y", "x"], &["y"], &["x", "y", "
 struct Client {
     member_id: String,
     generation: i32,
+    /// The client's supported protocols, as an index into `PROTOCOLS`.
     protocols: usize,
     /// Set between `JoinGroup` and `SyncGroup`: all member ids for the leader, empty otherwise.
     members_to_assign: Option<Vec<String>>,
@@ -110,7 +111,7 @@ pub(crate) struct Simulation {
     /// The number of failovers so far.
     failovers: u64,
     clients: Vec<Client>,
-    sent_requests: BTreeMap<u64, (usize, RequestType)>,
+    pending_requests: BTreeMap<u64, (usize, RequestType)>,
     request_count: u64,
     rng_seed: u64,
     /// The client that first received each member id.
@@ -153,7 +154,7 @@ impl Simulation {
             maybe_unpersisted: BTreeSet::new(),
             failovers: 0,
             clients: vec![Client::default(); CLIENTS],
-            sent_requests: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             request_count: 0,
             rng_seed: 0,
             member_id_owners: BTreeMap::new(),
@@ -204,32 +205,32 @@ impl Simulation {
         if call.is_rejected && !call.removes_members {
             assert_eq!(before, after, "GC-19: {call:?}");
         }
-        let has_writes = self.in_flight.is_some() || self.high_watermark < self.log.len();
+        let has_pending_writes = self.in_flight.is_some() || self.high_watermark < self.log.len();
         for (id, group) in after.iter().filter(|_| !call.is_closing) {
-            Checker::check_state(group, self.max_size, has_writes);
+            Checker::check_state(group, self.max_size, has_pending_writes);
             match before.get(id).filter(|before| before.incarnation == group.incarnation) {
                 Some(before) => self.checker.check_transition(before, group, &call),
                 None => self.checker.check_initial_delay(false, group, &call),
             }
         }
-        self.check_requests(&after, has_writes);
+        self.check_requests(&after, has_pending_writes);
     }
 
     /// GC-14: each request has had exactly one response, or is still waiting in a group or for the
     /// log.
-    fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_writes: bool) {
+    fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_pending_writes: bool) {
         let members = groups.values().flat_map(|group| &group.members);
         let awaiting: BTreeSet<u64> =
             members.filter_map(|member| member.awaiting_request).collect();
-        for (request, (_, request_type)) in &self.sent_requests {
+        for (request, (_, request_type)) in &self.pending_requests {
             let may_wait = match request_type {
                 RequestType::Join | RequestType::Sync => awaiting.contains(request),
-                RequestType::Heartbeat | RequestType::Other => has_writes,
+                RequestType::Heartbeat | RequestType::Other => has_pending_writes,
             };
             assert!(may_wait, "GC-14: no response to {request} ({request_type:?})");
         }
         assert!(
-            awaiting.iter().all(|it| self.sent_requests.contains_key(it)),
+            awaiting.iter().all(|it| self.pending_requests.contains_key(it)),
             "GC-14: {awaiting:?} twice"
         );
     }
@@ -393,7 +394,7 @@ impl Simulation {
         self.in_flight = None;
         self.high_watermark = self.log.len();
         self.call(call, GroupCoordinator::close);
-        assert!(self.sent_requests.is_empty(), "GC-14: {:?} after close", self.sent_requests);
+        assert!(self.pending_requests.is_empty(), "GC-14: {:?} after close", self.pending_requests);
         self.writes_pending_since = None;
         self.failovers += 1;
         self.coordinator = GroupCoordinator::new(self.config.clone());
@@ -420,7 +421,7 @@ impl Simulation {
 
     fn handle_response(&mut self, request: u64, response: GroupAnswer, call: &mut CallSummary) {
         let (client_index, request_type) =
-            self.sent_requests.remove(&request).expect("GC-14: exactly one response");
+            self.pending_requests.remove(&request).expect("GC-14: exactly one response");
         let group = group_of(client_index);
         self.recorded_outputs
             .entry(group)
@@ -537,6 +538,6 @@ impl Simulation {
         for group in self.snapshots().into_values() {
             assert_eq!(group.state, ClassicGroupState::Empty, "GC-18: {group:?}");
         }
-        assert!(self.sent_requests.is_empty(), "GC-14: {:?} at the end", self.sent_requests);
+        assert!(self.pending_requests.is_empty(), "GC-14: {:?} at the end", self.pending_requests);
     }
 }

@@ -13,12 +13,12 @@ use kafka_coordination::group::{
 impl Simulation {
     pub(super) fn new_request(&mut self, client: usize, request_type: RequestType) -> RequestId {
         self.request_count += 1;
-        self.sent_requests.insert(self.request_count, (client, request_type));
+        self.pending_requests.insert(self.request_count, (client, request_type));
         self.clients[client].in_flight_request = Some(self.request_count);
         RequestId(self.request_count)
     }
 
-    pub(super) fn call_from(&self, client: usize, member_id: &str) -> CallSummary {
+    pub(super) fn call_summary(&self, client: usize, member_id: &str) -> CallSummary {
         CallSummary {
             member: Some(member_id.into()),
             instance_id: instance_of(client),
@@ -36,7 +36,7 @@ impl Simulation {
         // Two clients of a group share a client id.
         let client_id = ["one", "one", "two", "three"][client / 2];
         let request = self.new_request(client, RequestType::Join);
-        let mut call = self.call_from(client, member_id);
+        let mut call = self.call_summary(client, member_id);
         // A full group may reject a member.
         call.removes_members = self.max_size < CLIENTS;
         let join_count = &mut self.clients[client].join_count;
@@ -94,12 +94,12 @@ impl Simulation {
         let group = groups.get(group_of(client));
         let is_leader = group.is_some_and(|it| it.leader.as_deref() == Some(member_id));
         if is_leader {
-            let name = |id: &String| {
+            let identity = |id: &String| {
                 let member = group.and_then(|it| it.members.iter().find(|it| it.id == *id));
                 member.and_then(|it| it.instance_id.clone()).unwrap_or_else(|| id.clone())
             };
             let sent: GenerationAssignments =
-                assigned.iter().map(|(id, assigned)| (name(id), assigned.clone())).collect();
+                assigned.iter().map(|(id, assigned)| (identity(id), assigned.clone())).collect();
             self.checker.record_leader_assignment(group_of(client), generation, sent);
         }
         if self.fault == Fault::EarlySync && !is_leader {
@@ -114,7 +114,7 @@ impl Simulation {
                 &mut CallSummary::default(),
             );
         }
-        let call = self.call_from(client, member_id);
+        let call = self.call_summary(client, member_id);
         self.call(call, |it, env| it.sync(request, &sync, env));
     }
 
@@ -127,7 +127,7 @@ impl Simulation {
             instance_id: instance.as_deref(),
             generation,
         };
-        let call = self.call_from(client, member_id);
+        let call = self.call_summary(client, member_id);
         self.call(call, |it, env| it.heartbeat(request, &heartbeat, env));
     }
 
@@ -178,7 +178,7 @@ impl Simulation {
         let instance = instance_of(client);
         let members = [LeavingMember { member_id: &member_id, instance_id: instance.as_deref() }];
         let leave = LeaveGroup { group_id: group_of(client), members: &members };
-        let call = CallSummary { removes_members: true, ..self.call_from(client, &member_id) };
+        let call = CallSummary { removes_members: true, ..self.call_summary(client, &member_id) };
         self.call(call, |it, env| it.leave(request, &leave, env));
     }
 }

@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 impl Simulation {
-    fn has_writes(&self) -> bool {
+    fn has_pending_writes(&self) -> bool {
         self.in_flight.is_some() || self.high_watermark < self.log.len()
     }
 
     /// Checks the invariants that hold after every call. GN-3, GM-5: groups and offsets equal the
     /// replay of the log.
     pub(super) fn check(&mut self, after: &BTreeMap<String, Snapshot>) {
-        let has_writes = self.has_writes();
-        checker::check_state(&mut self.coordinator, &self.image, has_writes);
+        let has_pending_writes = self.has_pending_writes();
+        checker::check_state(&mut self.coordinator, &self.image, has_pending_writes);
         checker::check_listing(&self.coordinator, &self.image);
         checker::check_group_types(after, self.policy);
         let mut log_replay = self.log_replay.clone();
@@ -49,7 +49,7 @@ impl Simulation {
             assert_eq!(live, log_replay, "GN-3, GN-4, GM-10: {id} after a failed write");
             for member in self.coordinator.inspect().consumer_members(id) {
                 assert!(
-                    checker::has_expected_timers(&member, self.has_writes()),
+                    checker::has_expected_timers(&member, self.has_pending_writes()),
                     "GN-4, GM-10: {member:?}"
                 );
             }
@@ -61,17 +61,17 @@ impl Simulation {
         &mut self,
         before: &BTreeMap<String, Snapshot>,
         after: &BTreeMap<String, Snapshot>,
-        offsets: &InspectOffsets,
+        offsets_before: &InspectOffsets,
     ) {
         for id in GROUPS {
             let Some((before, after)) = before.get(id).zip(after.get(id)) else { continue };
             if discriminant(before) == discriminant(after) {
                 continue;
             }
-            self.requests_at_migration = self.request_count;
+            self.last_request_pre_migration = self.request_count;
             let offsets_after = self.coordinator.inspect().offsets();
-            assert_eq!(offsets_after.committed, offsets.committed, "GM-5: {id}");
-            assert_eq!(offsets_after.staged, offsets.staged, "GM-5: {id}");
+            assert_eq!(offsets_after.committed, offsets_before.committed, "GM-5: {id}");
+            assert_eq!(offsets_after.staged, offsets_before.staged, "GM-5: {id}");
             if before.epoch_and_size().1 > 0 {
                 let restarted_deadlines = [SESSION_TIMEOUT_MS, REBALANCE_TIMEOUT_MS]
                     .map(|ms| self.now.saturating_add(ms.into()));
@@ -92,7 +92,7 @@ impl Simulation {
         let mut without_due_timers = groups(&mut self.coordinator, &self.image);
         without_due_timers.retain(|id, group| {
             let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);
-            !is_due && !self.has_writes() && group.epoch_and_size().1 > 0
+            !is_due && !self.has_pending_writes() && group.epoch_and_size().1 > 0
         });
         self.call(GroupCoordinator::handle_timeout);
         let after = groups(&mut self.coordinator, &self.image);
@@ -123,7 +123,9 @@ impl Simulation {
         let members = self.coordinator.inspect().consumer_members(group_of(client_index));
         // A migration since the request has cancelled the member's timers.
         let member = |id: &str| {
-            members.iter().find(|it| *it.member_id == *id && request > self.requests_at_migration)
+            members
+                .iter()
+                .find(|it| *it.member_id == *id && request > self.last_request_pre_migration)
         };
         match response {
             GroupAnswer::Sync(Ok(response)) => {

@@ -1,4 +1,5 @@
 //! Checks that groups converge to their target assignments after a period without faults.
+//! `GN-n` and `GM-n` are the invariants that the docs of `mixed_protocols` list.
 
 use super::{CLIENTS, Simulation, group_of};
 use crate::mixed_protocols::checker;
@@ -17,8 +18,8 @@ impl Simulation {
             for client_index in 0..CLIENTS {
                 self.send_next_request(client_index);
                 self.commit_all_writes();
-                while !self.resolutions.is_empty() {
-                    self.resolve(true);
+                while !self.regex_resolutions.is_empty() {
+                    self.resolve_regexes(true);
                     self.commit_all_writes();
                 }
             }

@@ -130,17 +130,17 @@ pub(crate) struct Simulation {
     is_rolling_back: bool,
     /// Classic groups whose last record may differ from their live state.
     maybe_unpersisted: BTreeSet<String>,
-    resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
+    regex_resolutions: VecDeque<(Box<str>, Vec<Box<str>>, i64, Timestamp)>,
     clients: Vec<Client>,
     /// The groups that have clients.
     active_groups: &'static [&'static str],
     /// The image offset of each group's last assignment, unless a partition was withheld.
-    assigned_at: BTreeMap<&'static str, Option<i64>>,
+    assignment_offset: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
     request_count: u64,
     /// The request count at the last upgrade or downgrade of a group.
-    requests_at_migration: u64,
-    client_starts: u32,
+    last_request_pre_migration: u64,
+    client_start_count: u32,
     /// All responses and appended records.
     pub(crate) recorded_outputs: Vec<String>,
 }
@@ -175,16 +175,16 @@ impl Simulation {
             writes_pending_since: None,
             is_rolling_back: false,
             maybe_unpersisted: BTreeSet::new(),
-            resolutions: VecDeque::new(),
+            regex_resolutions: VecDeque::new(),
             clients: (0..CLIENTS)
-                .map(|at| Client { rebalance_protocol: PROTOCOLS[at % 4], ..Client::default() })
+                .map(|i| Client { rebalance_protocol: PROTOCOLS[i % 4], ..Client::default() })
                 .collect(),
             active_groups,
-            assigned_at: BTreeMap::new(),
+            assignment_offset: BTreeMap::new(),
             sent_requests: BTreeMap::new(),
             request_count: 0,
-            requests_at_migration: 0,
-            client_starts: 0,
+            last_request_pre_migration: 0,
+            client_start_count: 0,
             recorded_outputs: Vec::new(),
         };
         simulation.call(GroupCoordinator::loaded);
@@ -241,7 +241,12 @@ impl Simulation {
                     responses.push((request.0, response))
                 }
                 GroupEffect::Resolve { group, expressions: regexes, .. } => {
-                    self.resolutions.push_back((group, regexes, self.image.offset(), env.time));
+                    self.regex_resolutions.push_back((
+                        group,
+                        regexes,
+                        self.image.offset(),
+                        env.time,
+                    ));
                 }
             }
         }
@@ -258,7 +263,7 @@ impl Simulation {
             if let Some(Snapshot::Consumer(group, _)) = after.get(id)
                 && !matches!(before.get(id), Some(Snapshot::Consumer(previous, _)) if previous.assignment_epoch == group.assignment_epoch)
             {
-                self.assigned_at.insert(id, Some(self.image.offset()));
+                self.assignment_offset.insert(id, Some(self.image.offset()));
             }
         }
         for (request, response) in responses {
@@ -329,7 +334,7 @@ impl Simulation {
                 // revoked. Kafka fences all other clients too.
                 let group = groups.get(group_of(client_index));
                 let must_revoke =
-                    |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
+                    |it| group.is_some_and(|group| group.must_revoke(&client.member_id, it));
                 assert!(
                     !is_fenced
                         || client.is_zombie
@@ -338,28 +343,29 @@ impl Simulation {
                     "GN-12: {response:?} {client:?}"
                 );
                 let is_member = group.is_some_and(|group| group.has_member(&client.member_id));
-                let is_in_use = matches!(response, Err(ConsumerGroupError::InstanceInUse));
-                assert!(!is_in_use || !is_member, "GN-19: {client:?}");
+                let is_unreleased = matches!(response, Err(ConsumerGroupError::InstanceInUse));
+                assert!(!is_unreleased || !is_member, "GN-19: {client:?}");
                 client.on_heartbeat_response(response);
             }
             GroupAnswer::Join(response) => {
-                let assigned_at = self.assigned_at.get(group_of(client_index)).copied().flatten();
+                let assignment_offset =
+                    self.assignment_offset.get(group_of(client_index)).copied().flatten();
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
                 let names_previous_leader_id =
                     leader.is_some_and(|(leader, group)| !group.has_member(leader));
-                client.on_join_response(response, assigned_at, &self.image);
+                client.on_join_response(response, assignment_offset, &self.image);
                 // Before version 9 a static leader that rejoins does not learn that it is the
                 // leader, so no real client monitors the topics (KAFKA-13435). This client does.
                 if names_previous_leader_id
                     && JOIN_VERSIONS[client_index] < 9
                     && instance_of(client_index).is_some()
                 {
-                    client.leader_image_offset = Some(assigned_at.unwrap_or(-1));
+                    client.leader_image_offset = Some(assignment_offset.unwrap_or(-1));
                 }
             }
             GroupAnswer::Sync(Ok(response)) => {
                 if client.sync_image_offset.is_some() {
-                    self.assigned_at.insert(group_of(client_index), client.sync_image_offset);
+                    self.assignment_offset.insert(group_of(client_index), client.sync_image_offset);
                 }
                 client.on_sync_response(&response.assignment, &self.image);
             }
@@ -440,7 +446,7 @@ impl Simulation {
                 self.complete_write(Some(codes[usize::from(code) % 2]));
             }
             Op::AdvanceHighWatermark => self.replicate(),
-            Op::ResolveRegexes(succeeds) => self.resolve(succeeds),
+            Op::ResolveRegexes(succeeds) => self.resolve_regexes(succeeds),
             Op::ChangeTopic(topic) => self.change_topic(topic),
             Op::Failover(selector) => self.fail_over(selector),
             Op::DeleteGroup(group) => {
@@ -477,7 +483,7 @@ impl Simulation {
 
     fn complete_write(&mut self, write_error: Option<ErrorCode>) {
         let Some(write) = self.in_flight.take() else { return };
-        let first = self.log.len() as i64;
+        let offset = self.log.len() as i64;
         if write_error.is_some() {
             self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
             self.writes_pending_since = None;
@@ -494,7 +500,7 @@ impl Simulation {
         }
         self.uncommitted_end_offsets.push(self.log.len());
         let is_kept = write_error.is_none() || self.fault == Fault::KeepsFailedWrite;
-        let result = if is_kept { Ok(first) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
+        let result = if is_kept { Ok(offset) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
         self.is_rolling_back = write_error.is_some();
         self.call(|it, env| it.appended(write.id(), result, env));
         self.is_rolling_back = false;
@@ -518,8 +524,9 @@ impl Simulation {
         self.replicate();
     }
 
-    fn resolve(&mut self, succeeds: bool) {
-        let Some((group, regexes, image_offset, started)) = self.resolutions.pop_front() else {
+    fn resolve_regexes(&mut self, succeeds: bool) {
+        let Some((group, regexes, image_offset, started)) = self.regex_resolutions.pop_front()
+        else {
             return;
         };
         if !succeeds {
@@ -574,7 +581,7 @@ impl Simulation {
         self.uncommitted_end_offsets.clear();
         self.high_watermark = self.log.len();
         (self.in_flight, self.writes_pending_since) = (None, None);
-        self.resolutions.clear();
+        self.regex_resolutions.clear();
         let mut kept: Vec<&Record> = self.log.iter().collect();
         if selector > 0 {
             kept = compacted(&self.log, selector, false);

@@ -27,7 +27,7 @@ impl Simulation {
         &mut self,
         client_index: usize,
         epoch: i32,
-        has_started_consuming: bool,
+        has_new_assignment: bool,
     ) {
         let request = self.new_request(client_index);
         let client = self.clients[client_index].clone();
@@ -56,7 +56,7 @@ impl Simulation {
                 .get(client_index)
                 .copied()
                 .filter(|_| sends_full_heartbeat),
-            owned: (sends_full_heartbeat || has_started_consuming).then_some(&consumed),
+            owned: (sends_full_heartbeat || has_new_assignment).then_some(&consumed),
             client_id: "c",
             client_host: "/10.0.0.1",
             version: 1,
@@ -106,7 +106,7 @@ impl Simulation {
             if is_complete {
                 self.clients[client_index].sync_image_offset = Some(self.image.offset());
             } else {
-                self.assigned_at.insert(group_of(client_index), None);
+                self.assignment_offset.insert(group_of(client_index), None);
             }
             assignments
         });
@@ -167,19 +167,19 @@ impl Simulation {
         if !client.is_running {
             client.is_running = true;
             client.reset_membership();
-            self.client_starts += 1;
+            self.client_start_count += 1;
             client.member_id.clear();
             if client.rebalance_protocol == RebalanceProtocol::Consumer {
-                client.member_id = format!("m{client_index}-{}", self.client_starts);
+                client.member_id = format!("m{client_index}-{}", self.client_start_count);
             }
         }
         if client.rebalance_protocol == RebalanceProtocol::Consumer {
-            let has_started_consuming = client.adopt_assignment();
+            let has_new_assignment = client.adopt_assignment();
             let epoch = client.epoch;
-            if has_started_consuming && self.fault == Fault::KeepsConsuming {
+            if has_new_assignment && self.fault == Fault::KeepsConsuming {
                 return self.keep_consuming(client_index, epoch);
             }
-            return self.consumer_heartbeat(client_index, epoch, has_started_consuming);
+            return self.consumer_heartbeat(client_index, epoch, has_new_assignment);
         }
         let metadata_changed =
             client.leader_image_offset.is_some_and(|offset| offset != self.image.offset())
@@ -204,6 +204,7 @@ impl Simulation {
         }
     }
 
+    /// Injects `Fault::KeepsConsuming`: acknowledges the assignment, but consumes all partitions.
     pub(super) fn keep_consuming(&mut self, client_index: usize, epoch: i32) {
         let all: Vec<TopicIdPartition> = { self.image.topics() }
             .flat_map(|topic| {
@@ -215,6 +216,7 @@ impl Simulation {
         self.clients[client_index].consumed.extend(all);
     }
 
+    /// Restarts each client of the group `id`. The bits of `faults` select the injected faults.
     pub(super) fn rolling_restart(&mut self, id: &str, rebalance_protocol: u8, faults: u64) {
         let mut clients: Vec<usize> = (0..CLIENTS).filter(|&it| group_of(it) == id).collect();
         if faults % 2 == 0 {

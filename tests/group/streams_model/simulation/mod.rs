@@ -137,7 +137,7 @@ pub(super) struct Simulation {
     fault: Fault,
     coordinator: GroupCoordinator,
     /// The groups after the last call.
-    live: Groups,
+    current_groups: Groups,
     image: ClusterImage,
     topics_to_create: BTreeMap<String, i32>,
     standbys: [usize; GROUPS.len()],
@@ -151,7 +151,7 @@ pub(super) struct Simulation {
     high_watermark: usize,
     /// Coordinators that replayed the whole log and its committed part, each with its groups.
     log_replay: (GroupCoordinator, Groups),
-    committed: (GroupCoordinator, Groups),
+    committed_replay: (GroupCoordinator, Groups),
     in_flight: Option<GroupWrite>,
     clients: Vec<Client>,
     /// The last value used for a request id or member id.
@@ -187,10 +187,10 @@ impl Simulation {
         let mut simulation = Self {
             coordinator: empty().0,
             log_replay: empty(),
-            committed: empty(),
+            committed_replay: empty(),
             config,
             fault,
-            live: Groups::new(),
+            current_groups: Groups::new(),
             image: ClusterImage::new(),
             topics_to_create: BTreeMap::new(),
             standbys: [1; GROUPS.len()],
@@ -247,23 +247,23 @@ impl Simulation {
                 clients.for_each(|client| self.leave(client, false));
                 self.commit_all_writes();
             }
-            Op::CommitOffset(index) => self.commit(client(index)),
+            Op::CommitOffset(index) => self.commit_offset(client(index)),
             Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
-            Op::AdvanceClock(ms) => self.advance(ms.into()),
+            Op::AdvanceClock(ms) => self.advance_clock(ms.into()),
             Op::SkewWallClock(ms) => {
                 self.clock_skew_ms = self.clock_skew_ms.saturating_add(ms.into());
             }
-            Op::WriteSucceeds => self.append(Ok(())),
+            Op::WriteSucceeds => self.complete_append(Ok(())),
             Op::WriteFails(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
-                self.append(Err(codes[usize::from(code % 8 == 0)]));
+                self.complete_append(Err(codes[usize::from(code % 8 == 0)]));
             }
-            Op::AdvanceHighWatermark => self.replicate(),
+            Op::AdvanceHighWatermark => self.commit_oldest_write(),
             Op::CreateTopics => self.create_internal_topics(),
             Op::ChangeTopic(selector) => self.change_topic(selector),
             Op::SetStandbyReplicas(index, replicas) => {
                 self.standbys[group(index)] = usize::from(replicas) % (STANDBYS_MAX + 1);
-                self.configure();
+                self.configure_standbys();
             }
             Op::SetDescriptionEpoch(index, stored) => {
                 let epochs = DescriptionEpochs { stored: i32::from(stored % 3) - 2, failed: -1 };
@@ -326,21 +326,21 @@ impl Simulation {
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
     ) -> Vec<(u64, GroupResponse)> {
         let responses = self.execute(call);
-        let before = std::mem::replace(&mut self.live, groups(&mut self.coordinator));
+        let before = std::mem::replace(&mut self.current_groups, groups(&mut self.coordinator));
         if kind != CallKind::RollbackOrLoad {
             checker::check_transition(
                 &before,
-                &self.live,
+                &self.current_groups,
                 kind == CallKind::WriteDescriptionEpochs,
             );
             self.check_new_targets(&before, kind);
         }
-        self.check_events(&before);
+        self.check_description_events(&before);
         self.check_log(kind);
-        self.live.values().for_each(checker::check_state);
+        self.current_groups.values().for_each(checker::check_state);
         let next_deadline = self.coordinator.next_deadline();
         assert!(
-            deadlines(&self.live)
+            deadlines(&self.current_groups)
                 .all(|it| next_deadline.is_some_and(|next_deadline| next_deadline <= it)),
             "GS-8"
         );
@@ -356,7 +356,9 @@ impl Simulation {
     /// counts are accepted then.
     fn check_new_targets(&self, before: &Groups, kind: CallKind) {
         for (id, standbys) in GROUPS.into_iter().zip(self.standbys) {
-            let Some(group) = self.live.get(id).map(|it| &it.description) else { continue };
+            let Some(group) = self.current_groups.get(id).map(|it| &it.description) else {
+                continue;
+            };
             let previous = before.get(id).map_or(1, |it| it.description.assignment_epoch);
             if group.members.is_empty() || group.assignment_epoch == previous {
                 continue;
@@ -377,13 +379,13 @@ impl Simulation {
     }
 
     /// GS-11: each change of the topology epochs emits an event.
-    fn check_events(&mut self, before: &Groups) {
+    fn check_description_events(&mut self, before: &Groups) {
         let events = std::iter::from_fn(|| self.coordinator.poll_description_event());
         let events: Vec<_> = events.collect();
         for id in GROUPS {
             let epochs = |groups: &Groups| groups.get(id).map(|it| it.description.topology_epochs);
             let has_event = events.contains(&DescriptionEvent::Changed { group_id: id.into() });
-            let is_reported = has_event || epochs(before) == epochs(&self.live);
+            let is_reported = has_event || epochs(before) == epochs(&self.current_groups);
             assert!(is_reported || self.fault == Fault::NoPlugin, "GS-11: no event for {id}");
         }
     }
@@ -392,13 +394,17 @@ impl Simulation {
     fn check_log(&mut self, kind: CallKind) {
         if self.in_flight.is_none() {
             let invariant = if kind == CallKind::RollbackOrLoad { "GS-5, GS-6" } else { "GS-5" };
-            assert_eq!(without_timers(self.live.clone()), self.log_replay.1, "{invariant}");
+            assert_eq!(
+                without_timers(self.current_groups.clone()),
+                self.log_replay.1,
+                "{invariant}"
+            );
             return;
         }
         for id in GROUPS {
             let mut described = self.coordinator.describe_streams_group(id).ok();
             described.iter_mut().for_each(clear_unpersisted_state);
-            let committed = self.committed.1.get(id).map(|it| &it.description);
+            let committed = self.committed_replay.1.get(id).map(|it| &it.description);
             assert_eq!(described.as_ref(), committed, "GS-5: the committed view");
             let epochs = self.coordinator.committed_topology_epochs(id);
             assert_eq!(epochs, committed.map(|it| it.topology_epochs), "GS-5");
@@ -423,7 +429,7 @@ impl Simulation {
     /// skipped, because their clients cannot know that they have to stop.
     fn check_running_tasks(&self) {
         for client in &self.clients {
-            if let Some(member) = self.member(client) {
+            if let Some(member) = self.current_tasks(client) {
                 let mut running = client.running.active.iter();
                 let is_held = running.all(|task| member.holds(TaskRole::Active, task));
                 assert!(is_held, "GS-1: {client:?} {member:?}");
@@ -431,7 +437,7 @@ impl Simulation {
         }
     }
 
-    fn advance(&mut self, ms: i64) {
+    fn advance_clock(&mut self, ms: i64) {
         let end_ms = self.now + ms;
         while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= end_ms)
         {
@@ -441,7 +447,7 @@ impl Simulation {
         self.now = end_ms;
     }
 
-    fn append(&mut self, result: Result<(), ErrorCode>) {
+    fn complete_append(&mut self, result: Result<(), ErrorCode>) {
         let Some(write) = self.in_flight.take() else { return };
         let start = self.log.len();
         if result.is_ok() {
@@ -456,10 +462,10 @@ impl Simulation {
     }
 
     /// Commits the oldest appended write.
-    fn replicate(&mut self) {
+    fn commit_oldest_write(&mut self) {
         if !self.uncommitted_end_offsets.is_empty() {
             let end = self.uncommitted_end_offsets.remove(0);
-            replay(&mut self.committed, &self.log[self.high_watermark..end]);
+            replay(&mut self.committed_replay, &self.log[self.high_watermark..end]);
             self.high_watermark = end;
             self.call(CallKind::Other, |it, env| it.committed(end as i64, env));
         }
@@ -467,12 +473,12 @@ impl Simulation {
 
     fn commit_all_writes(&mut self) {
         while self.in_flight.is_some() || !self.uncommitted_end_offsets.is_empty() {
-            self.append(Ok(()));
-            self.replicate();
+            self.complete_append(Ok(()));
+            self.commit_oldest_write();
         }
     }
 
-    fn configure(&mut self) {
+    fn configure_standbys(&mut self) {
         for (id, replicas) in GROUPS.into_iter().zip(self.standbys) {
             let mut settings = StreamsSettings::default();
             settings.standby_replicas = Some(replicas as i32);
@@ -494,7 +500,7 @@ impl Simulation {
             (Vec::new(), self.log.len(), None);
         self.log_replay = (GroupCoordinator::new(self.config.clone()), Groups::new());
         replay(&mut self.log_replay, &self.log);
-        self.committed = self.log_replay.clone();
+        self.committed_replay = self.log_replay.clone();
         let mut without_tombstones = replayed(&self.config, compacted(&self.log, selector, true));
         assert_eq!(
             groups(&mut without_tombstones),
@@ -506,8 +512,8 @@ impl Simulation {
             kept.truncate(kept.len() * 3 / 4);
         }
         self.coordinator = replayed(&self.config, kept);
-        self.configure();
-        self.live.clear();
+        self.configure_standbys();
+        self.current_groups.clear();
         self.call(CallKind::RollbackOrLoad, GroupCoordinator::loaded);
         self.check_member_records();
     }

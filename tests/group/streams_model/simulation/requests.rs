@@ -18,8 +18,8 @@ const HEARTBEAT_INTERVAL_MS: i64 = 2_000;
 
 impl Simulation {
     /// Returns the current assignment of the client's member, if it is in the group.
-    pub(super) fn member(&self, client: &Client) -> Option<&CurrentTasks> {
-        let group = self.live.get(client.group_id)?;
+    pub(super) fn current_tasks(&self, client: &Client) -> Option<&CurrentTasks> {
+        let group = self.current_groups.get(client.group_id)?;
         let mut ids = group.description.members.iter().map(|member| &*member.member_id);
         Some(&group.members[ids.position(|id| id == client.member_id)?].tasks)
     }
@@ -32,7 +32,7 @@ impl Simulation {
     /// Returns the groups, whether a write is in flight, and the number of buffered records.
     fn observable_state(&mut self) -> (Groups, bool, usize) {
         let buffered = self.coordinator.inspect().gathered_records().len();
-        (self.live.clone(), self.in_flight.is_some(), buffered)
+        (self.current_groups.clone(), self.in_flight.is_some(), buffered)
     }
 
     /// Sends a heartbeat. If it is rejected immediately, checks that it changed nothing (GS-6), and
@@ -63,7 +63,7 @@ impl Simulation {
         let request = self.request_id();
         self.clients[index].in_flight = Some((request.0, tasks.clone()));
         self.clients[index].tasks_before_request =
-            self.member(&client).map(|it| it.assigned.tasks.clone());
+            self.current_tasks(&client).map(|it| it.assigned.tasks.clone());
         client.with_heartbeat(tasks, |mut heartbeat| {
             if self.fault == Fault::IgnoresProcesses {
                 heartbeat.process_id = Some(heartbeat.member_id);
@@ -85,7 +85,7 @@ impl Simulation {
     }
 
     pub(super) fn heartbeat_round(&mut self, ms: i64, lost_response_mask: u8) {
-        self.advance(ms);
+        self.advance_clock(ms);
         self.create_internal_topics();
         (0..CLIENTS.len())
             .for_each(|client| self.send_and_flush(client, lost_response_mask >> client & 1 == 1));
@@ -106,7 +106,7 @@ impl Simulation {
     /// to roll back.
     pub(super) fn send_invalid(&mut self, index: usize, kind: u8) {
         let client = self.clients[index].clone();
-        if !self.live.contains_key(client.group_id) {
+        if !self.current_groups.contains_key(client.group_id) {
             return;
         }
         let mut other_topology = topology(client.group_id);
@@ -136,7 +136,7 @@ impl Simulation {
 
     /// A member may commit offsets for an active task that it runs, even with an older member
     /// epoch.
-    pub(super) fn commit(&mut self, index: usize) {
+    pub(super) fn commit_offset(&mut self, index: usize) {
         let client = self.clients[index].clone();
         let Some(task) = client.running.active.iter().find(|it| &*it.subtopology == "0") else {
             return;
@@ -161,7 +161,11 @@ impl Simulation {
             Some((_, GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error))))) => Some(error),
             _ => None,
         };
-        assert_eq!(error.is_none(), self.member(&client).is_some(), "GS-1: {error:?} {client:?}");
+        assert_eq!(
+            error.is_none(),
+            self.current_tasks(&client).is_some(),
+            "GS-1: {error:?} {client:?}"
+        );
     }
 
     /// Sends one `JoinGroup`. The client gets a member id, and never joins with it.
@@ -190,11 +194,11 @@ impl Simulation {
         let GroupResponse::StreamsGroupHeartbeat(result) = response.clone() else {
             panic!("{response:?}")
         };
-        let is_member = self.member(&self.clients[index]).is_some();
-        let tasks = self.task_count_if_ready(self.clients[index].group_id);
+        let is_member = self.current_tasks(&self.clients[index]).is_some();
+        let task_count = self.task_count_if_ready(self.clients[index].group_id);
         let client = &mut self.clients[index];
         let (_, sent) = client.in_flight.take().unwrap();
-        let is_outdated = |tasks| sent.iter().any(|(_, task)| task.partition >= tasks);
+        let is_outdated = |count| sent.iter().any(|(_, task)| task.partition >= count);
         match result {
             Ok(mut response) => {
                 if self.fault == Fault::SendsTasksOnce && client.epoch > 0 {
@@ -219,7 +223,7 @@ impl Simulation {
                 | StreamsGroupError::FencedInstance
                 | StreamsGroupError::UnreleasedInstance,
             ) if !is_member => self.restart(index, None),
-            Err(StreamsGroupError::Request { .. }) if tasks.is_some_and(is_outdated) => {
+            Err(StreamsGroupError::Request { .. }) if task_count.is_some_and(is_outdated) => {
                 self.restart(index, None);
             }
             Err(error) => panic!("GS-4: {error:?} {client:?}"),
@@ -241,15 +245,15 @@ impl Simulation {
             self.log.len() == end
                 && GROUPS.into_iter().zip(self.standbys).all(|it| self.is_stable(it))
         });
-        assert!(has_converged, "GS-4: {:?}\n{:?}", self.live, self.clients);
+        assert!(has_converged, "GS-4: {:?}\n{:?}", self.current_groups, self.clients);
         self.check_member_records();
 
-        self.advance(1);
+        self.advance_clock(1);
         self.commit_all_writes();
         let mut expected = self.observable_state();
-        let session = Some(Monotonic::from_millis(self.now + i64::from(SESSION_TIMEOUT_MS)));
+        let deadline = Some(Monotonic::from_millis(self.now + i64::from(SESSION_TIMEOUT_MS)));
         for member in expected.0.values_mut().flat_map(|group| &mut group.members) {
-            member.session = session;
+            member.session = deadline;
         }
         (0..CLIENTS.len()).for_each(|client| self.heartbeat(client));
         assert_eq!(self.observable_state(), expected, "GS-12");
@@ -261,7 +265,7 @@ impl Simulation {
         let clients = self.clients.iter().filter(|it| it.group_id == id && !it.is_stopped);
         let mut running: Vec<_> = clients.map(|it| (&*it.member_id, &it.running)).collect();
         running.sort_by_key(|(id, _)| *id);
-        let group = self.live.get(id).map(|it| &it.description);
+        let group = self.current_groups.get(id).map(|it| &it.description);
         let Some(group) = group.filter(|it| !it.members.is_empty()) else {
             return running.is_empty();
         };

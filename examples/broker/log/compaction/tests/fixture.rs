@@ -48,7 +48,7 @@ pub(super) enum Step {
     },
     Compact,
     /// Compaction for lack of space.
-    CompactForSpace,
+    ReclaimSpace,
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     EnforceRetention,
@@ -96,13 +96,13 @@ pub(super) struct Fixture {
     /// The epoch and the next sequence of each producer, and the last batch with its offset.
     sequences: BTreeMap<i64, (i16, i32)>,
     last_batches: BTreeMap<i64, (Vec<u8>, i64)>,
-    /// Records below this offset were deleted by retention, and may reappear after a restart.
-    retention_start: i64,
+    /// The highest log start offset so far. What retention deleted may reappear after a restart.
+    max_log_start: i64,
     /// Records below this offset were deleted by a client, and must not reappear.
     deleted_until: i64,
 }
 
-pub(super) fn config(deletes: bool) -> LogContext {
+pub(super) fn config(has_delete_policy: bool) -> LogContext {
     let compaction = CompactionConfig {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
@@ -110,8 +110,8 @@ pub(super) fn config(deletes: bool) -> LogContext {
         delete_retention_ms: DELETE_RETENTION_MS,
     };
     let log_config = LogConfig {
-        retention_ms: deletes.then_some(RETENTION_MS),
-        may_delete: deletes,
+        retention_ms: has_delete_policy.then_some(RETENTION_MS),
+        may_delete_records: has_delete_policy,
         segment_bytes: 400,
         compaction: Some(compaction),
         ..LogConfig::default()
@@ -142,7 +142,7 @@ impl Fixture {
             end: 0,
             sequences: BTreeMap::new(),
             last_batches: BTreeMap::new(),
-            retention_start: 0,
+            max_log_start: 0,
             deleted_until: 0,
         };
         fixture.restart();
@@ -154,7 +154,7 @@ impl Fixture {
     }
 
     pub(super) fn step(&mut self, step: Step) {
-        let has_open = self.stored.values().any(|record| record.is_committed.is_none());
+        let has_open_txn = self.stored.values().any(|record| record.is_committed.is_none());
         match step {
             Step::Write { producer, records } => self.send(Append::Records(producer, records)),
             Step::EndTransaction { producer, commits } => {
@@ -165,18 +165,18 @@ impl Fixture {
             Step::Retry { producer } => self.retry(producer),
             Step::Compact => {
                 let compacted = compact(&self.log, self.time());
-                assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
+                assert!(compacted.is_ok() || self.may_have_failed(), "{compacted:?}");
             }
-            Step::CompactForSpace => {
+            Step::ReclaimSpace => {
                 let reclaimed = reclaim(&self.log, self.time());
-                assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
+                assert!(reclaimed.is_ok() || self.may_have_failed(), "{reclaimed:?}");
             }
             Step::CompactConcurrently(before, after) => self.compact_concurrently(before, after),
-            Step::EnforceRetention if !has_open => {
+            Step::EnforceRetention if !has_open_txn => {
                 let result = lock(&self.log).enforce_retention(self.time());
-                assert!(result.is_ok() || self.has_failed(), "{result:?}");
+                assert!(result.is_ok() || self.may_have_failed(), "{result:?}");
             }
-            Step::DeleteRecords(percent) if !has_open => self.delete(percent),
+            Step::DeleteRecords(percent) if !has_open_txn => self.delete(percent),
             Step::EnforceRetention | Step::DeleteRecords(_) => {}
             Step::AdvanceTime(ms) => self.now += ms,
             Step::Restart => self.restart(),
@@ -191,14 +191,14 @@ impl Fixture {
                 injection::fail_after(after, count);
             }
         }
-        self.retention_start = self.retention_start.max(lock(&self.log).start());
+        self.max_log_start = self.max_log_start.max(lock(&self.log).start());
         if self.crashes && injection::is_failing() {
             injection::clear();
             self.restart();
         }
     }
 
-    fn has_failed(&self) -> bool {
+    fn may_have_failed(&self) -> bool {
         self.may_fail || injection::is_failing()
     }
 
@@ -221,7 +221,7 @@ impl Fixture {
         }
         if self.open_count == open_count {
             let compacted = pass.finish(&self.log, cleaned);
-            assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
+            assert!(compacted.is_ok() || self.may_have_failed(), "{compacted:?}");
         }
     }
 
@@ -236,7 +236,7 @@ impl Fixture {
             opened = open();
         }
         self.log = Mutex::new(opened.unwrap().0);
-        assert!(lock(&self.log).start() <= self.retention_start, "a failed deletion took effect");
+        assert!(lock(&self.log).start() <= self.max_log_start, "a failed deletion took effect");
         assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
     }
 
@@ -304,7 +304,7 @@ impl Fixture {
     fn may_have_lost_sequence(&self, append: &Append, code: ErrorCode) -> bool {
         let Append::Records(producer, _) = append else { return false };
         let is_deleted =
-            self.last_batches.get(producer).is_some_and(|last| last.1 < self.retention_start);
+            self.last_batches.get(producer).is_some_and(|last| last.1 < self.max_log_start);
         self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
@@ -337,7 +337,7 @@ impl Fixture {
     fn retry(&mut self, producer: i64) {
         let Some((batch, offset)) = self.last_batches.get(&producer).cloned() else { return };
         // The state of a producer whose records were deleted may be gone.
-        if offset >= self.retention_start {
+        if offset >= self.max_log_start {
             let retried = self.produce(&batch).unwrap();
             assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
         }
@@ -345,13 +345,13 @@ impl Fixture {
 
     fn delete(&mut self, percent: i64) {
         let mut log = lock(&self.log);
-        let before = log.start() + (log.end() - log.start()) * percent / 100;
+        let new_start = log.start() + (log.end() - log.start()) * percent / 100;
         let start = log.start();
-        if log.delete_records(before, self.time()).is_ok() {
-            assert_eq!(log.start(), before);
-            self.deleted_until = before;
+        if log.delete_records(new_start, self.time()).is_ok() {
+            assert_eq!(log.start(), new_start);
+            self.deleted_until = new_start;
         } else {
-            assert!(self.has_failed() || !self.config.config.may_delete);
+            assert!(self.may_have_failed() || !self.config.config.may_delete_records);
             assert_eq!(log.start(), start);
         }
     }
@@ -364,7 +364,7 @@ impl Fixture {
     pub(super) fn check(&self) {
         let log = lock(&self.log);
         assert_eq!(log.end(), self.end);
-        assert!((self.deleted_until..=self.retention_start).contains(&log.start()));
+        assert!((self.deleted_until..=self.max_log_start).contains(&log.start()));
         let open = (0..TRANSACTIONAL_PRODUCERS)
             .filter_map(|producer| self.first_open_offset(producer))
             .min();
@@ -383,7 +383,7 @@ impl Fixture {
             let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
             let last = last.filter(|(offset, _)| **offset >= log.start());
             let consumed = consumed.get(&key).copied().flatten();
-            let is_deleted = last.is_none_or(|(offset, _)| *offset < self.retention_start);
+            let is_deleted = last.is_none_or(|(offset, _)| *offset < self.max_log_start);
             if consumed.is_some() || !is_deleted {
                 assert_eq!(consumed, last.and_then(|(_, record)| record.value), "key {key}");
             }
@@ -401,7 +401,7 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
     let mut aborted = found.aborted_transactions.unwrap();
     aborted.sort_by_key(|aborted| aborted.first_offset);
     let mut aborted = aborted.into_iter().peekable();
-    let (mut in_aborted, mut records) = (HashSet::new(), Vec::new());
+    let (mut aborted_producers, mut records) = (HashSet::new(), Vec::new());
     let mut end = log.start();
     for batch in found.records.iter().flat_map(plan::batches) {
         batch.check_checksum().unwrap();
@@ -409,17 +409,17 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
         assert!(header.base_offset >= end || end == log.start());
         end = header.last_offset() + 1;
         while let Some(next) = aborted.next_if(|it| it.first_offset <= header.last_offset()) {
-            in_aborted.insert(next.producer_id);
+            aborted_producers.insert(next.producer_id);
         }
         if header.is_control {
             if let Content::Marker(marker) = batch.producer_batch().unwrap().content
                 && marker.kind == MarkerKind::Abort
             {
-                in_aborted.remove(&header.producer_id);
+                aborted_producers.remove(&header.producer_id);
             }
             continue;
         }
-        if header.is_transactional && in_aborted.contains(&header.producer_id) {
+        if header.is_transactional && aborted_producers.contains(&header.producer_id) {
             continue;
         }
         let mut stored = Records::of(&batch, usize::MAX);
