@@ -12,7 +12,7 @@ use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::group::offsets::{CommitOffsets, Producer, TransactionEnd};
 use crate::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupWrite, GroupWriteKind,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupStats, GroupWrite, GroupWriteKind,
 };
 use crate::producer::{Content, EndMarker, MarkerKind, Origin};
 use crate::request_id::RequestId;
@@ -121,6 +121,11 @@ impl GroupShard {
     /// directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
         &mut self.coordinator
+    }
+
+    /// Returns the coordinator's gauges and counters. O(1).
+    pub fn stats(&self) -> GroupStats {
+        self.coordinator.stats()
     }
 
     /// Handles `TxnOffsetCommit`, which writes pending transactional offsets. `admitted` is

@@ -10,7 +10,8 @@ use crate::error_code::ErrorCode;
 use crate::producer::Origin;
 use crate::request_id::RequestId;
 use crate::transaction::{
-    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv, TransactionOutput,
+    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
+    TransactionOutput, TransactionStats,
 };
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
@@ -75,6 +76,11 @@ impl TransactionShard {
     /// not load the coordinator, complete its writes or poll it directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut TransactionCoordinator {
         &mut self.coordinator
+    }
+
+    /// Returns the coordinator's gauges and counters. O(1).
+    pub const fn stats(&self) -> TransactionStats {
+        self.coordinator.stats()
     }
 
     /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only

@@ -43,6 +43,21 @@ impl QuorumConfig {
         Some(VoterNode { key, endpoints, supported_versions: self.supported_versions })
     }
 
+    /// Validates the config, for a host that uses the quorum state without a
+    /// [`Replica`](crate::kraft::Replica). [`ReplicaConfig::validate`] includes this check.
+    ///
+    /// # Errors
+    /// [`ReplicaConfigError::OutOfRange`], for a negative node id or a timeout of 0.
+    pub fn validate(&self) -> Result<(), ReplicaConfigError> {
+        self.check_ranges(1)
+    }
+
+    fn check_ranges(&self, min_fetch_timeout_ms: i64) -> Result<(), ReplicaConfigError> {
+        at_least("local_id", self.local_id.unwrap_or(0).into(), 0)?;
+        at_least("election_timeout_ms", self.election_timeout_ms.into(), 1)?;
+        at_least("fetch_timeout_ms", self.fetch_timeout_ms.into(), min_fetch_timeout_ms)
+    }
+
     /// Returns a random timeout of one to two times `election_timeout_ms`, in milliseconds.
     /// Consumes one random number, or none if the timeout is 0.
     pub(super) fn random_election_timeout(&self, random: &mut impl Random) -> i64 {
@@ -134,9 +149,7 @@ impl ReplicaConfig {
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
         let min_timeout_ms = i64::from(self.fetch_max_wait_ms) + 1;
         let quorum = &self.quorum;
-        at_least("local_id", quorum.local_id.unwrap_or(0).into(), 0)?;
-        at_least("election_timeout_ms", quorum.election_timeout_ms.into(), 1)?;
-        at_least("fetch_timeout_ms", quorum.fetch_timeout_ms.into(), min_timeout_ms)?;
+        quorum.check_ranges(min_timeout_ms)?;
         at_least("request_timeout_ms", self.request_timeout_ms.into(), min_timeout_ms)?;
         at_least("fetch_max_bytes", self.fetch_max_bytes.into(), 1)?;
         at_least("fetch_snapshot_max_bytes", self.fetch_snapshot_max_bytes.into(), 1)?;
@@ -156,7 +169,7 @@ impl ReplicaConfig {
 /// The size of a batch header and one record with an empty value, in bytes.
 const MIN_BATCH_BYTES: i64 = 68;
 
-/// Why [`ReplicaConfig::validate`] or
+/// Why [`ReplicaConfig::validate`], [`QuorumConfig::validate`] or
 /// [`ChangeConfig::validate`](crate::kraft::voter_changes::ChangeConfig::validate) rejects a
 /// config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

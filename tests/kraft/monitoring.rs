@@ -68,6 +68,16 @@ fn a_leader_logs_the_voter_that_it_removes() {
 }
 
 #[test]
+fn a_quorum_config_is_validated_without_a_replica() {
+    let mut quorum = config().quorum;
+    quorum.fetch_timeout_ms = 1;
+    assert_eq!(quorum.validate(), Ok(()));
+    quorum.fetch_timeout_ms = 0;
+    let error = ReplicaConfigError::OutOfRange { name: "fetch_timeout_ms", value: 0, min: 1 };
+    assert_eq!(quorum.validate(), Err(error));
+}
+
+#[test]
 fn validate_rejects_invalid_configs() {
     let error = |change: fn(&mut ReplicaConfig)| {
         let mut config = config();

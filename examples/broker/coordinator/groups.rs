@@ -63,8 +63,8 @@ impl GroupShardState {
         }
     }
 
-    pub(super) fn stats(&mut self) -> GroupStats {
-        self.shard.coordinator().stats()
+    pub(super) fn stats(&self) -> GroupStats {
+        self.shard.stats()
     }
 }
 

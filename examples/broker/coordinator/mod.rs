@@ -183,15 +183,14 @@ impl Coordinators {
     /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         let all = self.transactions.all();
-        let stats = all.iter().filter_map(|context| context.inspect(TransactionShardState::stats));
+        let stats = all.iter().filter_map(|context| context.inspect(|it| it.stats()));
         stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
     /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
-        for stats in
-            self.groups.all().iter().filter_map(|context| context.inspect(GroupShardState::stats))
+        for stats in self.groups.all().iter().filter_map(|context| context.inspect(|it| it.stats()))
         {
             sum.groups += stats.groups;
             sum.members += stats.members;

@@ -38,8 +38,8 @@ pub(super) struct TransactionShardState {
 }
 
 impl TransactionShardState {
-    pub(super) fn stats(&mut self) -> TransactionStats {
-        self.shard.coordinator().stats()
+    pub(super) fn stats(&self) -> TransactionStats {
+        self.shard.stats()
     }
 
     pub(super) fn is_ongoing(&mut self, transactional_id: &str) -> bool {

@@ -56,12 +56,19 @@ impl NodeConfig {
         self.voters.is_empty()
     }
 
+    /// The same as [`validate`](Self::validate).
+    ///
+    /// # Errors
+    /// [`NodeConfigError`].
+    pub fn check(&self) -> Result<(), NodeConfigError> {
+        self.validate()
+    }
+
     /// Validates that the properties are consistent.
     ///
     /// # Errors
     /// [`NodeConfigError`], the first that applies in the order of its variants.
-    #[doc(alias = "validate")]
-    pub fn check(&self) -> Result<(), NodeConfigError> {
+    pub fn validate(&self) -> Result<(), NodeConfigError> {
         let roles = self.roles.ok_or(NodeConfigError::NoRoles)?;
         if self.voters.is_empty() && self.bootstrap_servers.is_empty() {
             return Err(NodeConfigError::NoQuorum);
