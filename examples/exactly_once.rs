@@ -545,8 +545,9 @@ impl Server {
                     exchange.complete(id, self.run(call));
                 }
                 exchange.into_response(&context)
-            } // ]
+            }
         }))
+        // ]
     }
 
     /// Serves one request after the other, until the client disconnects or sends an invalid one.

@@ -82,7 +82,7 @@ impl Broker {
         let mut append = log.producers.append(Origin::Client);
         match append.push(&incoming).map_err(|error| error.code())? {
             ProducerVerdict::Duplicate(original) => return Ok(original.first_offset()),
-            _ => append.commit(SystemClock::new().timestamp()),
+            _ => append.commit(self.clock.timestamp()),
         }
         log.end = incoming.last_offset + 1;
         // ]

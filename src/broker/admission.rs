@@ -30,6 +30,7 @@ use crate::transaction_version::TransactionVersion;
 /// ```
 #[derive(Debug)]
 #[must_use = "the batch is refused unless the coordinator admits it"]
+#[doc(alias = "VerificationGuard")]
 pub struct Admission {
     /// The verification guard, which the coordinator has yet to confirm.
     unconfirmed: Admitted,

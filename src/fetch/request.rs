@@ -159,6 +159,7 @@ pub struct ForgottenTopic<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
+#[doc(alias = "FetchParams")]
 pub struct Profile {
     /// Whether the isolation level is `read_committed`.
     pub read_committed: bool,

@@ -58,6 +58,7 @@ pub struct ProducerRow {
     pub entry: ProducerEntry,
     /// The time from which the producer's age is counted. It equals the entry's last timestamp if
     /// the config has [`ExpiryTime::Record`], or if a transaction is open.
+    #[doc(alias = "lastTimestamp")]
     pub heard_of: Timestamp,
 }
 

@@ -21,6 +21,7 @@ use crate::time::Monotonic;
 /// epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the record fields that the host does not have")]
+#[doc(alias = "StoredDescriptionTopologyEpoch")]
 pub struct BeliefWrite {
     /// The group.
     pub group_id: Arc<str>,

@@ -137,6 +137,7 @@ impl DeleteCall {
 /// a call that was reported as failed may still take effect, until the group's next call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "the call results that Kafka distinguishes")]
+#[doc(alias = "PluginResult")]
 pub enum Ending {
     /// The call took effect.
     Done,

@@ -112,6 +112,7 @@ pub enum Describe {
 /// The result of a plugin's `get`, which reads a topology description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "each variant maps to a response status")]
+#[doc(alias = "PluginResult")]
 pub enum GetEnding {
     /// The description was found, and can be included in the response.
     Found,

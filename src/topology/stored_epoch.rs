@@ -223,6 +223,7 @@ impl Belief {
 /// Whether a group has members. Static members that have left temporarily count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a group has members or is empty")]
+#[doc(alias = "GroupState")]
 pub enum Life {
     /// The group has at least one member.
     Live,

@@ -179,6 +179,7 @@ impl TransactionCoordinator {
     /// unexpected error, which blocks the transactional id until another broker coordinates it.
     ///
     /// Amortized O(log partitions) for each listed partition.
+    #[doc(alias = "WriteTxnMarkersResponse")]
     pub fn marked<'p>(
         &mut self,
         mark: MarkId,

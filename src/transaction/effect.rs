@@ -17,6 +17,7 @@ pub struct WriteId(pub(super) Key);
 
 /// The handle of a transaction whose markers the coordinator waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[doc(alias = "PendingCompleteTxn")]
 pub struct MarkId(pub(super) Key);
 
 /// What the host has to do, from [`poll`](super::TransactionCoordinator::poll). Execute outputs in
@@ -177,6 +178,7 @@ impl TransactionMarker {
 /// The result of writing a marker to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a response, no response, or a deleted partition")]
+#[doc(alias = "WritableTxnMarkerPartitionResult")]
 pub enum MarkOutcome {
     /// The leader responded with this error code.
     Answered(ErrorCode),

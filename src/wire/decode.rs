@@ -27,6 +27,7 @@ pub const MAX_AMPLIFICATION: usize = 64;
 /// (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "RequestHeader")]
 pub struct Preamble {
     /// The API key.
     pub api_key: i16,

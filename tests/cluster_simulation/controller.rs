@@ -27,6 +27,7 @@ pub(crate) struct Partition {
     pub(crate) elr: Vec<i32>,
     pub(crate) leader: Option<i32>,
     pub(crate) leader_epoch: i32,
+    #[allow(clippy::struct_field_names, reason = "Kafka's name, beside `leader_epoch`")]
     partition_epoch: i32,
     /// The replica that is being added, and the one that it replaces.
     pub(crate) reassignment: Option<(i32, i32)>,

@@ -152,6 +152,7 @@ const fn check_voter_key(voter: ReplicaKey) -> Result<(), ChangeError> {
 /// The leader state against which a voter change is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
+#[doc(alias = "LeaderState")]
 pub struct Situation<'a> {
     /// Whether a change is in progress.
     pub pending: PendingChange,

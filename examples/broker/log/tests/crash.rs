@@ -168,22 +168,22 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
     let (mut log, _) = open(&directory, &config);
     let mut random_producers = random_producers(1);
     // The observed state of the log, by the size of its last segment.
-    let mut states = BTreeMap::new();
-    while states.len() < 3 || directory.files("log").unwrap().len() < 4 {
+    let mut state_by_len = BTreeMap::new();
+    while state_by_len.len() < 3 || directory.files("log").unwrap().len() < 4 {
         random_producers.step(&mut log);
         if directory.files("log").unwrap().len() == 4 {
             let last = directory.files("log").unwrap().pop().unwrap();
-            states.insert(fs::metadata(last).unwrap().len(), observed_state(&log));
+            state_by_len.insert(fs::metadata(last).unwrap().len(), observed_state(&log));
         }
     }
     let (full_len, shortest) =
-        (*states.last_key_value().unwrap().0, *states.first_key_value().unwrap().0);
+        (*state_by_len.last_key_value().unwrap().0, *state_by_len.first_key_value().unwrap().0);
     for len in shortest..=full_len {
         let crashed_copy = directory.copy_as_if_crashed("cut-image").unwrap();
         let last = crashed_copy.files("log").unwrap().pop().unwrap();
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
         let (reopened, stats) = open(&crashed_copy, &config);
-        let (bytes, expected) = states.range(..=len).next_back().unwrap();
+        let (bytes, expected) = state_by_len.range(..=len).next_back().unwrap();
         assert_eq!(observed_state(&reopened), *expected, "{len} bytes");
         assert_eq!(stats.truncated_bytes as u64, len - bytes);
     }

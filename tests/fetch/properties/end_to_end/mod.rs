@@ -95,7 +95,6 @@ struct Simulation {
     reported: BTreeMap<(String, i32), ReadResult>,
     sent: Vec<Request>,
     invariant: Invariant,
-    compared_responses: usize,
 }
 
 impl Simulation {
@@ -109,7 +108,6 @@ impl Simulation {
             reported: BTreeMap::new(),
             sent: Vec::new(),
             invariant,
-            compared_responses: 0,
         }
     }
 
@@ -221,7 +219,6 @@ impl Simulation {
         let verdict = self.receive(&response);
         let is_up_to_date = verdict.is_processable() && throttle_ms == 0;
         if is_up_to_date && self.invariant == Invariant::SameAsSessionless {
-            self.compared_responses += 1;
             self.compare()?;
         }
         Ok(Some(verdict))
