@@ -1,5 +1,5 @@
-//! The broker lifecycle: its invariants, config validation, `meta.properties` and the clean
-//! shutdown file.
+//! The broker lifecycle: its invariants, `tracing` events, config validation, `meta.properties` and
+//! the clean shutdown file.
 //!
 //! | | invariant |
 //! | --- | --- |
@@ -7,6 +7,7 @@
 //! | CM-10 | the broker state only moves forward; `want_fence` is set exactly until the broker is ready |
 //! | CM-11 | a heartbeat reports the last published metadata offset |
 
+use crate::events::events;
 use crate::large_cluster::{records, topic_id, value};
 use crate::metadata_log::batch;
 use kafka_coordination::lifecycle::{
@@ -90,6 +91,43 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_rejected_and_a_successful_broker_registration_are_logged() {
+    let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
+    let logged = events(|| {
+        let rejection = Err(ErrorCode::DuplicateBrokerRegistration);
+        lifecycle.handle_registration_response(RequestId(0), rejection, START);
+        let now = START.saturating_add(2_000);
+        lifecycle.handle_timeout(now);
+        lifecycle.handle_registration_response(RequestId(1), Ok(5), now);
+    });
+    assert_eq!(
+        logged,
+        [
+            "WARN a request to the controller failed api=\"BrokerRegistration\" \
+             error=DUPLICATE_BROKER_REGISTRATION",
+            "INFO registered broker=1 epoch=5",
+        ]
+    );
+}
+
+#[test]
+fn unfencing_and_controlled_shutdown_are_logged_as_broker_state_changes() {
+    let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
+    lifecycle.handle_registration_response(RequestId(0), Ok(5), START);
+    let respond = |lifecycle: &mut BrokerLifecycle, id, is_fenced, should_shut_down| {
+        let response = HeartbeatResponse::new(true, is_fenced, should_shut_down);
+        events(|| lifecycle.handle_heartbeat_response(RequestId(id), Ok(response), START))
+    };
+    let entered = |state| [format!("INFO the broker's state changed broker=1 state={state}")];
+
+    assert_eq!(respond(&mut lifecycle, 1, true, false), entered("Recovery"));
+    lifecycle.ready(START);
+    assert_eq!(respond(&mut lifecycle, 2, false, false), entered("Running"));
+    assert_eq!(events(|| lifecycle.shut_down(START)), entered("PendingControlledShutdown"));
+    assert_eq!(respond(&mut lifecycle, 3, true, true), entered("ShuttingDown"));
 }
 
 #[test]

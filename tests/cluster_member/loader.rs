@@ -11,6 +11,7 @@
 //! | CM-6 | topic names and ids match one to one, partitions have no gaps, and each replica has a directory |
 //! | CM-7 | a broker that applies the local changes of each update has the replicas, roles and epochs of the last image |
 
+use crate::events::events;
 use crate::large_cluster::{records, topic_id, value};
 use crate::metadata_log::{batch, snapshot};
 use kafka_coordination::metadata::record::{
@@ -278,6 +279,20 @@ fn gaps_between_partitions_and_reused_topics_are_faults() {
     let faults = MetadataLoader::new().load_batches(&batch(0, 1, &values)).unwrap();
     assert_eq!(faults.iter().map(|fault| fault.offset).collect::<Vec<_>>(), [3, 4, 5]);
     assert_eq!(MetadataLoader::new().load_snapshot(6, 1, &snapshot(&values)).unwrap().len(), 3);
+}
+
+#[test]
+fn a_skipped_metadata_record_is_logged() {
+    let broker = RegisterBrokerRecord { broker_id: 7, broker_epoch: 5, ..Default::default() };
+    let bytes = batch(0, 1, &[value(broker), value(FenceBrokerRecord { id: 7, epoch: 4 })]);
+    let logged = events(|| {
+        MetadataLoader::new().load_batches(&bytes).unwrap();
+    });
+    assert_eq!(
+        logged,
+        ["ERROR skipped a metadata record offset=1 record_type=FenceBrokerRecord \
+          error=broker 7 has the epoch 5, not 4"]
+    );
 }
 
 #[test]

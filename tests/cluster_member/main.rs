@@ -12,6 +12,8 @@
 )]
 
 mod costs;
+#[path = "../support/events.rs"]
+mod events;
 #[path = "../support/large_cluster.rs"]
 mod large_cluster;
 mod lifecycle;

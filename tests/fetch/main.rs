@@ -10,6 +10,7 @@
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
 //! | `state` | export and import |
+//! | `monitoring` | `tracing` events |
 //! | `allocations` | no allocations in a steady state, and always bounded memory |
 //! | `fetcher` | the fetcher's side |
 //! | `properties` | the invariants, over random operations |
@@ -43,10 +44,15 @@ mod allocations;
 mod change_tracking;
 mod decisions;
 mod delayed;
+#[cfg(feature = "std")]
+#[path = "../support/events.rs"]
+mod events;
 mod fetcher;
 mod host;
 mod limits;
 mod model;
+#[cfg(feature = "std")]
+mod monitoring;
 mod properties;
 mod requests;
 #[path = "../support/seed.rs"]

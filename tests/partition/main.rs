@@ -6,6 +6,7 @@
 //! | `host_errors` | invalid input, late results and limits |
 //! | `broker_layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | work per operation, allocations and memory use |
+//! | `monitoring` | `tracing` events |
 //! | `properties` | the invariants, over random operations |
 //! | `operations` | those operations and invariants, shared with the fuzz target |
 
@@ -21,12 +22,17 @@
 
 mod broker_layer;
 mod costs;
+#[cfg(feature = "std")]
+#[path = "../support/events.rs"]
+mod events;
 mod host;
 mod host_errors;
 mod kafka_defects;
 #[path = "../support/metadata_log.rs"]
 #[allow(dead_code, reason = "no snapshot is loaded here")]
 mod metadata_log;
+#[cfg(feature = "std")]
+mod monitoring;
 mod operations;
 mod properties;
 #[path = "../support/replicating_broker.rs"]

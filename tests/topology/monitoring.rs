@@ -1,4 +1,4 @@
-//! The stats of a `TopologyManager`, and the validation of its config.
+//! The stats of a `TopologyManager`, its `tracing` events, and the validation of its config.
 
 use crate::fixtures::{PUSH_REQUEST, SingleGroup, ZeroRandom, at_ms, drain, heartbeat, manager};
 use kafka_coordination::topology::{
@@ -25,6 +25,18 @@ fn stats_count_backoff_windows_operations_and_plugin_calls() {
     let after = manager.stats();
     assert_eq!((after.operations, after.plugin_calls, after.cleanup_candidates), (0, 0, 1));
     assert_ne!(after.counters, idle.counters);
+}
+
+#[cfg(feature = "std")]
+#[test]
+fn a_plugin_call_that_times_out_is_logged() {
+    let mut manager = manager(Fencing::Tokens, Some(10_000));
+    let mut group = SingleGroup::new(-1, Life::Live);
+    manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
+    let token = drain(&mut manager, &mut group, at_ms(0)).set_calls[0].token().number();
+    let logged =
+        crate::events::events(|| manager.handle_timeout(&group, &mut ZeroRandom, at_ms(10_000)));
+    assert_eq!(logged, [format!("DEBUG topology description plugin call timed out token={token}")]);
 }
 
 #[test]
