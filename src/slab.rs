@@ -3,6 +3,8 @@
 //! The crate `slab` cannot reinsert an entry under its former key, which a rollback needs.
 
 use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::fmt;
 use core::hash::{BuildHasher, Hasher};
 use core::marker::PhantomData;
 
@@ -111,33 +113,89 @@ fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// A [`Slab`] of entries with distinct names, and a hash index from name to key.
+/// A typed key of a [`NamedSlab`]. `Tag` only keeps the keys of different tables apart.
+pub(crate) struct SlabKey<Tag>(u32, PhantomData<fn() -> Tag>);
+
+impl<Tag> SlabKey<Tag> {
+    pub(crate) const MIN: Self = Self(u32::MIN, PhantomData);
+    pub(crate) const MAX: Self = Self(u32::MAX, PhantomData);
+}
+
+impl<Tag> From<u32> for SlabKey<Tag> {
+    fn from(index: u32) -> Self {
+        Self(index, PhantomData)
+    }
+}
+
+impl<Tag> From<SlabKey<Tag>> for u32 {
+    fn from(key: SlabKey<Tag>) -> Self {
+        key.0
+    }
+}
+
+// Deriving these traits would require them of `Tag` too.
+impl<Tag> Copy for SlabKey<Tag> {}
+
+impl<Tag> Clone for SlabKey<Tag> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Tag> Eq for SlabKey<Tag> {}
+
+impl<Tag> PartialEq for SlabKey<Tag> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl<Tag> Ord for SlabKey<Tag> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.cmp(&other.0)
+    }
+}
+
+impl<Tag> PartialOrd for SlabKey<Tag> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<Tag> fmt::Debug for SlabKey<Tag> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A [`Slab`] of entries with distinct names, and a hash index from name to key. `K` is the type
+/// of its keys: `u32` or a [`SlabKey`].
 #[derive(Debug)]
-pub(crate) struct NamedSlab<T, N: ?Sized = str> {
+pub(crate) struct NamedSlab<T, K = u32, N: ?Sized = str> {
     entries: Slab<T>,
     index: HashTable<u32>,
     hasher: FixedState,
-    names: PhantomData<fn(&N)>,
+    types: PhantomData<fn(&N) -> K>,
 }
 
-impl<T: Clone, N: ?Sized> Clone for NamedSlab<T, N> {
+impl<T: Clone, K, N: ?Sized> Clone for NamedSlab<T, K, N> {
     fn clone(&self) -> Self {
         Self {
             entries: self.entries.clone(),
             index: self.index.clone(),
             hasher: self.hasher.clone(),
-            names: PhantomData,
+            types: PhantomData,
         }
     }
 }
 
-impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
+impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, K, N> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             entries: Slab::default(),
             index: HashTable::new(),
             hasher: FixedState::with_seed(seed),
-            names: PhantomData,
+            types: PhantomData,
         }
     }
 
@@ -161,44 +219,50 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
     }
 
     #[inline]
-    pub(crate) fn get(&self, key: u32) -> Option<&T> {
-        self.entries.get(key)
+    pub(crate) fn get(&self, key: K) -> Option<&T> {
+        self.entries.get(key.into())
     }
 
     #[inline]
-    pub(crate) fn get_mut(&mut self, key: u32) -> Option<&mut T> {
-        self.entries.get_mut(key)
+    pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut T> {
+        self.entries.get_mut(key.into())
     }
 
     /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
     #[inline]
     #[track_caller]
-    pub(crate) fn existing_mut(&mut self, key: u32) -> Option<&mut T> {
+    pub(crate) fn existing_mut(&mut self, key: K) -> Option<&mut T> {
         let entry = self.get_mut(key);
-        debug_assert!(entry.is_some(), "the key {key} is vacant");
+        debug_assert!(entry.is_some(), "the key {} is vacant", key.into());
         entry
     }
 
     /// The key of the entry with this name.
     #[inline]
-    pub(crate) fn find(&self, name: &N) -> Option<u32> {
+    pub(crate) fn find(&self, name: &N) -> Option<K> {
         let name = name.as_ref();
-        let is_named = |&key: &u32| self.get(key).is_some_and(|it| it.name().as_ref() == name);
-        self.index.find(hash_name(&self.hasher, name), is_named).copied()
+        let is_named =
+            |&key: &u32| self.entries.get(key).is_some_and(|it| it.name().as_ref() == name);
+        self.index.find(hash_name(&self.hasher, name), is_named).copied().map(K::from)
+    }
+
+    /// The entry with this name.
+    pub(crate) fn get_by_name(&self, name: &N) -> Option<&T> {
+        self.get(self.find(name)?)
     }
 
     /// The entry with this name, and its key.
-    pub(crate) fn find_mut(&mut self, name: &N) -> Option<(u32, &mut T)> {
+    pub(crate) fn find_mut(&mut self, name: &N) -> Option<(K, &mut T)> {
         let key = self.find(name)?;
         Some((key, self.get_mut(key)?))
     }
 
     /// Returns the key of the entry with this name. Inserts the result of `make` if there is none.
-    pub(crate) fn find_or_insert(&mut self, name: &N, make: impl FnOnce() -> T) -> u32 {
+    pub(crate) fn find_or_insert(&mut self, name: &N, make: impl FnOnce() -> T) -> K {
         self.find(name).unwrap_or_else(|| {
             let key = self.entries.insert(make());
             self.add_to_index(key);
-            key
+            key.into()
         })
     }
 
@@ -209,7 +273,8 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
         index.insert_unique(hash(&key), key, hash);
     }
 
-    pub(crate) fn remove(&mut self, key: u32) -> Option<T> {
+    pub(crate) fn remove(&mut self, key: K) -> Option<T> {
+        let key: u32 = key.into();
         let entry = self.entries.remove(key)?;
         let hash = hash_name(&self.hasher, entry.name().as_ref());
         if let Ok(indexed) = self.index.find_entry(hash, |&other| other == key) {
@@ -219,9 +284,9 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
     }
 
     /// Reinserts a removed entry under its former key. Does nothing if the key is in use.
-    pub(crate) fn restore(&mut self, key: u32, entry: T) {
-        if self.entries.restore(key, entry) {
-            self.add_to_index(key);
+    pub(crate) fn restore(&mut self, key: K, entry: T) {
+        if self.entries.restore(key.into(), entry) {
+            self.add_to_index(key.into());
         }
     }
 
@@ -231,13 +296,15 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> NamedSlab<T, N> {
     }
 
     /// Iterates over the keys and entries in key order.
-    pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0..).zip(&self.entries.slots).filter_map(|(key, slot)| Some((key, slot.as_ref()?)))
+    pub(crate) fn iter_with_keys(&self) -> impl Iterator<Item = (K, &T)> {
+        (0..)
+            .zip(&self.entries.slots)
+            .filter_map(|(key, slot)| Some((K::from(key), slot.as_ref()?)))
     }
 
     /// Iterates over the keys and mutable entries in key order.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
-        self.entries.iter_mut()
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (K, &mut T)> {
+        self.entries.iter_mut().map(|(key, entry)| (key.into(), entry))
     }
 }
 

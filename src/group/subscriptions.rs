@@ -13,7 +13,7 @@ use tracing::debug;
 use super::name_order::compare_names;
 use super::topic_hash::{BrokerFilter, MetadataHash, TopicHash, TopicHasher};
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
-use crate::slab::{Named, NamedSlab};
+use crate::slab::{Named, NamedSlab, SlabKey};
 use crate::sort::sort;
 use crate::topic::TopicName;
 
@@ -31,8 +31,8 @@ use crate::topic::TopicName;
 /// racks of its brokers change, or when its last group leaves.
 #[derive(Clone, Debug)]
 pub struct Subscriptions {
-    topics: NamedSlab<Topic>,
-    groups: NamedSlab<Group>,
+    topics: NamedSlab<Topic, SlabKey<Topic>>,
+    groups: NamedSlab<Group, SlabKey<Group>>,
     hasher: TopicHasher,
     /// The metadata image's offset at the last update.
     offset: i64,
@@ -40,9 +40,9 @@ pub struct Subscriptions {
     /// Counts updates, so that each update returns a group only once.
     update_id: u64,
     // Scratch buffers, reused between calls.
-    new_topics: Vec<u32>,
+    new_topics: Vec<SlabKey<Topic>>,
     hash_input: Vec<u8>,
-    affected: Vec<u32>,
+    affected: Vec<SlabKey<Group>>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ struct Group {
     id: Arc<str>,
     /// Topic keys, sorted by topic name. Invariant: not empty, without duplicates, and the group is
     /// in each topic's set of groups.
-    topics: Vec<u32>,
+    topics: Vec<SlabKey<Topic>>,
     /// The last update that returned the group.
     update_id: u64,
     /// `None` until it is computed, and after a topic or the subscription has changed.
@@ -73,7 +73,7 @@ impl Named for Group {
 struct Topic {
     name: TopicName,
     /// The keys of the groups that subscribe to the topic.
-    groups: BTreeSet<u32>,
+    groups: BTreeSet<SlabKey<Group>>,
     lookup: TopicLookup,
 }
 
@@ -287,7 +287,7 @@ impl Subscriptions {
     }
 
     /// Invalidates a topic's cached hash, and adds its groups to `affected`.
-    fn invalidate(&mut self, key: u32) {
+    fn invalidate(&mut self, key: SlabKey<Topic>) {
         let Self { topics, groups, affected, update_id, .. } = self;
         let Some(topic) = topics.existing_mut(key) else { return };
         topic.lookup = TopicLookup::NotCached;
@@ -334,20 +334,18 @@ impl Subscriptions {
 
     /// The topics of a group, existing or not, in the order of their UTF-16 code units.
     pub fn topics(&self, group: &str) -> impl Iterator<Item = &TopicName> {
-        let group = self.groups.find(group).and_then(|key| self.groups.get(key));
-        group.into_iter().flat_map(|group| self.topic_names(group))
+        self.groups.get_by_name(group).into_iter().flat_map(|group| self.topic_names(group))
     }
 
     /// The groups that subscribe to a topic, existing or not, in a deterministic order.
     pub fn groups(&self, topic: &str) -> impl Iterator<Item = &str> {
-        let topic = self.topics.find(topic).and_then(|key| self.topics.get(key));
-        let groups = topic.into_iter().flat_map(|topic| &topic.groups);
+        let groups = self.topics.get_by_name(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.filter_map(|&key| self.groups.get(key)).map(Named::name)
     }
 
     /// The hash of a topic, if it is cached.
     pub fn topic_hash(&self, topic: &str) -> Option<TopicHash> {
-        self.topics.get(self.topics.find(topic)?)?.hash()
+        self.topics.get_by_name(topic)?.hash()
     }
 
     /// All cached topic hashes, in a deterministic order.
@@ -435,7 +433,7 @@ impl Subscriptions {
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn set_topics(&mut self, group: &str, new_topics: &[u32], retention: HashRetention) {
+    fn set_topics(&mut self, group: &str, new_topics: &[SlabKey<Topic>], retention: HashRetention) {
         if new_topics.is_empty() && self.groups.find(group).is_none() {
             return;
         }
@@ -463,7 +461,12 @@ impl Subscriptions {
         }
     }
 
-    fn unsubscribe(&mut self, group: u32, topic: u32, retention: HashRetention) {
+    fn unsubscribe(
+        &mut self,
+        group: SlabKey<Group>,
+        topic: SlabKey<Topic>,
+        retention: HashRetention,
+    ) {
         let Some(entry) = self.topics.existing_mut(topic) else { return };
         entry.groups.remove(&group);
         let is_kept = retention == HashRetention::Kept && entry.hash().is_some();
@@ -516,7 +519,11 @@ impl Subscriptions {
 }
 
 /// Compares two topics by name.
-fn compare_by_name(topics: &NamedSlab<Topic>, a: u32, b: u32) -> Ordering {
+fn compare_by_name(
+    topics: &NamedSlab<Topic, SlabKey<Topic>>,
+    a: SlabKey<Topic>,
+    b: SlabKey<Topic>,
+) -> Ordering {
     let name = |key| topics.get(key).map_or("", Named::name);
     compare_names(name(a), name(b))
 }

@@ -133,20 +133,20 @@ struct SlotList {
 }
 
 impl SlotList {
-    fn push(&mut self, slots: &mut NamedSlab<MemberSlot>, key: MemberKey) {
+    fn push(&mut self, slots: &mut NamedSlab<MemberSlot, MemberKey>, key: MemberKey) {
         let prev = self.last.replace(key);
-        *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) =
+        *prev.and_then(|it| slots.get_mut(it)).map_or(&mut self.first, |it| &mut it.next) =
             Some(key);
-        if let Some(slot) = slots.get_mut(key.0) {
+        if let Some(slot) = slots.get_mut(key) {
             (slot.prev, slot.next) = (prev, None);
         }
         self.length += 1;
     }
 
-    fn remove(&mut self, slots: &mut NamedSlab<MemberSlot>, key: MemberKey) {
-        let Some(&mut MemberSlot { prev, next, .. }) = slots.existing_mut(key.0) else { return };
-        *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) = next;
-        *next.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.prev) = prev;
+    fn remove(&mut self, slots: &mut NamedSlab<MemberSlot, MemberKey>, key: MemberKey) {
+        let Some(&mut MemberSlot { prev, next, .. }) = slots.existing_mut(key) else { return };
+        *prev.and_then(|it| slots.get_mut(it)).map_or(&mut self.first, |it| &mut it.next) = next;
+        *next.and_then(|it| slots.get_mut(it)).map_or(&mut self.last, |it| &mut it.prev) = prev;
         self.length -= 1;
     }
 }
@@ -156,7 +156,7 @@ impl SlotList {
 /// Counts are maintained incrementally, so checking whether all members have joined is O(1).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
-    slots: NamedSlab<MemberSlot>,
+    slots: NamedSlab<MemberSlot, MemberKey>,
     order: SlotList,
     pending: SlotList,
     /// Static members by instance id. Invariant: one entry per static member, and no others.
@@ -240,7 +240,7 @@ impl Members {
 
     #[inline]
     pub(in crate::group) fn find(&self, member_id: &str) -> Option<MemberKey> {
-        self.slots.find(member_id).map(MemberKey)
+        self.slots.find(member_id)
     }
 
     /// The key of the static member with this instance id.
@@ -249,19 +249,19 @@ impl Members {
     }
 
     pub(in crate::group) fn slot(&self, key: MemberKey) -> Option<&MemberSlot> {
-        self.slots.get(key.0)
+        self.slots.get(key)
     }
 
     pub(in crate::group) fn slot_mut(&mut self, key: MemberKey) -> Option<&mut MemberSlot> {
-        self.slots.get_mut(key.0)
+        self.slots.get_mut(key)
     }
 
     pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member> {
-        self.slots.get(key.0)?.member.as_deref()
+        self.slots.get(key)?.member.as_deref()
     }
 
     pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member> {
-        self.slots.get_mut(key.0)?.member.as_deref_mut()
+        self.slots.get_mut(key)?.member.as_deref_mut()
     }
 
     /// The member that joined first.
@@ -294,7 +294,7 @@ impl Members {
     /// The pending member ids, oldest first.
     pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &MemberSlot> {
         iter::successors(self.first_pending(), |&key| self.next_key(key))
-            .filter_map(|key| self.slots.get(key.0))
+            .filter_map(|key| self.slots.get(key))
     }
 
     /// The sorted instance ids, each with the member id that it maps to.
@@ -344,9 +344,9 @@ impl Members {
     /// Finds or creates the slot of `id`, unlinked from both lists. `id` may be pending, but must
     /// not belong to a member.
     fn unlinked_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
-        if let Some(key) = self.slots.find(id).map(MemberKey) {
+        if let Some(key) = self.slots.find(id) {
             self.pending.remove(&mut self.slots, key);
-            if let Some(slot) = self.slots.get_mut(key.0) {
+            if let Some(slot) = self.slots.get_mut(key) {
                 slot.session_timeout_ms = session_timeout_ms;
             }
             return key;
@@ -360,7 +360,7 @@ impl Members {
             next: None,
             member: None,
         };
-        MemberKey(self.slots.find_or_insert(id, || slot))
+        self.slots.find_or_insert(id, || slot)
     }
 
     /// Adds a member at the end of the join order; its id may be pending. O(protocols).
@@ -390,7 +390,7 @@ impl Members {
         self.rebalance_timeouts.add(member.rebalance_timeout_ms);
         self.awaiting_join += usize::from(member.join.is_some());
         self.pending_syncs += usize::from(member.is_sync_pending);
-        if let Some(slot) = self.slots.get_mut(key.0) {
+        if let Some(slot) = self.slots.get_mut(key) {
             slot.member = Some(Box::new(member));
         }
         self.order.push(&mut self.slots, key);
@@ -401,7 +401,7 @@ impl Members {
     pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
         let list = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
         list.remove(&mut self.slots, key);
-        let slot = self.slots.remove(key.0)?;
+        let slot = self.slots.remove(key)?;
         self.bytes -= heap::allocation(slot.id.len());
         let member = slot.member?;
         if let Some(instance_id) = &member.instance_id {
@@ -424,7 +424,7 @@ impl Members {
         awaiting: Awaiting,
     ) -> Option<Awaiting> {
         self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
-        let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
+        let member = self.slots.get_mut(key)?.member.as_deref_mut()?;
         (member.synced_assignment, member.is_loaded) = (None, false);
         if !member.has_same_protocols(join.protocols) {
             self.bytes -= member.metadata_bytes();
@@ -440,7 +440,7 @@ impl Members {
     /// Deviation: Kafka restores them unconditionally, which can leave no common protocol.
     pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, old: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
-        let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
+        let member = self.slots.get_mut(key).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
             if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
@@ -458,7 +458,7 @@ impl Members {
         key: MemberKey,
         (session_timeout_ms, rebalance_timeout_ms): (i32, i32),
     ) {
-        if let Some(slot) = self.slots.get_mut(key.0)
+        if let Some(slot) = self.slots.get_mut(key)
             && let Some(member) = &mut slot.member
         {
             self.rebalance_timeouts.add(rebalance_timeout_ms);
@@ -475,7 +475,7 @@ impl Members {
 
     /// Calls `each` for every slot, including those of pending member ids.
     pub(in crate::group) fn each_slot(&mut self, mut each: impl FnMut(MemberKey, &mut MemberSlot)) {
-        self.slots.iter_mut().for_each(|(key, slot)| each(MemberKey(key), slot));
+        self.slots.iter_mut().for_each(|(key, slot)| each(key, slot));
     }
 
     /// Sets or clears a member's awaiting `JoinGroup`. Returns the previous one.
@@ -484,7 +484,7 @@ impl Members {
         key: MemberKey,
         join: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
+        let member = self.slots.get_mut(key)?.member.as_deref_mut()?;
         let old = core::mem::replace(&mut member.join, join);
         self.awaiting_join += usize::from(join.is_some());
         self.awaiting_join -= usize::from(old.is_some());
@@ -503,7 +503,7 @@ impl Members {
 
     /// Sets whether a member has yet to send the `SyncGroup` of this generation.
     pub(in crate::group) fn set_sync_pending(&mut self, key: MemberKey, is_sync_pending: bool) {
-        let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
+        let member = self.slots.get_mut(key).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.pending_syncs += usize::from(is_sync_pending);
             self.pending_syncs -= usize::from(member.is_sync_pending);

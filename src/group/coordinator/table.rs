@@ -104,7 +104,7 @@ impl HeapSize for Group {
 /// borrowed. So the totals stay correct whatever a caller does to a group.
 #[derive(Clone, Debug)]
 pub(super) struct GroupTable {
-    groups: NamedSlab<Group>,
+    groups: NamedSlab<Group, GroupKey>,
     /// The totals of all groups except `borrowed`.
     totals: Totals,
     borrowed: Option<GroupKey>,
@@ -124,7 +124,7 @@ impl GroupTable {
 
     fn totals_with_borrowed(&self) -> Totals {
         let mut totals = self.totals;
-        if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key.0)) {
+        if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key)) {
             totals.update(group, |sum, amount| *sum += amount);
         }
         totals
@@ -136,7 +136,7 @@ impl GroupTable {
             debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
             self.totals = self.totals_with_borrowed();
             self.borrowed = key;
-            if let Some(group) = key.and_then(|key| self.groups.get(key.0)) {
+            if let Some(group) = key.and_then(|key| self.groups.get(key)) {
                 self.totals.update(group, |sum, amount| *sum -= amount);
             }
         }
@@ -157,22 +157,22 @@ impl GroupTable {
     }
 
     pub(super) fn key(&self, id: &str) -> Option<GroupKey> {
-        self.groups.find(id).map(GroupKey)
+        self.groups.find(id)
     }
 
     pub(super) fn get(&self, key: GroupKey) -> Option<&Group> {
-        self.groups.get(key.0)
+        self.groups.get(key)
     }
 
     pub(super) fn get_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
         self.borrow(Some(key));
-        self.groups.get_mut(key.0)
+        self.groups.get_mut(key)
     }
 
     /// Like `get_mut`, for a caller that changes only timers. The totals do not include timers, so
     /// this skips updating the totals.
     pub(super) fn get_mut_for_timers(&mut self, key: GroupKey) -> Option<&mut Group> {
-        self.groups.get_mut(key.0)
+        self.groups.get_mut(key)
     }
 
     pub(super) fn kind(&self, key: GroupKey) -> Option<&Kind> {
@@ -188,26 +188,26 @@ impl GroupTable {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (GroupKey, &Group)> {
-        self.groups.iter_with_keys().map(|(key, group)| (GroupKey(key), group))
+        self.groups.iter_with_keys()
     }
 
     /// Adds a group whose id is not taken. Returns its key.
     pub(super) fn insert(&mut self, id: &str, group: Group) -> GroupKey {
         self.borrow(None);
-        let key = GroupKey(self.groups.find_or_insert(id, || group));
+        let key = self.groups.find_or_insert(id, || group);
         self.borrowed = Some(key);
         key
     }
 
     pub(super) fn remove(&mut self, key: GroupKey) -> Option<Group> {
         self.borrow(Some(key));
-        self.groups.remove(key.0)
+        self.groups.remove(key)
     }
 
     /// Restores a removed group under the key that it had.
     pub(super) fn restore(&mut self, key: GroupKey, group: Group) {
         self.borrow(Some(key));
-        self.groups.restore(key.0, group);
+        self.groups.restore(key, group);
     }
 
     /// Returns the field that stores a timer. `None` if the timer's group or member was removed.

@@ -175,7 +175,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
     assignment_time: Timestamp,
-    pub(super) members: NamedSlab<Member<K>>,
+    pub(super) members: NamedSlab<Member<K>, MemberKey>,
     /// The member keys, sorted by member id.
     sorted_keys: Vec<MemberKey>,
     /// Members by instance id.
@@ -263,7 +263,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// The member with this id. O(1).
     pub(in crate::group) fn find(&self, id: &str) -> Option<MemberKey> {
-        self.members.find(id).map(MemberKey).filter(|&key| self.is_member(key))
+        self.members.find(id).filter(|&key| self.is_member(key))
     }
 
     /// The static member with this instance id. O(log static members).
@@ -273,24 +273,24 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Whether `key`, which may be stale, refers to a member.
     pub(in crate::group) fn is_member(&self, key: MemberKey) -> bool {
-        self.members.get(key.0).is_some_and(Member::<K>::is_member)
+        self.members.get(key).is_some_and(Member::<K>::is_member)
     }
 
     /// Returns the member for a key that must not be stale. `None` indicates a bug.
     pub(in crate::group) fn member(&self, key: MemberKey) -> Option<&Member<K>> {
-        let member = self.members.get(key.0);
+        let member = self.members.get(key);
         debug_assert!(member.is_some(), "{key:?} is outdated");
         member
     }
 
     /// Borrows a member to change its timers. `None` if the key is stale, as a timer's key may be.
     pub(super) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
-        self.members.get_mut(key.0)
+        self.members.get_mut(key)
     }
 
     /// The members with their keys, sorted by member id.
     pub(in crate::group) fn members(&self) -> impl Iterator<Item = (MemberKey, &Member<K>)> {
-        self.sorted_keys.iter().filter_map(|&key| Some((key, self.members.get(key.0)?)))
+        self.sorted_keys.iter().filter_map(|&key| Some((key, self.members.get(key)?)))
     }
 
     /// The member keys, sorted by member id.
@@ -357,12 +357,12 @@ impl<K: GroupType> ModernGroup<K> {
                 self.replace_field(key, MemberField::Target(None));
                 self.replace_field(key, MemberField::Assignment(None));
                 self.member_bytes -=
-                    self.members.remove(key.0).map_or(0, |it| Member::<K>::bytes(it.id()));
+                    self.members.remove(key).map_or(0, |it| Member::<K>::bytes(it.id()));
             }
             UndoEntry::Member(key, field) => _ = self.replace_field(key, field),
             UndoEntry::MemberRemoved(key, member, field) => {
                 self.member_bytes += Member::<K>::bytes(member.id());
-                self.members.restore(key.0, *member);
+                self.members.restore(key, *member);
                 self.replace_field(key, field);
             }
         }
@@ -373,7 +373,7 @@ impl<K: GroupType> ModernGroup<K> {
         id: &str,
         change: impl FnOnce(&Member<K>) -> MemberField<K>,
     ) -> Option<UndoEntry<K>> {
-        let Some(key) = self.members.find(id).map(MemberKey) else {
+        let Some(key) = self.members.find(id) else {
             let member = Member::new(id);
             let field = change(&member);
             if let MemberField::Metadata(None)
@@ -383,7 +383,7 @@ impl<K: GroupType> ModernGroup<K> {
                 return None;
             }
             self.member_bytes += Member::<K>::bytes(id);
-            let key = MemberKey(self.members.find_or_insert(id, || member));
+            let key = self.members.find_or_insert(id, || member);
             self.replace_field(key, field);
             return Some(UndoEntry::MemberAdded(key));
         };
@@ -391,14 +391,14 @@ impl<K: GroupType> ModernGroup<K> {
         if self.member(key).is_some_and(|it| it.is_member() || it.target.is_some()) {
             return Some(UndoEntry::Member(key, previous));
         }
-        let member = self.members.remove(key.0)?;
+        let member = self.members.remove(key)?;
         self.member_bytes -= Member::<K>::bytes(id);
         Some(UndoEntry::MemberRemoved(key, Box::new(member), previous))
     }
 
     /// Replaces a field of a member, updates the indexes, and returns the previous value.
     fn replace_field(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
-        let member = self.members.get_mut(key.0)?;
+        let member = self.members.get_mut(key)?;
         let before = member.counts();
         let previous = match field {
             MemberField::Metadata(metadata) => {
@@ -439,7 +439,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Updates the counts and `sorted_keys` for a member that has changed.
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
-        let Some(member) = self.members.get(key.0) else {
+        let Some(member) = self.members.get(key) else {
             return debug_assert!(false, "the member has just changed");
         };
         let after = member.counts();
@@ -454,7 +454,7 @@ impl<K: GroupType> ModernGroup<K> {
         if before.is_member == after.is_member {
             return;
         }
-        let id_of = |key: MemberKey| self.members.get(key.0).map_or("", Member::id);
+        let id_of = |key: MemberKey| self.members.get(key).map_or("", Member::id);
         let index = self.sorted_keys.partition_point(|&other| id_of(other) < member.id());
         if after.is_member {
             self.sorted_keys.insert(index, key);

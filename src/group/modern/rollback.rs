@@ -64,7 +64,7 @@ impl<K: GroupType> ModernGroup<K> {
         id: &str,
         changes: impl Iterator<Item = &'a ModernUndo<K>>,
     ) -> Option<(i32, bool)> {
-        let mut key = self.members.find(id).map(MemberKey);
+        let mut key = self.members.find(id);
         let latest = key.and_then(|key| self.member(key));
         let mut metadata = latest.filter(|member| member.has_metadata).map(Member::metadata);
         let mut current = latest.and_then(|member| member.current.as_ref());

@@ -6,7 +6,7 @@ use super::pages::{OffsetMetadata, PAGE_BYTES, Slot};
 use super::request::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
 };
-use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
+use super::store::{GroupKey, Key, OffsetStore, PENDING_OFFSET_BYTES};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
 use crate::codec::{Text, check_string_len};
 use crate::error_code::ErrorCode;
@@ -133,7 +133,7 @@ impl OffsetStore {
     fn added_usage(
         &self,
         commit: &CommitOffsets<'_>,
-        group: Option<u32>,
+        group: Option<GroupKey>,
         is_transactional: bool,
     ) -> Usage {
         let expires = commit.retention_ms.is_some_and(|ms| ms != -1);

@@ -3,11 +3,11 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::pages::Slot;
+use super::pages::{Slot, TopicKey};
 use super::request::{
     FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, OffsetsError, is_same_str,
 };
-use super::store::{Key, OffsetStore};
+use super::store::{GroupKey, Key, OffsetStore};
 use super::view::{ClassicState, GroupView};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};
 use crate::metadata::{MetadataImage, TopicView};
@@ -35,7 +35,7 @@ impl OffsetStore {
             let all = group.map(|group| self.fetch_all(group, require_stable, image));
             return Ok(FetchedOffsets::All(all.unwrap_or_default()));
         };
-        let mut last_topic: Option<(&str, Option<u32>)> = None;
+        let mut last_topic: Option<(&str, Option<TopicKey>)> = None;
         let fetched =
             partitions.iter().map(|&OffsetToFetch { topic: name, topic_id, partition }| {
                 let topic = match last_topic {
@@ -79,7 +79,7 @@ impl OffsetStore {
     /// new topic of the same name.
     fn fetch_all(
         &self,
-        group: u32,
+        group: GroupKey,
         require_stable: bool,
         image: Option<&dyn MetadataImage>,
     ) -> Vec<(Box<str>, i32, FetchedOffset)> {

@@ -12,9 +12,13 @@ use hashbrown::HashTable;
 
 use crate::group::heap::{self, HeapSize};
 use crate::group_record::OffsetCommitValue;
-use crate::slab::Slab;
+use crate::slab::{Slab, SlabKey};
 use crate::time::Timestamp;
 use crate::topic::TopicId;
+
+/// Identifies a topic name that the offset store has interned.
+pub(super) type TopicKey = SlabKey<TopicTag>;
+pub(super) enum TopicTag {}
 
 /// The metadata key that marks a slot without an offset.
 const VACANT: u32 = u32::MAX;
@@ -60,12 +64,12 @@ impl Slot {
 /// Identifies a page: a topic key and a range of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PageKey {
-    topic: u32,
+    topic: TopicKey,
     index: i32,
 }
 
 impl PageKey {
-    const fn of(topic: u32, partition: i32) -> Self {
+    const fn of(topic: TopicKey, partition: i32) -> Self {
         Self { topic, index: partition >> PAGE_BITS }
     }
 }
@@ -83,7 +87,7 @@ const PAGE_MAP_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
 impl Default for Pages {
     fn default() -> Self {
-        Self::One(PageKey { topic: 0, index: 0 }, Vec::new())
+        Self::One(PageKey { topic: TopicKey::MIN, index: 0 }, Vec::new())
     }
 }
 
@@ -96,7 +100,7 @@ impl Pages {
     }
 
     /// O(1) for a group that consumes all partitions of one topic, else O(log partitions).
-    pub(super) fn get(&self, topic: u32, partition: i32) -> Option<&Slot> {
+    pub(super) fn get(&self, topic: TopicKey, partition: i32) -> Option<&Slot> {
         let key = PageKey::of(topic, partition);
         let slots = match self {
             Self::One(current, slots) => (*current == key).then_some(slots)?,
@@ -107,7 +111,7 @@ impl Pages {
 
     /// The page that a partition belongs in, if there is one.
     #[inline]
-    pub(super) fn page_mut(&mut self, topic: u32, partition: i32) -> Option<&mut Vec<Slot>> {
+    pub(super) fn page_mut(&mut self, topic: TopicKey, partition: i32) -> Option<&mut Vec<Slot>> {
         let key = PageKey::of(topic, partition);
         match self {
             Self::One(current, slots) => (*current == key).then_some(slots),
@@ -120,7 +124,7 @@ impl Pages {
     /// including this offset. The allocated memory is added to `bytes`.
     pub(super) fn entry(
         &mut self,
-        topic: u32,
+        topic: TopicKey,
         partition: i32,
         additional: impl FnOnce() -> usize,
         bytes: &mut usize,
@@ -155,7 +159,7 @@ impl Pages {
 
     /// Removes the slot of an offset, and subtracts the freed memory from `bytes`. Returns whether
     /// its page was removed.
-    pub(super) fn remove(&mut self, topic: u32, partition: i32, bytes: &mut usize) -> bool {
+    pub(super) fn remove(&mut self, topic: TopicKey, partition: i32, bytes: &mut usize) -> bool {
         let Some(slots) = self.page_mut(topic, partition) else { return false };
         let Ok(index) = search_page(slots, partition) else { return false };
         slots.remove(index);
@@ -174,7 +178,11 @@ impl Pages {
     }
 
     /// Returns the slots of the topics `first..=last` in order, each with the key of its topic.
-    pub(super) fn range(&self, first: u32, last: u32) -> impl Iterator<Item = (u32, &Slot)> {
+    pub(super) fn range(
+        &self,
+        first: TopicKey,
+        last: TopicKey,
+    ) -> impl Iterator<Item = (TopicKey, &Slot)> {
         let keys = PageKey::of(first, i32::MIN)..=PageKey::of(last, i32::MAX);
         let (one, many) = match self {
             Self::One(key, slots) => (keys.contains(key).then_some((key, slots)), None),

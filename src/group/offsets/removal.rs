@@ -172,7 +172,7 @@ impl OffsetStore {
         let (base, mut all_expired) =
             (view.expiry_base(), self.pending_keys(group).next().is_none());
         let mut keys = Vec::new();
-        let mut last_topic: Option<(u32, bool)> = None;
+        let mut last_topic = None;
         for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {
             let value = self.value(slot);
             let is_expired =
@@ -222,7 +222,7 @@ impl OffsetStore {
     fn keys_of_deleted_topics(&self, topics: &[(&str, TopicId)], match_zero_id: bool) -> Vec<Key> {
         let interned =
             topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
-        let mut topics: Vec<(u32, TopicId)> = interned.collect();
+        let mut topics: Vec<_> = interned.collect();
         sort(&mut topics);
         let names = topics.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
         let mut keys: Vec<Key> = names.flat_map(|&(topic, _)| self.keys_of_topic(topic)).collect();

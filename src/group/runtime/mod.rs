@@ -23,15 +23,16 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
 use crate::metadata::MetadataImage;
 use crate::random::Random;
+use crate::slab::SlabKey;
 use crate::time::{Monotonic, Timestamp};
 
 /// Identifies a group within its coordinator. The key of a removed group is reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct GroupKey(pub(super) u32);
+pub(super) type GroupKey = SlabKey<GroupTag>;
+pub(super) enum GroupTag {}
 
 /// Identifies a member within its group. The key of a removed member is reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct MemberKey(pub(super) u32);
+pub(super) type MemberKey = SlabKey<MemberTag>;
+pub(super) enum MemberTag {}
 
 /// Identifies a group for as long as it exists. Unlike a key, it never matches a later group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,24 +11,28 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
 use super::config::OffsetsConfig;
-use super::pages::{MetadataTable, Pages, Slot, committed_slot_mut};
+use super::pages::{MetadataTable, Pages, Slot, TopicKey, committed_slot_mut};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
-use crate::slab::{Named, NamedSlab};
+use crate::slab::{Named, NamedSlab, SlabKey};
 use crate::time::Timestamp;
 use undo_log::{ChangeKind, UndoEntry};
+
+/// Identifies a group id that the store has interned. The coordinator's group table has other keys.
+pub(super) type GroupKey = SlabKey<Group>;
 
 /// A group, topic and partition, with the group id and topic name as interned keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    pub(super) group: u32,
-    pub(super) topic: u32,
+    pub(super) group: GroupKey,
+    pub(super) topic: TopicKey,
     pub(super) partition: i32,
 }
 
 impl Key {
-    pub(super) const FIRST: Self = Self { group: 0, topic: 0, partition: i32::MIN };
+    pub(super) const FIRST: Self =
+        Self { group: SlabKey::MIN, topic: SlabKey::MIN, partition: i32::MIN };
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,7 +69,7 @@ struct Topic {
     /// The number of pages, pending offsets and undo entries that refer to the topic's key.
     references: u64,
     /// The groups that have pages or pending offsets for this topic.
-    groups: BTreeSet<u32>,
+    groups: BTreeSet<GroupKey>,
 }
 
 impl Named<[u8]> for Topic {
@@ -76,7 +80,7 @@ impl Named<[u8]> for Topic {
 
 /// The memory of a group, without its slot in the table and its offsets.
 const fn group_bytes(name: &[u8]) -> usize {
-    heap::allocation(name.len()) + heap::tree_entry::<(i64, u32)>()
+    heap::allocation(name.len()) + heap::tree_entry::<(i64, GroupKey)>()
 }
 
 /// The memory of a topic, without its slot in the table.
@@ -90,7 +94,7 @@ pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), S
 
 /// The position of an expiration pass in the index of groups by due time.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct DueCursor((i64, u32));
+pub(in crate::group) struct DueCursor((i64, GroupKey));
 
 /// The due time of a group that needs no expiration.
 const NEVER: i64 = i64::MAX;
@@ -105,14 +109,14 @@ pub(in crate::group) struct OffsetStore {
     pub(super) metadata_max: usize,
     /// The maximum total size of the group ids and topic names in the records of one commit.
     pub(super) names_max_bytes: usize,
-    pub(super) groups: NamedSlab<Group, [u8]>,
-    topics: NamedSlab<Topic, [u8]>,
+    pub(super) groups: NamedSlab<Group, GroupKey, [u8]>,
+    topics: NamedSlab<Topic, TopicKey, [u8]>,
     pub(super) offset_metadata: MetadataTable,
     pub(super) pending: BTreeMap<(i64, Key), Slot>,
     /// The keys of `pending`, ordered by partition and then producer id.
     pub(super) pending_index: BTreeSet<(Key, i64)>,
     /// Groups by the time at which an expiration has to check them.
-    due: BTreeSet<(i64, u32)>,
+    due: BTreeSet<(i64, GroupKey)>,
     /// `undo_start` is the position of the first entry; positions wrap around.
     undo_log: VecDeque<UndoEntry>,
     undo_start: u32,
@@ -216,12 +220,12 @@ impl OffsetStore {
 
     /// Returns the key of a group, if the store has an entry for it.
     #[inline]
-    pub(in crate::group) fn find_group(&self, name: Text<'_>) -> Option<u32> {
+    pub(super) fn find_group(&self, name: Text<'_>) -> Option<GroupKey> {
         self.groups.find(name.as_bytes())
     }
 
     /// Returns the key of a group, inserting an entry if there is none.
-    pub(super) fn intern_group(&mut self, name: Text<'_>) -> u32 {
+    pub(super) fn intern_group(&mut self, name: Text<'_>) -> GroupKey {
         let name = name.as_bytes();
         self.groups.find_or_insert(name, || {
             self.bytes += group_bytes(name);
@@ -229,7 +233,7 @@ impl OffsetStore {
         })
     }
 
-    fn intern_topic(&mut self, name: Text<'_>) -> u32 {
+    fn intern_topic(&mut self, name: Text<'_>) -> TopicKey {
         let name = name.as_bytes();
         self.topics.find_or_insert(name, || {
             self.bytes += topic_bytes(name);
@@ -239,7 +243,7 @@ impl OffsetStore {
 
     /// Returns the partitions of a topic that have committed or pending offsets, in all groups. A
     /// partition may be returned more than once. O(those offsets).
-    pub(super) fn keys_of_topic(&self, topic: u32) -> impl Iterator<Item = Key> {
+    pub(super) fn keys_of_topic(&self, topic: TopicKey) -> impl Iterator<Item = Key> {
         let groups = self.topics.get(topic).into_iter().flat_map(|topic| &topic.groups);
         groups.flat_map(move |&group| {
             let committed = self.slots(group, Some(topic)).filter(|(_, slot)| !slot.is_vacant());
@@ -250,10 +254,10 @@ impl OffsetStore {
     /// Returns a group's slots in order, for one topic or for all topics. Some may be vacant.
     pub(super) fn slots(
         &self,
-        group: u32,
-        topic: Option<u32>,
+        group: GroupKey,
+        topic: Option<TopicKey>,
     ) -> impl Iterator<Item = (Key, &Slot)> {
-        let (first, last) = (topic.unwrap_or(0), topic.unwrap_or(u32::MAX));
+        let (first, last) = (topic.unwrap_or(TopicKey::MIN), topic.unwrap_or(TopicKey::MAX));
         let slots =
             self.groups.get(group).into_iter().flat_map(move |it| it.pages.range(first, last));
         slots.map(move |(topic, slot)| (Key { group, topic, partition: slot.partition }, slot))
@@ -274,25 +278,25 @@ impl OffsetStore {
     }
 
     /// The keys of a group's pending offsets of a topic.
-    fn pending_topic_keys(&self, group: u32, topic: u32) -> impl Iterator<Item = Key> {
+    fn pending_topic_keys(&self, group: GroupKey, topic: TopicKey) -> impl Iterator<Item = Key> {
         let key = |partition| Key { group, topic, partition };
         self.pending_index
             .range((key(i32::MIN), i64::MIN)..=(key(i32::MAX), i64::MAX))
             .map(|&(key, _)| key)
     }
 
-    pub(super) fn find_topic(&self, name: Text<'_>) -> Option<u32> {
+    pub(super) fn find_topic(&self, name: Text<'_>) -> Option<TopicKey> {
         self.topics.find(name.as_bytes())
     }
 
     /// Whether a group with this id exists: it has offsets, or was created and not deleted.
     pub(in crate::group) fn group_exists(&self, group_id: Text<'_>) -> bool {
-        self.find_group(group_id).and_then(|key| self.groups.get(key)).is_some_and(Group::exists)
+        self.groups.get_by_name(group_id.as_bytes()).is_some_and(Group::exists)
     }
 
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
     pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
-        let group = self.find_group(group_id).and_then(|key| self.groups.get(key));
+        let group = self.groups.get_by_name(group_id.as_bytes());
         group.is_some_and(|group| group.offsets > 0 || group.references > 0)
     }
 
@@ -302,7 +306,7 @@ impl OffsetStore {
     }
 
     #[inline]
-    pub(super) fn set_created(&mut self, group_key: u32, is_created: bool) {
+    pub(super) fn set_created(&mut self, group_key: GroupKey, is_created: bool) {
         let Some(group) = self.groups.existing_mut(group_key) else { return };
         if group.is_created != is_created {
             group.is_created = is_created;
@@ -319,7 +323,7 @@ impl OffsetStore {
         OffsetCommitKey { group_id, topic: self.topic_name(key.topic), partition: key.partition }
     }
 
-    pub(super) fn topic_name(&self, topic: u32) -> Text<'_> {
+    pub(super) fn topic_name(&self, topic: TopicKey) -> Text<'_> {
         self.topics.get(topic).map_or(&[][..], |topic| &*topic.name).into()
     }
 
@@ -328,7 +332,7 @@ impl OffsetStore {
     #[inline]
     pub(super) fn apply_offsets(
         &mut self,
-        group: u32,
+        group: GroupKey,
         topic: Text<'_>,
         value: &OffsetCommitValue<'_>,
         offsets: impl ExactSizeIterator<Item = PartitionFields> + Clone,
@@ -368,8 +372,8 @@ impl OffsetStore {
     #[inline]
     fn overwrite_in_page(
         &mut self,
-        group: u32,
-        topic: u32,
+        group: GroupKey,
+        topic: TopicKey,
         slots: &mut impl Iterator<Item = Slot>,
     ) -> Option<Slot> {
         let (mut slot, mut change) = (slots.next()?, self.position());
@@ -421,7 +425,7 @@ impl OffsetStore {
     /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
     /// the next expiration.
     #[cold]
-    fn update_offset_counts(&mut self, group_key: u32, is_removed: bool) {
+    fn update_offset_counts(&mut self, group_key: GroupKey, is_removed: bool) {
         let Some(group) = self.groups.existing_mut(group_key) else { return };
         group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
@@ -444,7 +448,7 @@ impl OffsetStore {
 
     /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
     #[inline]
-    fn schedule_expiration(&mut self, group_key: u32, at: i64) {
+    fn schedule_expiration(&mut self, group_key: GroupKey, at: i64) {
         if self.groups.get(group_key).is_some_and(|group| at < group.due) {
             self.set_due(group_key, at);
         }
@@ -452,7 +456,7 @@ impl OffsetStore {
 
     /// Sets the due time of a group, and updates the `due` index.
     #[cold]
-    fn set_due(&mut self, group_key: u32, at: i64) {
+    fn set_due(&mut self, group_key: GroupKey, at: i64) {
         let Some(group) = self.groups.existing_mut(group_key) else { return };
         let previous = core::mem::replace(&mut group.due, at);
         if previous != NEVER {
@@ -483,7 +487,7 @@ impl OffsetStore {
 
     /// After an expiration pass, schedules the group's next check for the offset that expires
     /// first.
-    pub(super) fn reschedule_expiration(&mut self, group_key: u32) {
+    pub(super) fn reschedule_expiration(&mut self, group_key: GroupKey) {
         let Some(group) = self.groups.get_mut(group_key) else { return };
         group.needs_check = false;
         let lacks_offsets = group.offsets == 0 && group.is_created;
@@ -554,7 +558,7 @@ impl OffsetStore {
         self.release_group(key.group);
     }
 
-    fn release_group(&mut self, group_key: u32) {
+    fn release_group(&mut self, group_key: GroupKey) {
         if let Some(group) = self.groups.get_mut(group_key) {
             group.references -= 1;
         }
@@ -577,7 +581,7 @@ impl OffsetStore {
     }
 
     /// Removes a group without offsets and references.
-    fn remove_if_unused(&mut self, group_key: u32) {
+    fn remove_if_unused(&mut self, group_key: GroupKey) {
         let is_unused = |it: &Group| {
             it.pages.is_empty() && it.references == 0 && !it.is_created && !it.needs_check
         };
@@ -604,7 +608,7 @@ impl OffsetStore {
     }
 
     /// The partitions of a group for which open transactions have pending offsets, in order.
-    pub(super) fn pending_keys(&self, group: u32) -> impl Iterator<Item = Key> {
+    pub(super) fn pending_keys(&self, group: GroupKey) -> impl Iterator<Item = Key> {
         let first = Key { group, ..Key::FIRST };
         let keys = self.pending_index.range((first, i64::MIN)..).map(|&(key, _)| key);
         let mut last = None;
