@@ -38,6 +38,15 @@ impl<T> Slab<T> {
         self.slots.get_mut(key as usize)?.as_mut()
     }
 
+    /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
+    #[inline]
+    #[track_caller]
+    pub(crate) fn existing_mut(&mut self, key: u32) -> Option<&mut T> {
+        let entry = self.get_mut(key);
+        debug_assert!(entry.is_some(), "the key {key} is vacant");
+        entry
+    }
+
     /// Inserts an entry, and returns its key.
     pub(crate) fn insert(&mut self, entry: T) -> u32 {
         let key = self.free_keys.pop().unwrap_or_else(|| {
@@ -232,9 +241,7 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
     #[inline]
     #[track_caller]
     pub(crate) fn existing_mut(&mut self, key: K) -> Option<&mut T> {
-        let entry = self.get_mut(key);
-        debug_assert!(entry.is_some(), "the key {} is vacant", key.into());
-        entry
+        self.entries.existing_mut(key.into())
     }
 
     /// The key of the entry with this name.

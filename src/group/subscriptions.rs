@@ -292,7 +292,8 @@ impl Subscriptions {
         let Some(topic) = topics.existing_mut(key) else { return };
         topic.lookup = TopicLookup::NotCached;
         for &group in &topic.groups {
-            if let Some(entry) = groups.get_mut(group).filter(|it| it.update_id != *update_id) {
+            if let Some(entry) = groups.existing_mut(group).filter(|it| it.update_id != *update_id)
+            {
                 entry.update_id = *update_id;
                 entry.metadata_hash = None;
                 affected.push(group);
@@ -379,7 +380,7 @@ impl Subscriptions {
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
             Err(index) if is_subscribed => {
                 let topic = topics.find_or_insert(name, || Topic::new(name));
-                if let Some(topic) = topics.get_mut(topic) {
+                if let Some(topic) = topics.existing_mut(topic) {
                     topic.groups.insert(key);
                 }
                 entry.topics.insert(index, topic);
@@ -452,7 +453,7 @@ impl Subscriptions {
             }
         }
         for &topic in new_topics {
-            if let Some(topic) = self.topics.get_mut(topic) {
+            if let Some(topic) = self.topics.existing_mut(topic) {
                 topic.groups.insert(key);
             }
         }

@@ -20,6 +20,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
         .collect();
     let mut sizes = vec![0; group.members.len()];
     for (index, member) in order {
+        debug_assert!((index as usize) < sizes.len(), "`order` has the indexes of the members");
         let Some(size) = sizes.get_mut(index as usize) else { continue };
         for &topic in member.topics {
             if let Some(range) =

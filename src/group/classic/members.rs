@@ -137,7 +137,7 @@ impl SlotList {
         let prev = self.last.replace(key);
         *prev.and_then(|it| slots.get_mut(it)).map_or(&mut self.first, |it| &mut it.next) =
             Some(key);
-        if let Some(slot) = slots.get_mut(key) {
+        if let Some(slot) = slots.existing_mut(key) {
             (slot.prev, slot.next) = (prev, None);
         }
         self.length += 1;
@@ -390,7 +390,7 @@ impl Members {
         self.rebalance_timeouts.add(member.rebalance_timeout_ms);
         self.awaiting_join += usize::from(member.join.is_some());
         self.pending_syncs += usize::from(member.is_sync_pending);
-        if let Some(slot) = self.slots.get_mut(key) {
+        if let Some(slot) = self.slots.existing_mut(key) {
             slot.member = Some(Box::new(member));
         }
         self.order.push(&mut self.slots, key);

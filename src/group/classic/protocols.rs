@@ -106,6 +106,7 @@ impl ProtocolCounts {
         self.list_serial += 1;
         let serial = self.list_serial;
         for Protocol { name, .. } in protocols {
+            debug_assert!(self.counts.contains_key(name), "the protocol was not added");
             let Some(count) = self.counts.get_mut(name) else { continue };
             if count.serial != serial {
                 *count = Count { members: count.members.saturating_sub(1), serial };

@@ -119,7 +119,8 @@ pub(in crate::group) fn load_classic_group(
         let id = string(member.member_id);
         let instance_id = member.instance_id.map(string);
         let same_instance = instance_id.as_ref().and_then(|id| members.find_instance(id));
-        for key in members.find(&id).into_iter().chain(same_instance) {
+        let same_id = members.find(&id).filter(|&key| Some(key) != same_instance);
+        for key in same_id.into_iter().chain(same_instance) {
             members.remove(key);
         }
         let protocols =

@@ -325,6 +325,7 @@ impl ConsumerGroupMut<'_> {
         let rejoined = group.members().filter(|(_, member)| joiner == Some(member.id()));
         for (key, member) in others.chain(rejoined).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
+            debug_assert!(metadata.classic.is_some(), "only classic members remain");
             let Some(classic_metadata) = &metadata.classic else { continue };
             let session_timeout_ms = classic_metadata.session_timeout_ms;
             let subscription =

@@ -154,12 +154,14 @@ impl Pages {
             index
         });
         *bytes += page_bytes(slots) - before;
+        debug_assert!(index < slots.len(), "the slot was found or inserted");
         Some((slots.get_mut(index)?, is_new_page))
     }
 
     /// Removes the slot of an offset, and subtracts the freed memory from `bytes`. Returns whether
     /// its page was removed.
     pub(super) fn remove(&mut self, topic: TopicKey, partition: i32, bytes: &mut usize) -> bool {
+        debug_assert!(self.get(topic, partition).is_some(), "the partition has no slot");
         let Some(slots) = self.page_mut(topic, partition) else { return false };
         let Ok(index) = search_page(slots, partition) else { return false };
         slots.remove(index);
@@ -302,15 +304,17 @@ impl MetadataTable {
 
     /// Adds `offsets` references to an entry.
     pub(super) fn retain(&mut self, key: u32, offsets: usize) {
-        if let Some(entry) = self.entries.get_mut(key) {
+        if let Some(entry) = self.entries.existing_mut(key) {
             entry.references += offsets;
             self.unshared_bytes += offsets * entry.unshared_bytes();
         }
     }
 
-    /// Drops one reference to an entry, and removes the entry with its last reference.
+    /// Drops one reference to an entry, and removes the entry with its last reference. Does
+    /// nothing for the key of a vacant slot.
     #[inline]
     pub(super) fn release(&mut self, key: u32) {
+        debug_assert!(key == VACANT || self.get(key).is_some(), "a reference is released twice");
         let Some(entry) = self.entries.get_mut(key) else { return };
         self.unshared_bytes -= entry.unshared_bytes();
         entry.references -= 1;

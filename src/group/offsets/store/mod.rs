@@ -377,7 +377,7 @@ impl OffsetStore {
         slots: &mut impl Iterator<Item = Slot>,
     ) -> Option<Slot> {
         let (mut slot, mut change) = (slots.next()?, self.position());
-        let pages = &mut self.groups.get_mut(group)?.pages;
+        let pages = &mut self.groups.existing_mut(group)?.pages;
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
         while let Some(current) = committed_slot_mut(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
@@ -413,7 +413,7 @@ impl OffsetStore {
         let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Stored };
         let had_offset = !current.is_vacant();
         self.undo_log.push_back(UndoEntry { key, kind, before: core::mem::replace(current, slot) });
-        if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
+        if is_new_page && let Some(topic) = self.topics.existing_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
         }
@@ -488,7 +488,7 @@ impl OffsetStore {
     /// After an expiration pass, schedules the group's next check for the offset that expires
     /// first.
     pub(super) fn reschedule_expiration(&mut self, group_key: GroupKey) {
-        let Some(group) = self.groups.get_mut(group_key) else { return };
+        let Some(group) = self.groups.existing_mut(group_key) else { return };
         group.needs_check = false;
         let lacks_offsets = group.offsets == 0 && group.is_created;
         let earliest = self.slots(group_key, None).map(|(_, slot)| self.slot_due_time(slot)).min();
@@ -544,10 +544,10 @@ impl OffsetStore {
     }
 
     fn retain(&mut self, key: Key) {
-        if let Some(group) = self.groups.get_mut(key.group) {
+        if let Some(group) = self.groups.existing_mut(key.group) {
             group.references += 1;
         }
-        if let Some(topic) = self.topics.get_mut(key.topic) {
+        if let Some(topic) = self.topics.existing_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
         }
@@ -559,7 +559,7 @@ impl OffsetStore {
     }
 
     fn release_group(&mut self, group_key: GroupKey) {
-        if let Some(group) = self.groups.get_mut(group_key) {
+        if let Some(group) = self.groups.existing_mut(group_key) {
             group.references -= 1;
         }
         self.remove_if_unused(group_key);

@@ -34,8 +34,10 @@ impl UndoLog for OffsetStore {
     }
 
     fn commit_to(&mut self, position: u32) {
-        for _ in 0..self.entries_before(position) {
-            let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_front() else { return };
+        let kept_entries = self.undo_log.len() - self.entries_before(position);
+        while self.undo_log.len() > kept_entries
+            && let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_front()
+        {
             self.offset_metadata.release(before.metadata);
             match kind {
                 ChangeKind::Stored => {}
@@ -61,7 +63,7 @@ impl UndoLog for OffsetStore {
                     self.release(key);
                 }
                 ChangeKind::Created(was_created) => {
-                    if let Some(group) = self.groups.get_mut(key.group) {
+                    if let Some(group) = self.groups.existing_mut(key.group) {
                         group.is_created = was_created;
                         if was_created && group.offsets == 0 {
                             self.schedule_expiration(key.group, NEXT_EXPIRATION);
@@ -104,7 +106,7 @@ impl OffsetStore {
 
     /// Removes the slot of a deleted offset, if the deletion at `position` is its last change.
     fn remove_deleted_slot(&mut self, key: Key, position: u32) {
-        let Some(group) = self.groups.get_mut(key.group) else { return };
+        let Some(group) = self.groups.existing_mut(key.group) else { return };
         let slot = group.pages.get(key.topic, key.partition);
         if slot.is_some_and(|slot| slot.is_vacant() && slot.change == position) {
             self.remove_slot(key);
