@@ -212,6 +212,11 @@ impl<T: Named<N>, K: Copy + From<u32> + Into<u32>, N: AsRef<[u8]> + ?Sized> Name
         self.entries.slots.len() - self.entries.free_keys.len()
     }
 
+    /// The number of slots, including free slots, which is the cost of an iteration.
+    pub(crate) const fn slot_count(&self) -> usize {
+        self.entries.slot_count()
+    }
+
     /// The table's size in bytes, excluding the heap allocations of its entries. O(1).
     pub(crate) fn table_bytes(&self) -> usize {
         self.used_bytes() + self.spare_bytes()

@@ -44,5 +44,5 @@ impl<K: Ord> Counts<K> {
     }
 }
 
-/// The largest group size for which debug builds recompute the indexes to check them.
-pub(super) const DEBUG_CHECK_MAX_MEMBERS: usize = 32;
+/// The most members, offsets or topics for which debug builds recompute indexes to check them.
+pub(super) const DEBUG_CHECK_MAX_LEN: usize = 32;

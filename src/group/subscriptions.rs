@@ -10,6 +10,7 @@ use core::mem;
 use thiserror::Error;
 use tracing::debug;
 
+use super::counts::DEBUG_CHECK_MAX_LEN;
 use super::name_order::compare_names;
 use super::topic_hash::{BrokerFilter, MetadataHash, TopicHash, TopicHasher};
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
@@ -401,6 +402,19 @@ impl Subscriptions {
         if let Some(topic) = removed {
             self.unsubscribe(key, topic, retention);
         }
+    }
+
+    /// Whether the topics of the groups and the groups of the topics agree. Debug builds check this
+    /// after each call, so it allocates nothing and skips large tables.
+    pub(super) fn is_consistent(&self) -> bool {
+        let is_indexed = |(key, group): (_, &Group)| {
+            let has_group = |&it| self.topics.get(it).is_some_and(|it| it.groups.contains(&key));
+            !group.topics.is_empty() && group.topics.iter().all(has_group)
+        };
+        self.groups.slot_count() + self.topics.slot_count() > DEBUG_CHECK_MAX_LEN
+            || self.groups.iter_with_keys().all(is_indexed)
+                && self.groups.iter().map(|it| it.topics.len()).sum::<usize>()
+                    == self.topics.iter().map(|it| it.groups.len()).sum()
     }
 
     /// The memory of the table entries, without names and sets. O(1).

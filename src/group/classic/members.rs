@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 
 use super::protocols::{Protocol, ProtocolCounts};
 use super::request::{ClassicGroupError, GroupProtocol, JoinGroup};
-use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_LEN};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::runtime::{MemberKey, Timer};
@@ -200,7 +200,7 @@ impl Members {
         let count =
             |is_counted: fn(&Member) -> bool| self.iter().filter(|(.., it)| is_counted(it)).count();
         let timeouts = self.iter().map(|(.., member)| member.rebalance_timeout_ms);
-        self.slots.len() > DEBUG_CHECK_MAX_MEMBERS
+        self.slots.len() > DEBUG_CHECK_MAX_LEN
             || count(|_| true) == self.len()
                 && self.iter_pending().count() == self.pending_count()
                 && self.len() + self.pending_count() == self.slots.len()

@@ -16,7 +16,7 @@ use super::regex::{RegexResolutions, RegexResolver};
 use crate::group::classic::{
     ClassicConfig, Protocol, ProtocolCounts, protocols_bytes, rebalance_timeout,
 };
-use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_LEN};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::modern::{
@@ -276,11 +276,8 @@ impl GroupType for Consumer {
             && metadata().filter_map(MemberMetadata::regex).all(has_regex)
             && group.members().all(|(_, member)| {
                 let (owned, topics) = (member.assignment().owned(), &member.metadata().topics);
-                owned.take(DEBUG_CHECK_MAX_MEMBERS).all(|owned| !group.is_unowned(owned.partition))
-                    && topics
-                        .iter()
-                        .take(DEBUG_CHECK_MAX_MEMBERS)
-                        .all(|it| group.is_subscribed_to(it))
+                owned.take(DEBUG_CHECK_MAX_LEN).all(|owned| !group.is_unowned(owned.partition))
+                    && topics.iter().take(DEBUG_CHECK_MAX_LEN).all(|it| group.is_subscribed_to(it))
             })
     }
 

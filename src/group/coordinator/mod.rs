@@ -210,7 +210,9 @@ impl GroupCoordinator {
     /// [`poll_effect`](Self::poll_effect) drains the same queue, but returns exhaustive enums.
     pub fn poll(&mut self) -> Option<GroupOutput> {
         let output = self.runtime.poll(GroupOutput::Append);
-        debug_assert!(output.is_some() || self.groups.is_consistent(), "indexes are out of date");
+        debug_assert!(output.is_some() || self.groups.is_consistent());
+        debug_assert!(output.is_some() || self.subscriptions.is_consistent());
+        debug_assert!(output.is_some() || self.runtime.journal.store.is_consistent());
         output
     }
 

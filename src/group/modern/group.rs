@@ -8,7 +8,7 @@ use core::mem;
 use super::members::{MemberState, STATIC_LEAVE_EPOCH};
 use super::timers::MemberTimers;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
-use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
+use crate::group::counts::{Counts, DEBUG_CHECK_MAX_LEN};
 use crate::group::group_metadata::GroupMetadata;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
@@ -307,7 +307,7 @@ impl<K: GroupType> ModernGroup<K> {
         let is_owner = |(id, &key): (&str, _)| {
             self.member(key).is_some_and(|it| it.metadata.instance_id() == Some(id))
         };
-        self.len() > DEBUG_CHECK_MAX_MEMBERS
+        self.len() > DEBUG_CHECK_MAX_LEN
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
                 && members().filter(|it| it.has_left_temporarily()).count()

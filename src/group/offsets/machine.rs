@@ -428,7 +428,9 @@ impl Offsets {
 
     /// Returns the next effect. Execute effects in order. O(1).
     pub fn poll_effect(&mut self) -> Option<OffsetsEffect> {
-        self.runtime.poll(OffsetsEffect::Append)
+        let effect = self.runtime.poll(OffsetsEffect::Append);
+        debug_assert!(effect.is_some() || self.runtime.journal.store.is_consistent());
+        effect
     }
 
     /// Reports the result of an append: the offset of its first record, or the log's error code. An

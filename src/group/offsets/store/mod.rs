@@ -12,6 +12,7 @@ use core::ops::Bound;
 
 use super::config::OffsetsConfig;
 use super::pages::{MetadataTable, Pages, Slot, TopicKey, committed_slot_mut};
+use crate::group::counts::DEBUG_CHECK_MAX_LEN;
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
@@ -174,6 +175,23 @@ impl OffsetStore {
             + self.groups.spare_bytes()
             + self.topics.spare_bytes()
             + self.offset_metadata.spare_bytes()
+    }
+
+    /// Whether the offset counts and both indexes match a recount. Debug builds check this after
+    /// each call, so it allocates nothing and skips a large store.
+    pub(in crate::group) fn is_consistent(&self) -> bool {
+        let size = self.groups.slot_count() + self.usage().offsets + self.undo_log.len();
+        let is_indexed = |(key, group): (GroupKey, &Group)| {
+            let committed = self.slots(key, None).filter(|(_, slot)| !slot.is_vacant());
+            committed.count() == group.offsets as usize
+                && (group.due == NEVER || self.due.contains(&(group.due, key)))
+        };
+        size > DEBUG_CHECK_MAX_LEN
+            || self.groups.iter_with_keys().all(is_indexed)
+                && self.groups.iter().map(|it| it.offsets as usize).sum::<usize>() == self.offsets
+                && self.groups.iter().filter(|it| it.due != NEVER).count() == self.due.len()
+                && self.pending.keys().all(|&(id, key)| self.pending_index.contains(&(key, id)))
+                && self.pending.len() == self.pending_index.len()
     }
 
     /// Replays an offset record or a group tombstone. Ignores other records.
