@@ -85,10 +85,11 @@ impl ConsumerConfig {
     }
 }
 
-/// A group's dynamic configs, which override the broker's and are clamped to its bounds. Start
-/// from the default, and set its fields.
+/// A consumer group's dynamic configs (Kafka's `GroupConfig`), which override the broker's and are
+/// clamped to its bounds. Start from the default, and set its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "group_config")]
 pub struct GroupSettings {
     /// Kafka's `consumer.session.timeout.ms`.
     pub consumer_session_timeout_ms: Option<i32>,

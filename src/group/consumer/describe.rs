@@ -82,7 +82,8 @@ pub struct ConsumerMemberDescription {
     pub client_host: Box<str>,
     /// The subscribed topic names.
     pub topics: SharedList<TopicName>,
-    /// The subscribed topic regex; empty if there is none.
+    /// The subscribed topic regex (`SubscribedTopicRegex`); empty if there is none.
+    #[doc(alias = "SubscribedTopicRegex")]
     pub expression: Box<str>,
     /// The partitions that the member owns, including those pending revocation.
     pub assignment: Vec<TopicIdPartition>,
@@ -144,6 +145,7 @@ pub struct InspectedConsumerMember {
     pub instance_id: Option<Box<str>>,
     pub rack_id: Option<Box<str>>,
     pub topics: Vec<TopicName>,
+    #[doc(alias = "SubscribedTopicRegex")]
     pub expression: Option<Box<str>>,
     /// The session timeout of a member of the classic protocol, and the protocols that it supports.
     pub classic: Option<(i32, Vec<Box<str>>)>,

@@ -31,7 +31,8 @@ pub struct ConsumerHeartbeat<'a> {
     pub rebalance_timeout_ms: i32,
     /// The subscribed topic names, in any order.
     pub topics: Option<&'a [&'a str]>,
-    /// The subscribed topic regex. An empty regex removes the regex subscription.
+    /// The `SubscribedTopicRegex`. An empty regex removes the regex subscription.
+    #[doc(alias = "SubscribedTopicRegex")]
     pub expression: Option<TopicExpression<'a>>,
     /// The server-side assignor that the member prefers: the request's `ServerAssignor`.
     pub assignor: Option<&'a str>,
@@ -129,8 +130,9 @@ pub enum ConsumerGroupError {
     /// rejoin.
     #[error("the member is in an unknown state; it must abandon all its partitions and join again")]
     UnknownState,
-    /// The subscribed topic regex does not compile: `INVALID_REGULAR_EXPRESSION`.
+    /// The `SubscribedTopicRegex` does not compile: `INVALID_REGULAR_EXPRESSION`.
     #[error("the regular expression is not valid")]
+    #[doc(alias("SubscribedTopicRegex", "InvalidRegularExpression"))]
     Expression,
     /// The assignor failed, the group epoch would overflow, or a string is too long for a record.
     #[error("the coordinator has failed")]

@@ -274,6 +274,7 @@ impl GroupConfig {
     /// The refresh interval of regex subscriptions: Kafka's
     /// `group.consumer.regex.refresh.interval.ms`.
     #[must_use]
+    #[doc(alias = "group.consumer.regex.refresh.interval.ms")]
     pub const fn with_consumer_expression_refresh(mut self, refresh: RegexRefresh) -> Self {
         self.consumer.regex_refresh = refresh;
         self

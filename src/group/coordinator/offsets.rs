@@ -196,10 +196,11 @@ impl GroupCoordinator {
         }
     }
 
-    /// Replays the next record of the partition, from a transactional batch. O(bytes).
+    /// Replays a pending transactional offset: the next record, of a transactional batch. O(bytes).
     ///
     /// # Errors
     /// [`GroupRecordError`], as for [`replay`](Self::replay).
+    #[doc(alias = "pendingTransactionalOffsets")]
     pub fn replay_staged(
         &mut self,
         producer_id: i64,

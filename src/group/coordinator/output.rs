@@ -175,6 +175,7 @@ pub enum GroupEffect {
 /// cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
+#[doc(alias = "Response")]
 pub enum GroupAnswer {
     /// To `JoinGroup`.
     Join(JoinAnswer),

@@ -179,6 +179,7 @@ pub struct InspectOffsets {
     /// The committed offsets, by group, topic and partition.
     pub committed: Vec<InspectedOffset>,
     /// The pending transactional offsets, each with its producer id.
+    #[doc(alias = "pendingTransactionalOffsets")]
     pub staged: Vec<(i64, InspectedOffset)>,
 }
 

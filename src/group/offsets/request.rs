@@ -176,6 +176,7 @@ impl RefusedPartitions {
     }
 
     /// Returns the indexes of the rejected partitions in the request, ascending.
+    #[doc(alias("indexes", "rejected_partitions"))]
     pub fn places(&self) -> &[usize] {
         &self.places
     }

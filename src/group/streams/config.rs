@@ -199,10 +199,12 @@ impl StreamsConfig {
     }
 }
 
-/// A group's overrides of the [broker's configs](StreamsConfig), which are named `streams.*` in
-/// Kafka. A value out of bounds is clamped. Start from the default, and set its fields.
+/// A streams group's dynamic configs (`streams.*` in Kafka's `GroupConfig`), which override the
+/// [broker's configs](StreamsConfig). A value out of bounds is clamped. Start from the default, and
+/// set its fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "group_config")]
 pub struct StreamsSettings {
     /// `streams.session.timeout.ms`.
     pub session_timeout_ms: Option<i32>,
