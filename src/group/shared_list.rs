@@ -16,10 +16,7 @@ impl<T> SharedList<T> {
 
     /// Whether both lists share one allocation, or both are empty.
     pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
-        match (&self.0, &other.0) {
-            (Some(this), Some(other)) => Arc::ptr_eq(this, other),
-            (this, other) => this.is_none() && other.is_none(),
-        }
+        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
     }
 }
 

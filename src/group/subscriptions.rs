@@ -32,8 +32,8 @@ use crate::topic::TopicName;
 /// racks of its brokers change, or when its last group leaves.
 #[derive(Clone, Debug)]
 pub struct Subscriptions {
-    topics: NamedSlab<Topic, SlabKey<Topic>>,
-    groups: NamedSlab<Group, SlabKey<Group>>,
+    topics: NamedSlab<Topic, TopicKey>,
+    groups: NamedSlab<Group, GroupKey>,
     hasher: TopicHasher,
     /// The metadata image's offset at the last update.
     offset: i64,
@@ -41,17 +41,21 @@ pub struct Subscriptions {
     /// Counts updates, so that each update returns a group only once.
     update_id: u64,
     // Scratch buffers, reused between calls.
-    new_topics: Vec<SlabKey<Topic>>,
+    new_topics: Vec<TopicKey>,
     hash_input: Vec<u8>,
-    affected: Vec<SlabKey<Group>>,
+    affected: Vec<GroupKey>,
 }
+
+// Keys of this index's tables. The coordinator and the offset store have other keys.
+type GroupKey = SlabKey<Group>;
+type TopicKey = SlabKey<Topic>;
 
 #[derive(Clone, Debug)]
 struct Group {
     id: Arc<str>,
     /// Topic keys, sorted by topic name. Invariant: not empty, without duplicates, and the group is
     /// in each topic's set of groups.
-    topics: Vec<SlabKey<Topic>>,
+    topics: Vec<TopicKey>,
     /// The last update that returned the group.
     update_id: u64,
     /// `None` until it is computed, and after a topic or the subscription has changed.
@@ -74,7 +78,7 @@ impl Named for Group {
 struct Topic {
     name: TopicName,
     /// The keys of the groups that subscribe to the topic.
-    groups: BTreeSet<SlabKey<Group>>,
+    groups: BTreeSet<GroupKey>,
     lookup: TopicLookup,
 }
 
@@ -92,29 +96,6 @@ enum TopicLookup {
 impl Topic {
     fn new(name: &str) -> Self {
         Self { name: name.into(), groups: BTreeSet::new(), lookup: TopicLookup::NotCached }
-    }
-
-    /// Looks the topic up, and caches the result unless `image` is older than the last update's
-    /// image.
-    fn look_up(
-        &mut self,
-        image: &(impl MetadataImage + ?Sized),
-        offset: i64,
-        hasher: &mut TopicHasher,
-        hash_count: &mut u64,
-    ) -> TopicLookup {
-        let lookup = image.topic_by_name(&self.name).map_or(TopicLookup::Missing, |topic| {
-            *hash_count += 1;
-            // The hasher's cached racks are from the last update's image.
-            let mut fresh_hasher = TopicHasher::new();
-            let hasher = if image.offset() == offset { hasher } else { &mut fresh_hasher };
-            let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
-            TopicLookup::Exists { hash, brokers }
-        });
-        if image.offset() >= offset {
-            self.lookup = lookup;
-        }
-        lookup
     }
 
     const fn hash(&self) -> Option<TopicHash> {
@@ -202,11 +183,21 @@ impl Subscriptions {
         let mut is_cacheable = true;
         for &topic in &group.topics {
             let Some(topic) = topics.existing_mut(topic) else { continue };
-            let lookup = match topic.lookup {
-                TopicLookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
-                lookup => lookup,
-            };
-            is_cacheable &= topic.lookup != TopicLookup::NotCached;
+            let mut lookup = topic.lookup;
+            if lookup == TopicLookup::NotCached {
+                lookup = image.topic_by_name(&topic.name).map_or(TopicLookup::Missing, |topic| {
+                    *hash_count += 1;
+                    // The hasher's cached racks are from the last update's image.
+                    let fresh = &mut TopicHasher::new();
+                    let hasher = if image.offset() == *offset { &mut *hasher } else { fresh };
+                    let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
+                    TopicLookup::Exists { hash, brokers }
+                });
+                is_cacheable = image.offset() >= *offset;
+                if is_cacheable {
+                    topic.lookup = lookup;
+                }
+            }
             if let TopicLookup::Exists { hash, .. } = lookup {
                 hash_input.extend_from_slice(&hash.as_i64().to_le_bytes());
             }
@@ -288,7 +279,7 @@ impl Subscriptions {
     }
 
     /// Invalidates a topic's cached hash, and adds its groups to `affected`.
-    fn invalidate(&mut self, key: SlabKey<Topic>) {
+    fn invalidate(&mut self, key: TopicKey) {
         let Self { topics, groups, affected, update_id, .. } = self;
         let Some(topic) = topics.existing_mut(key) else { return };
         topic.lookup = TopicLookup::NotCached;
@@ -414,7 +405,7 @@ impl Subscriptions {
         self.groups.slot_count() + self.topics.slot_count() > DEBUG_CHECK_MAX_LEN
             || self.groups.iter_with_keys().all(is_indexed)
                 && self.groups.iter().map(|it| it.topics.len()).sum::<usize>()
-                    == self.topics.iter().map(|it| it.groups.len()).sum()
+                    == self.topics.iter().map(|it| it.groups.len()).sum::<usize>()
     }
 
     /// The memory of the table entries, without names and sets. O(1).
@@ -448,7 +439,7 @@ impl Subscriptions {
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn set_topics(&mut self, group: &str, new_topics: &[SlabKey<Topic>], retention: HashRetention) {
+    fn set_topics(&mut self, group: &str, new_topics: &[TopicKey], retention: HashRetention) {
         if new_topics.is_empty() && self.groups.find(group).is_none() {
             return;
         }
@@ -476,12 +467,7 @@ impl Subscriptions {
         }
     }
 
-    fn unsubscribe(
-        &mut self,
-        group: SlabKey<Group>,
-        topic: SlabKey<Topic>,
-        retention: HashRetention,
-    ) {
+    fn unsubscribe(&mut self, group: GroupKey, topic: TopicKey, retention: HashRetention) {
         let Some(entry) = self.topics.existing_mut(topic) else { return };
         entry.groups.remove(&group);
         let is_kept = retention == HashRetention::Kept && entry.hash().is_some();
@@ -533,12 +519,7 @@ impl Subscriptions {
     }
 }
 
-/// Compares two topics by name.
-fn compare_by_name(
-    topics: &NamedSlab<Topic, SlabKey<Topic>>,
-    a: SlabKey<Topic>,
-    b: SlabKey<Topic>,
-) -> Ordering {
+fn compare_by_name(topics: &NamedSlab<Topic, TopicKey>, a: TopicKey, b: TopicKey) -> Ordering {
     let name = |key| topics.get(key).map_or("", Named::name);
     compare_names(name(a), name(b))
 }

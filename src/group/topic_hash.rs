@@ -213,13 +213,10 @@ impl TopicHasher {
             }
             self.racks.append_racks(&mut self.replica_racks, &mut self.buffer);
         }
-        let hash = streaming.map_or_else(
-            || xxh3(&self.buffer),
-            |mut hasher| {
-                hasher.write(&self.buffer);
-                hasher.finish().cast_signed()
-            },
-        );
+        if streaming.is_some() {
+            self.flush(&mut streaming);
+        }
+        let hash = streaming.map_or_else(|| xxh3(&self.buffer), |it| it.finish().cast_signed());
         (TopicHash::from_i64(hash), brokers)
     }
 

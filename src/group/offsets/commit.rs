@@ -281,11 +281,9 @@ fn check_classic<'a>(
         return Ok(Permit::ALLOW_ALL);
     }
     if caller.epoch >= 0 || !caller.member_id.is_empty() || caller.instance_id.is_some() {
-        if caller.instance_id.is_some() {
-            let owner = group.instance_member.ok_or(OffsetsError::UnknownMember)?;
-            if owner != caller.member_id {
-                return Err(OffsetsError::FencedInstance);
-            }
+        let owner = group.instance_member.ok_or(OffsetsError::UnknownMember);
+        if caller.instance_id.is_some() && owner? != caller.member_id {
+            return Err(OffsetsError::FencedInstance);
         }
         if !group.has_member {
             return Err(OffsetsError::UnknownMember);

@@ -130,14 +130,11 @@ impl OffsetStore {
         };
         let slots = self.groups.iter_with_keys().flat_map(|(group, _)| self.slots(group, None));
         let committed = slots.filter(|(_, slot)| !slot.is_vacant());
+        let pending = self.pending.iter();
         let mut all = InspectOffsets {
             groups: self.group_ids().map(|group_id| group_id.to_str_lossy().into()).collect(),
             committed: committed.map(|(key, slot)| to_inspected(key, slot)).collect(),
-            staged: self
-                .pending
-                .iter()
-                .map(|(&(id, key), slot)| (id, to_inspected(key, slot)))
-                .collect(),
+            staged: pending.map(|(&(id, key), slot)| (id, to_inspected(key, slot))).collect(),
         };
         sort(&mut all.groups);
         sort(&mut all.committed);

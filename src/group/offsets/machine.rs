@@ -58,7 +58,6 @@ impl HeapSize for DeletedGroup {
 }
 
 impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
-    /// Creates the runtime of a partition, with an empty offset store.
     pub(in crate::group) fn with_offsets(config: &OffsetsConfig) -> Self {
         let journal = Journal::new(OffsetStore::new(config), config.batch_max_bytes);
         Self::new(journal, config.commit_timeout_ms, config.limits)
@@ -69,7 +68,6 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
         self.check_available().map_err(|code| OffsetsError::NotWritten { code })
     }
 
-    /// Replays the marker of a transaction.
     pub(in crate::group) fn replay_end_transaction_marker(
         &mut self,
         producer_id: i64,

@@ -179,12 +179,9 @@ impl Pages {
         is_page_removed
     }
 
-    /// Returns the slots of the topics `first..=last` in order, each with the key of its topic.
-    pub(super) fn range(
-        &self,
-        first: TopicKey,
-        last: TopicKey,
-    ) -> impl Iterator<Item = (TopicKey, &Slot)> {
+    /// Returns the slots of one topic or of all topics in order, each with the key of its topic.
+    pub(super) fn range(&self, topic: Option<TopicKey>) -> impl Iterator<Item = (TopicKey, &Slot)> {
+        let (first, last) = (topic.unwrap_or(TopicKey::MIN), topic.unwrap_or(TopicKey::MAX));
         let keys = PageKey::of(first, i32::MIN)..=PageKey::of(last, i32::MAX);
         let (one, many) = match self {
             Self::One(key, slots) => (keys.contains(key).then_some((key, slots)), None),

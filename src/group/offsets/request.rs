@@ -65,7 +65,6 @@ pub struct TransactionEnd {
 }
 
 impl TransactionEnd {
-    /// Returns the kind of write that appends this marker.
     pub(in crate::group) const fn write_kind(&self) -> GroupWriteKind {
         GroupWriteKind::Marker {
             producer_id: self.producer.id,

@@ -103,7 +103,6 @@ const NEVER: i64 = i64::MAX;
 /// The due time of a group that the next expiration has to check.
 const NEXT_EXPIRATION: i64 = i64::MIN;
 
-/// The offsets of one partition of `__consumer_offsets`.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct OffsetStore {
     pub(super) retention_ms: i64,
@@ -236,7 +235,6 @@ impl OffsetStore {
         }
     }
 
-    /// Returns the key of a group, if the store has an entry for it.
     #[inline]
     pub(super) fn find_group(&self, name: Text<'_>) -> Option<GroupKey> {
         self.groups.find(name.as_bytes())
@@ -248,14 +246,6 @@ impl OffsetStore {
         self.groups.find_or_insert(name, || {
             self.bytes += group_bytes(name);
             Group { name: name.into(), due: NEVER, ..Group::default() }
-        })
-    }
-
-    fn intern_topic(&mut self, name: Text<'_>) -> TopicKey {
-        let name = name.as_bytes();
-        self.topics.find_or_insert(name, || {
-            self.bytes += topic_bytes(name);
-            Topic { name: name.into(), references: 0, groups: BTreeSet::new() }
         })
     }
 
@@ -275,13 +265,10 @@ impl OffsetStore {
         group: GroupKey,
         topic: Option<TopicKey>,
     ) -> impl Iterator<Item = (Key, &Slot)> {
-        let (first, last) = (topic.unwrap_or(TopicKey::MIN), topic.unwrap_or(TopicKey::MAX));
-        let slots =
-            self.groups.get(group).into_iter().flat_map(move |it| it.pages.range(first, last));
+        let slots = self.groups.get(group).into_iter().flat_map(move |it| it.pages.range(topic));
         slots.map(move |(topic, slot)| (Key { group, topic, partition: slot.partition }, slot))
     }
 
-    /// The value of the record of an offset.
     #[inline]
     pub(super) fn value(&self, slot: &Slot) -> OffsetCommitValue<'_> {
         let entry = self.offset_metadata.get(slot.metadata);
@@ -295,7 +282,6 @@ impl OffsetStore {
         }
     }
 
-    /// The keys of a group's pending offsets of a topic.
     fn pending_topic_keys(&self, group: GroupKey, topic: TopicKey) -> impl Iterator<Item = Key> {
         let key = |partition| Key { group, topic, partition };
         self.pending_index
@@ -335,7 +321,6 @@ impl OffsetStore {
         }
     }
 
-    /// Resolves a key to its group id, topic name and partition.
     pub(super) fn resolve_key(&self, key: Key) -> OffsetCommitKey<'_> {
         let group_id = self.groups.get(key.group).map_or(&[][..], |group| &*group.name).into();
         OffsetCommitKey { group_id, topic: self.topic_name(key.topic), partition: key.partition }
@@ -356,7 +341,11 @@ impl OffsetStore {
         offsets: impl ExactSizeIterator<Item = PartitionFields> + Clone,
         producer_id: Option<i64>,
     ) {
-        let topic = self.intern_topic(topic);
+        let name = topic.as_bytes();
+        let topic = self.topics.find_or_insert(name, || {
+            self.bytes += topic_bytes(name);
+            Topic { name: name.into(), references: 0, groups: BTreeSet::new() }
+        });
         let metadata = self.offset_metadata.intern(value);
         self.offset_metadata.retain(metadata, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
@@ -598,7 +587,6 @@ impl OffsetStore {
         }
     }
 
-    /// Removes a group without offsets and references.
     fn remove_if_unused(&mut self, group_key: GroupKey) {
         let is_unused = |it: &Group| {
             it.pages.is_empty() && it.references == 0 && !it.is_created && !it.needs_check
@@ -609,7 +597,6 @@ impl OffsetStore {
         }
     }
 
-    /// The committed offset of a partition.
     pub(super) fn committed(&self, key: Key) -> Option<&Slot> {
         let slot = self.groups.get(key.group)?.pages.get(key.topic, key.partition);
         slot.filter(|slot| !slot.is_vacant())

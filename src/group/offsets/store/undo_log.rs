@@ -19,7 +19,6 @@ pub(super) enum ChangeKind {
     Created(bool),
 }
 
-/// The undo entry of a change.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UndoEntry {
     pub(super) key: Key,
