@@ -88,7 +88,6 @@ impl<'a> Balancer<'a> {
     }
 }
 
-/// The minimum and maximum size in a set of members.
 #[derive(Clone, Copy)]
 struct SizeRange {
     min: usize,

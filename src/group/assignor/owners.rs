@@ -103,7 +103,6 @@ pub(super) fn count_subscribers(
     Ok(counts)
 }
 
-/// The subscribers of each topic.
 pub(super) struct Subscribers {
     words: Buckets<BitsetWord>,
     /// How many subscribers each topic has.

@@ -151,6 +151,8 @@ impl<'a> InspectedClassicMember<'a> {
 
 impl<'a> InspectedClassicGroup<'a> {
     pub(in crate::group) fn new(group_id: &'a str, serial: u64, classic: &'a ClassicGroup) -> Self {
+        let inspect = |(_, slot, member)| InspectedClassicMember::new(classic, slot, member);
+        let deadline = |slot: &'a MemberSlot| (&*slot.id, slot.session.as_ref().map(Timer::at));
         Self {
             group_id,
             born: serial,
@@ -162,16 +164,8 @@ impl<'a> InspectedClassicGroup<'a> {
             leader: classic.leader_id(),
             phase: classic.phase_timer.as_ref().map(Timer::at),
             is_initial: classic.initial_delay.is_some(),
-            members: classic
-                .members
-                .iter()
-                .map(|(_, slot, member)| InspectedClassicMember::new(classic, slot, member))
-                .collect(),
-            pending: classic
-                .members
-                .iter_pending()
-                .map(|slot| (&*slot.id, slot.session.as_ref().map(Timer::at)))
-                .collect(),
+            members: classic.members.iter().map(inspect).collect(),
+            pending: classic.members.iter_pending().map(deadline).collect(),
             instances: classic.members.instances(),
         }
     }

@@ -45,7 +45,6 @@ pub(in crate::group) struct StaticRejoin {
 }
 
 impl ClassicConfig {
-    /// Validates the fields of a `JoinGroup`.
     pub(in crate::group) fn check_join(
         &self,
         join: &JoinGroup<'_>,

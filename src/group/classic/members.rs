@@ -243,7 +243,6 @@ impl Members {
         self.slots.find(member_id)
     }
 
-    /// The key of the static member with this instance id.
     pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<MemberKey> {
         self.instances.get(instance_id).copied()
     }
@@ -344,11 +343,9 @@ impl Members {
     /// Finds or creates the slot of `id`, unlinked from both lists. `id` may be pending, but must
     /// not belong to a member.
     fn unlinked_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
-        if let Some(key) = self.slots.find(id) {
+        if let Some((key, slot)) = self.slots.find_mut(id) {
+            slot.session_timeout_ms = session_timeout_ms;
             self.pending.remove(&mut self.slots, key);
-            if let Some(slot) = self.slots.get_mut(key) {
-                slot.session_timeout_ms = session_timeout_ms;
-            }
             return key;
         }
         self.bytes += heap::allocation(id.len());
@@ -440,8 +437,7 @@ impl Members {
     /// Deviation: Kafka restores them unconditionally, which can leave no common protocol.
     pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, old: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
-        let member = self.slots.get_mut(key).and_then(|slot| slot.member.as_deref_mut());
-        if let Some(member) = member {
+        if let Some(MemberSlot { member: Some(member), .. }) = self.slots.get_mut(key) {
             self.protocols.remove(&member.protocols);
             if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
                 self.bytes -= member.metadata_bytes();
@@ -452,7 +448,6 @@ impl Members {
         }
     }
 
-    /// Sets a member's session timeout and rebalance timeout.
     pub(in crate::group) fn set_timeouts(
         &mut self,
         key: MemberKey,
@@ -497,14 +492,12 @@ impl Members {
         key: MemberKey,
         sync: Option<Awaiting>,
     ) -> Option<Awaiting> {
-        let member = self.member_mut(key)?;
-        core::mem::replace(&mut member.sync, sync)
+        core::mem::replace(&mut self.member_mut(key)?.sync, sync)
     }
 
     /// Sets whether a member has yet to send the `SyncGroup` of this generation.
     pub(in crate::group) fn set_sync_pending(&mut self, key: MemberKey, is_sync_pending: bool) {
-        let member = self.slots.get_mut(key).and_then(|slot| slot.member.as_deref_mut());
-        if let Some(member) = member {
+        if let Some(MemberSlot { member: Some(member), .. }) = self.slots.get_mut(key) {
             self.pending_syncs += usize::from(is_sync_pending);
             self.pending_syncs -= usize::from(member.is_sync_pending);
             member.is_sync_pending = is_sync_pending;

@@ -21,7 +21,6 @@ use crate::group_record::{List, Text};
 use crate::sort::sort;
 use crate::topic::TopicName;
 
-/// A protocol that a member supports, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Protocol {
     pub(in crate::group) name: Arc<str>,

@@ -59,18 +59,15 @@ impl ClassicGroup {
         error: ClassicGroupError,
         mut respond: impl FnMut(RequestId, ClassicResponse),
     ) {
+        let is_unanswered = |it: &Awaiting| !it.is_answered;
         let mut next = self.members.first();
         while let Some(key) = next {
             next = self.members.next_key(key);
-            if let Some(join) =
-                self.members.set_awaiting_join(key, None).filter(|it| !it.is_answered)
-            {
+            if let Some(join) = self.members.set_awaiting_join(key, None).filter(is_unanswered) {
                 let id = self.members.slot(key).map(|slot| slot.id.clone());
                 respond(join.request, ClassicResponse::Join(JoinAnswer::error(error, id)));
             }
-            if let Some(sync) =
-                self.members.set_awaiting_sync(key, None).filter(|it| !it.is_answered)
-            {
+            if let Some(sync) = self.members.set_awaiting_sync(key, None).filter(is_unanswered) {
                 respond(sync.request, ClassicResponse::Sync(Err(error)));
             }
         }

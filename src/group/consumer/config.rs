@@ -13,6 +13,7 @@ use crate::group::regex::RegexRefresh;
 
 /// An assignor that members can select. Each member's `ServerAssignor` counts as one vote.
 pub(in crate::group) type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
+type ConsumerAssignor = NamedAssignor<SharedAssignor>;
 
 /// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are
 /// allowed: Kafka's `group.consumer.migration.policy`.
@@ -40,12 +41,10 @@ pub(in crate::group) struct ConsumerConfig {
     pub(in crate::group) migration: MigrationPolicy,
     pub(in crate::group) regex_refresh: RegexRefresh,
     /// The first assignor is the default.
-    pub(in crate::group) assignors: Vec<NamedAssignor<SharedAssignor>>,
+    pub(in crate::group) assignors: Vec<ConsumerAssignor>,
 }
 
-pub(in crate::group) fn named_assignors(
-    assignors: Vec<SharedAssignor>,
-) -> Vec<NamedAssignor<SharedAssignor>> {
+pub(in crate::group) fn named_assignors(assignors: Vec<SharedAssignor>) -> Vec<ConsumerAssignor> {
     assignors.into_iter().map(|it| NamedAssignor { name: it.name().into(), assignor: it }).collect()
 }
 
@@ -72,16 +71,12 @@ impl ConsumerConfig {
     /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
     /// left from an earlier config, blocks all further target assignments. Kafka also breaks ties
     /// by the iteration order of two hash tables, which may disagree forever.
-    pub(super) fn preferred_assignor(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
-        Some(&self.assignors.get(self.preferred_assignor_index(group)?)?.assignor)
-    }
-
-    pub(super) fn preferred_assignor_index(&self, group: &ConsumerGroup) -> Option<usize> {
+    pub(super) fn preferred_assignor(&self, group: &ConsumerGroup) -> Option<&ConsumerAssignor> {
         let configured = group.typed.votes.iter().filter_map(|(name, votes)| {
-            Some((self.assignors.iter().position(|known| known.name == *name)?, votes))
+            Some((self.assignors.iter().find(|known| known.name == *name)?, votes))
         });
-        let winner = configured.min_by_key(|&(_, votes)| Reverse(votes)).map(|(index, _)| index);
-        winner.or_else(|| (!self.assignors.is_empty()).then_some(0))
+        let winner = configured.min_by_key(|&(_, votes)| Reverse(votes));
+        winner.map(|(assignor, _)| assignor).or_else(|| self.assignors.first())
     }
 }
 

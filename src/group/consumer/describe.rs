@@ -128,7 +128,7 @@ impl ConsumerGroup {
             state: Consumer::state(self),
             epoch: self.epoch(),
             assignment_epoch: self.assignment_epoch(),
-            assignor: assignor.map(|assignor| assignor.name().into()).unwrap_or_default(),
+            assignor: assignor.map(|it| it.name.clone()).unwrap_or_default(),
             members: members.map(|(_, it)| ConsumerMemberDescription::new(it, image)).collect(),
         }
     }

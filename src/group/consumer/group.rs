@@ -380,10 +380,8 @@ impl Consumer {
             self.bytes += new.heap_size();
             self.resolutions.add((new.version, new.time));
         }
-        let mut previous = None;
-        self.change_regex_entry(regex, |entry| {
-            previous = mem::replace(&mut entry.resolution, resolution);
-        });
+        let mut previous = resolution;
+        self.change_regex_entry(regex, |entry| mem::swap(&mut entry.resolution, &mut previous));
         if let Some(previous) = &previous {
             self.bytes -= previous.heap_size();
             self.resolutions.remove(&(previous.version, previous.time));
@@ -433,8 +431,7 @@ impl ConsumerGroup {
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
     pub(in crate::group) fn supports_classic_protocol(&self, protocol: &str) -> bool {
-        let members = self.classic_members();
-        members == 0 || self.typed.protocols.is_supported_by(protocol, members)
+        self.typed.protocols.is_supported_by(protocol, self.classic_members())
     }
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
@@ -492,13 +489,6 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member subscribes to any topic, existing or not.
-    pub(super) fn has_any_topic(&self, member: &MemberMetadata) -> bool {
-        !member.topics.is_empty()
-            || self.regex_topics(member).is_some_and(|topics| !topics.is_empty())
-    }
-
-    /// Whether all subscribed regexes are resolved.
     pub(in crate::group) fn regexes_resolved(&self) -> bool {
         self.typed.subscribed_regexes == 0
             || self.regex_state().resolved >= self.typed.subscribed_regexes

@@ -130,9 +130,10 @@ impl ConsumerGroupMut<'_> {
             let regex_change = (before.regex != metadata.regex)
                 .then(|| [before, &metadata].map(|it| it.regex().map(Box::<str>::from)));
             has_new_subscription = has_new_topics || regex_change.is_some();
-            let assignor = self.context.config.preferred_assignor_index(self.group);
+            let config = self.context.config;
+            let assignor = config.preferred_assignor(self.group);
             self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
-            if assignor != self.context.config.preferred_assignor_index(self.group) {
+            if assignor != config.preferred_assignor(self.group) {
                 bump_reason = Some("assignor changed");
             }
             let mut has_new_matches = false;
@@ -213,7 +214,8 @@ impl ConsumerGroupMut<'_> {
             epoch: group.assignment_epoch(),
             partitions: member.target(),
             has_new_subscription,
-            is_subscribed: group.has_any_topic(member.metadata()),
+            is_subscribed: !member.metadata().topics.is_empty()
+                || group.regex_topics(member.metadata()).is_some_and(|it| !it.is_empty()),
             owned,
         };
         let subscribes_to = |topic| {
@@ -314,8 +316,8 @@ impl ConsumerGroupMut<'_> {
             self.backoff.rebalance_failed(self.now, false);
             return Ok(());
         }
-        let assignment = input.assign(&**assignor).map_err(|error| {
-            warn!(group = self.id, assignor = assignor.name(), %error, "a consumer group cannot be assigned");
+        let assignment = input.assign(&*assignor.assignor).map_err(|error| {
+            warn!(group = self.id, assignor = &*assignor.name, %error, "a consumer group cannot be assigned");
             ConsumerGroupError::Failed
         })?;
         let changed: Vec<(Box<str>, Target)> = { group.members() }

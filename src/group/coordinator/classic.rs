@@ -53,9 +53,6 @@ impl ClassicRuntime for GroupRuntime {
     }
 }
 
-/// `GroupTable::get_mut` or `GroupTable::get_mut_for_timers`.
-type GroupGetter = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
-
 impl GroupCoordinator {
     /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
     /// response is sent when all members have joined, or the join phase times out.
@@ -269,7 +266,7 @@ impl GroupCoordinator {
     /// With a `GroupIdentity::serial`, borrows only that group, even if its creation rolled back.
     fn classic_with(
         &mut self,
-        get_mut: GroupGetter,
+        get_mut: fn(&mut GroupTable, GroupKey) -> Option<&mut Group>,
         key: GroupKey,
         serial: Option<u64>,
         env: &GroupEnv<'_>,

@@ -95,7 +95,11 @@ impl GroupCoordinator {
                 self.replay_unsupported(id, UnsupportedType::Streams, *is_present);
             }
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
-                self.load_state.on_consumer_record(id, value.is_none());
+                let state = &mut self.load_state;
+                state.downgraded.remove(id);
+                if value.is_none() {
+                    state.last_deleted_group = Some((id.into(), state.offset.wrapping_add(1)));
+                }
             }
             _ => {}
         }
@@ -245,13 +249,6 @@ pub(super) struct LoadState {
 }
 
 impl LoadState {
-    fn on_consumer_record(&mut self, id: &str, is_tombstone: bool) {
-        self.downgraded.remove(id);
-        if is_tombstone {
-            self.last_deleted_group = Some((id.into(), self.offset.wrapping_add(1)));
-        }
-    }
-
     /// Detects a downgrade: one write, in which the classic group's record directly follows the
     /// consumer group's last tombstone. A gap in the log offsets means that compaction has removed
     /// the downgrade's record, and that this record is from a later generation.

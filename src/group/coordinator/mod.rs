@@ -275,18 +275,9 @@ impl GroupCoordinator {
     fn timer_fired(&mut self, timer: TimerKey, env: &mut GroupEnv<'_>) {
         match (self.groups.kind(timer.group()), timer) {
             (Some(Kind::Classic(_)), _) => self.classic_timed_out(timer, env),
-            (
-                Some(Kind::Consumer(_) | Kind::Streams(_)),
-                TimerKey::Member(key, member, timeout),
-            ) => {
-                self.member_timed_out(key, member, timeout, env);
-            }
-            (Some(Kind::Streams(_)), TimerKey::Group(group)) => {
-                self.initial_delay_expired(group, env);
-            }
-            (Some(Kind::Consumer(_) | Kind::Unsupported(_)) | None, _) => {
-                debug_assert!(false, "{timer:?} has no owner");
-            }
+            (_, TimerKey::Member(group, key, it)) => self.member_timed_out(group, key, it, env),
+            (Some(Kind::Streams(_)), TimerKey::Group(key)) => self.initial_delay_expired(key, env),
+            (_, TimerKey::Group(_)) => debug_assert!(false, "{timer:?} has no owner"),
         }
     }
 

@@ -175,7 +175,6 @@ impl GroupCoordinator {
         self.modern(self.groups.key(group_id)?, env)
     }
 
-    /// Creates an empty group of this type.
     pub(super) fn new_modern<K: SupportedType>(&self) -> Kind {
         K::to_kind(ModernGroup::new(self.config.offsets.hash_seed))
     }

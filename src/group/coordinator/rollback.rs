@@ -33,7 +33,6 @@ pub(super) enum Undo {
 }
 
 impl Undo {
-    /// The key of the group that this entry changes.
     pub(super) const fn group(&self) -> GroupKey {
         match self {
             Self::Group { key, .. } => *key,
@@ -103,13 +102,10 @@ impl GroupCoordinator {
         let mut summaries = self.summarize_undo(&rollback.undo);
         for dropped in self.roll_back_all(rollback.undo).into_iter().rev() {
             let Some((key, group)) = self.groups.find_mut(&dropped.group) else { continue };
+            let timers = &mut self.runtime.timers;
             match &mut group.kind {
-                Kind::Consumer(group) => {
-                    group.inherit_timers(key, &dropped, &mut self.runtime.timers);
-                }
-                Kind::Streams(group) => {
-                    group.inherit_timers(key, &dropped, &mut self.runtime.timers);
-                }
+                Kind::Consumer(group) => group.inherit_timers(key, &dropped, timers),
+                Kind::Streams(group) => group.inherit_timers(key, &dropped, timers),
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
         }
@@ -209,15 +205,12 @@ impl GroupCoordinator {
                 Undo::Streams(undo) => dropped.extend(self.roll_back_record(undo)),
             }
         }
+        let (subscriptions, kept) = (&mut self.subscriptions, HashRetention::Kept);
         for key in groups {
             let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { continue };
             match kind {
-                Kind::Consumer(group) => {
-                    group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Kept);
-                }
-                Kind::Streams(group) => {
-                    group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Kept);
-                }
+                Kind::Consumer(group) => group.typed.sync_subscription(id, subscriptions, kept),
+                Kind::Streams(group) => group.typed.sync_subscription(id, subscriptions, kept),
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
         }

@@ -30,7 +30,6 @@ impl Named for Group {
     }
 }
 
-/// The group type, with the state of that type.
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
     Classic(ClassicGroup),
@@ -229,7 +228,6 @@ impl GroupTable {
     }
 }
 
-/// A group type that this coordinator does not serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UnsupportedType {
     Share,

@@ -17,7 +17,7 @@ use crate::group::consumer::{
     MigrationPolicy,
 };
 use crate::group::member_id::generate_member_id;
-use crate::group::modern::{ClassicTimeouts, MemberState, ModernError, Requester};
+use crate::group::modern::{ClassicTimeouts, MemberState, MetadataRecord, ModernError, Requester};
 use crate::group::protocol::{CONSUMER, Subscription};
 use crate::group::runtime::{GroupIdentity, MemberKey, TimeoutKind};
 use crate::random::Random;
@@ -53,7 +53,9 @@ impl ConsumerGroupMut<'_> {
         let by_id = group.find(join.member_id);
         let by_instance = join.instance_id.and_then(|id| group.find_instance(id));
         let max = self.context.config.modern.max_size;
-        group.check_size(by_id, by_instance, max).map_err(|_| ClassicGroupError::Full { max })?;
+        if by_id.or(by_instance).is_none() && group.len() >= max {
+            return Err(ClassicGroupError::Full { max });
+        }
         let is_compatible = join.protocol_type == CONSUMER
             && join.protocols.iter().any(|protocol| group.supports_classic_protocol(protocol.name));
         if !is_compatible {
@@ -93,7 +95,10 @@ impl ConsumerGroupMut<'_> {
             _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
         };
         let generation = self.group.epoch();
-        let downgrades = matches!(requester, Requester::Replaces(it) if self.rejoin_downgrades(it));
+        let is_modern = |key| self.group.member(key).is_some_and(|it| !it.metadata().is_classic());
+        let downgrades = matches!(requester, Requester::Replaces(it) if is_modern(it))
+            && self.group.classic_members() + 1 == self.group.len()
+            && self.may_downgrade(self.group.len());
         let updated = |before: Option<&MemberMetadata>| {
             Some(classic_metadata(before, join, &subscription)).filter(|new| before != Some(new))
         };
@@ -136,13 +141,6 @@ impl ConsumerGroupMut<'_> {
             response: ClassicResponse::Join(response),
         };
         Ok(JoinOutcome::Respond(event.into()))
-    }
-
-    /// Whether the group is downgraded if this static member rejoins with the classic protocol.
-    fn rejoin_downgrades(&self, key: MemberKey) -> bool {
-        self.group.member(key).is_some_and(|member| member.metadata().classic.is_none())
-            && self.group.classic_members() + 1 == self.group.len()
-            && self.may_downgrade(self.group.len())
     }
 
     /// `SyncGroup`: returns the member's assigned partitions. Ignores the request's assignments.

@@ -238,9 +238,6 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// The next group epoch. It exceeds the assignment epoch even if the record of the current
     /// group epoch was corrupt.
-    ///
-    /// # Errors
-    /// `EpochOverflow`.
     pub(in crate::group) fn next_epoch(&self) -> Result<i32, ModernError> {
         self.epoch().max(self.assignment_epoch).checked_add(1).ok_or(ModernError::EpochOverflow)
     }
@@ -304,16 +301,14 @@ impl<K: GroupType> ModernGroup<K> {
         let members = || self.members().map(|(_, member)| member);
         let epoch = self.assignment_epoch;
         let reconciled = || members().filter(|it| it.counts().stable_epoch == Some(epoch)).count();
-        let is_owner = |(id, &key): (&str, _)| {
-            self.member(key).is_some_and(|it| it.metadata.instance_id() == Some(id))
-        };
+        let instance_of = |key| self.member(key)?.metadata.instance_id();
         self.len() > DEBUG_CHECK_MAX_LEN
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
                 && members().filter(|it| it.has_left_temporarily()).count()
                     == self.temporarily_left_count
                 && reconciled() == self.stable_by_epoch.count(&epoch) as usize
-                && self.instances.iter().all(|(id, key)| is_owner((id, key)))
+                && self.instances.iter().all(|(id, &key)| instance_of(key) == Some(id))
                 && K::is_consistent(self)
     }
 
@@ -439,10 +434,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Updates the counts and `sorted_keys` for a member that has changed.
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
-        let Some(member) = self.members.get(key) else {
-            return debug_assert!(false, "the member has just changed");
-        };
-        let after = member.counts();
+        let Some(after) = self.member(key).map(Member::counts) else { return };
         if let Some(epoch) = after.stable_epoch {
             self.stable_by_epoch.add(epoch);
         }
@@ -455,7 +447,8 @@ impl<K: GroupType> ModernGroup<K> {
             return;
         }
         let id_of = |key: MemberKey| self.members.get(key).map_or("", Member::id);
-        let index = self.sorted_keys.partition_point(|&other| id_of(other) < member.id());
+        let id = id_of(key);
+        let index = self.sorted_keys.partition_point(|&other| id_of(other) < id);
         if after.is_member {
             self.sorted_keys.insert(index, key);
         } else if index < self.sorted_keys.len() {

@@ -150,9 +150,6 @@ pub(in crate::group) struct Backoff {
 
 impl Backoff {
     /// Checks that the group may compute a target assignment or migrate.
-    ///
-    /// # Errors
-    /// `BackingOff`.
     pub(in crate::group) fn may_rebalance(&self, now: Monotonic) -> Result<(), ModernError> {
         let backoff = self.rebalance.filter(|&(until, _)| now < until);
         backoff.map_or(Ok(()), |(_, is_oversized)| Err(ModernError::BackingOff { is_oversized }))

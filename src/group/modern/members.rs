@@ -105,9 +105,6 @@ impl<K: GroupType> ModernGroup<K> {
     /// Deviation: a static member may rejoin under its own member id. Kafka responds with the fatal
     /// `UNRELEASED_INSTANCE_ID`, both to a retried join and to the rejoin after
     /// `FENCED_MEMBER_EPOCH`.
-    ///
-    /// # Errors
-    /// `Full`, `UnknownMember`, `FencedInstance`, `UnreleasedInstance`.
     pub(in crate::group) fn requester(
         &self,
         member_id: &str,
@@ -117,7 +114,9 @@ impl<K: GroupType> ModernGroup<K> {
     ) -> Result<Requester, ModernError> {
         let by_id = self.find(member_id);
         let by_instance = instance_id.and_then(|instance_id| self.find_instance(instance_id));
-        self.check_size(by_id, by_instance, max_size)?;
+        if by_id.or(by_instance).is_none() && self.len() >= max_size {
+            return Err(ModernError::Full { max_size });
+        }
         let may_replace =
             |owner: &Member<K>| owner.has_left_temporarily() || owner.metadata().is_classic();
         match (instance_id, by_instance) {
@@ -133,27 +132,7 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// Checks that the request is from an existing member, or that the group is below its maximum
-    /// size.
-    ///
-    /// # Errors
-    /// `Full`.
-    pub(in crate::group) const fn check_size(
-        &self,
-        by_id: Option<MemberKey>,
-        by_instance: Option<MemberKey>,
-        max_size: usize,
-    ) -> Result<(), ModernError> {
-        if by_id.is_none() && by_instance.is_none() && self.len() >= max_size {
-            return Err(ModernError::Full { max_size });
-        }
-        Ok(())
-    }
-
     /// The member with this id, which must own the instance id if one is given.
-    ///
-    /// # Errors
-    /// `UnknownMember`, `FencedInstance`.
     pub(in crate::group) fn validate_member(
         &self,
         member_id: &str,
@@ -173,9 +152,6 @@ impl<K: GroupType> ModernGroup<K> {
     /// Deviation: the previous epoch stays valid until the member epoch changes again. Kafka
     /// overwrites it at the next heartbeat of a member that waits for partitions, so after two lost
     /// responses the member must drop all its partitions.
-    ///
-    /// # Errors
-    /// `FencedEpoch`.
     pub(in crate::group) fn check_epoch(
         &self,
         key: MemberKey,

@@ -45,7 +45,6 @@ pub(in crate::group) struct ClassicTimeouts {
 }
 
 impl ClassicTimeouts {
-    /// The timer that the response cancels.
     pub(in crate::group) const fn cancelled_timeout(self) -> TimeoutKind {
         if self.sync_timeout_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync }
     }
@@ -327,10 +326,9 @@ impl MemberTimers {
 
     /// The kinds of timers that may be set.
     fn kinds(&self) -> impl Iterator<Item = TimeoutKind> + use<> {
-        let classic = self.classic.as_ref().map(|_| [TimeoutKind::Join, TimeoutKind::Sync]);
-        [TimeoutKind::Session, TimeoutKind::Rebalance]
-            .into_iter()
-            .chain(classic.into_iter().flatten())
+        use TimeoutKind::{Join, Rebalance, Session, Sync};
+        let classic = self.classic.as_ref().map(|_| [Join, Sync]);
+        [Session, Rebalance].into_iter().chain(classic.into_iter().flatten())
     }
 
     fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
