@@ -186,6 +186,9 @@ impl BrokerLifecycle {
             BrokerState::Recovery if !response.is_fenced => {
                 self.transition_to(BrokerState::Running);
             }
+            BrokerState::Running if response.is_fenced => {
+                info!(broker = self.config.registration.broker_id, "the broker is fenced");
+            }
             BrokerState::PendingControlledShutdown if response.should_shut_down => self.close(),
             BrokerState::PendingControlledShutdown if !self.has_shutdown_response => {
                 self.has_shutdown_response = true;

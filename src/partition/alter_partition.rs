@@ -205,6 +205,8 @@ impl Partition {
             leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
         let is_replica = |id: &i32| *id == cx.broker_id || leader.follower_index(*id).is_some();
         if !(is_current && isr.contains(&cx.broker_id) && isr.iter().all(is_replica)) {
+            let (topic, partition) = (&self.topic, self.id.partition);
+            tracing::info!(%topic, partition, leader_epoch, partition_epoch, ?isr, "ISR ignored");
             cx.stats.failed_isr_updates += 1;
             return;
         }

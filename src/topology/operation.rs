@@ -516,6 +516,10 @@ impl TopologyManager {
         match kind {
             OperationKind::Push(push) => {
                 let outcome = ending.of_set();
+                if outcome != SetOutcome::Stored {
+                    let group = &*push.group_id;
+                    tracing::warn!(group, ?outcome, "topology description not stored");
+                }
                 self.counters.record_set(&outcome);
                 if is_shard_unloaded {
                     self.respond_to_unloaded_push(id, outcome);

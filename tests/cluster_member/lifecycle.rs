@@ -114,7 +114,7 @@ fn a_rejected_and_a_successful_broker_registration_are_logged() {
 }
 
 #[test]
-fn unfencing_and_controlled_shutdown_are_logged_as_broker_state_changes() {
+fn unfencing_fencing_and_controlled_shutdown_are_logged() {
     let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
     lifecycle.handle_registration_response(RequestId(0), Ok(5), START);
     let respond = |lifecycle: &mut BrokerLifecycle, id, is_fenced, should_shut_down| {
@@ -126,8 +126,10 @@ fn unfencing_and_controlled_shutdown_are_logged_as_broker_state_changes() {
     assert_eq!(respond(&mut lifecycle, 1, true, false), entered("Recovery"));
     lifecycle.ready(START);
     assert_eq!(respond(&mut lifecycle, 2, false, false), entered("Running"));
+    lifecycle.handle_timeout(lifecycle.next_deadline().unwrap());
+    assert_eq!(respond(&mut lifecycle, 3, true, false), ["INFO the broker is fenced broker=1"]);
     assert_eq!(events(|| lifecycle.shut_down(START)), entered("PendingControlledShutdown"));
-    assert_eq!(respond(&mut lifecycle, 3, true, true), entered("ShuttingDown"));
+    assert_eq!(respond(&mut lifecycle, 4, true, true), entered("ShuttingDown"));
 }
 
 #[test]

@@ -40,6 +40,17 @@ fn an_isr_expansion_and_a_rejected_isr_shrink_are_logged() {
 }
 
 #[test]
+fn an_isr_with_an_outdated_partition_epoch_is_logged() {
+    let mut host = Host::new(1);
+    host.apply_registration(1, (0, 5), &[1]);
+    host.fetch(2, 0);
+    assert_eq!(
+        events(|| host.respond_to_alter_partition(Ok(4))).last().unwrap(),
+        "INFO ISR ignored topic=orders partition=0 leader_epoch=0 partition_epoch=4 isr=[1, 2]"
+    );
+}
+
+#[test]
 fn a_follower_logs_a_truncation_but_not_an_append() {
     let mut host = Host::new(1);
     host.apply_registration(2, (1, 0), &[1, 2]);

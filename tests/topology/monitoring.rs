@@ -36,7 +36,13 @@ fn a_plugin_call_that_times_out_is_logged() {
     let token = drain(&mut manager, &mut group, at_ms(0)).set_calls[0].token().number();
     let logged =
         crate::events::events(|| manager.handle_timeout(&group, &mut ZeroRandom, at_ms(10_000)));
-    assert_eq!(logged, [format!("DEBUG topology description plugin call timed out token={token}")]);
+    let timeout = format!("DEBUG topology description plugin call timed out token={token}");
+    let failure = format!(
+        "WARN topology description not stored group={:?} \
+         outcome=Transient(Some(\"Topology description plugin did not answer.\"))",
+        PUSH_REQUEST.group_id
+    );
+    assert_eq!(logged, [timeout, failure]);
 }
 
 #[test]
