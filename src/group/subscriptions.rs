@@ -98,6 +98,29 @@ impl Topic {
         Self { name: name.into(), groups: BTreeSet::new(), lookup: TopicLookup::NotCached }
     }
 
+    /// Looks the topic up, and caches the result unless `image` is older than the last update's
+    /// image.
+    fn look_up(
+        &mut self,
+        image: &(impl MetadataImage + ?Sized),
+        offset: i64,
+        hasher: &mut TopicHasher,
+        hash_count: &mut u64,
+    ) -> TopicLookup {
+        let lookup = image.topic_by_name(&self.name).map_or(TopicLookup::Missing, |topic| {
+            *hash_count += 1;
+            // The hasher's cached racks are from the last update's image.
+            let mut fresh_hasher = TopicHasher::new();
+            let hasher = if image.offset() == offset { hasher } else { &mut fresh_hasher };
+            let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
+            TopicLookup::Exists { hash, brokers }
+        });
+        if image.offset() >= offset {
+            self.lookup = lookup;
+        }
+        lookup
+    }
+
     const fn hash(&self) -> Option<TopicHash> {
         match self.lookup {
             TopicLookup::Exists { hash, .. } => Some(hash),
@@ -183,21 +206,11 @@ impl Subscriptions {
         let mut is_cacheable = true;
         for &topic in &group.topics {
             let Some(topic) = topics.existing_mut(topic) else { continue };
-            let mut lookup = topic.lookup;
-            if lookup == TopicLookup::NotCached {
-                lookup = image.topic_by_name(&topic.name).map_or(TopicLookup::Missing, |topic| {
-                    *hash_count += 1;
-                    // The hasher's cached racks are from the last update's image.
-                    let fresh = &mut TopicHasher::new();
-                    let hasher = if image.offset() == *offset { &mut *hasher } else { fresh };
-                    let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
-                    TopicLookup::Exists { hash, brokers }
-                });
-                is_cacheable = image.offset() >= *offset;
-                if is_cacheable {
-                    topic.lookup = lookup;
-                }
-            }
+            let lookup = match topic.lookup {
+                TopicLookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
+                lookup => lookup,
+            };
+            is_cacheable &= topic.lookup != TopicLookup::NotCached;
             if let TopicLookup::Exists { hash, .. } = lookup {
                 hash_input.extend_from_slice(&hash.as_i64().to_le_bytes());
             }

@@ -53,7 +53,7 @@ impl ConsumerGroupMut<'_> {
         let by_id = group.find(join.member_id);
         let by_instance = join.instance_id.and_then(|id| group.find_instance(id));
         let max = self.context.config.modern.max_size;
-        if by_id.or(by_instance).is_none() && group.len() >= max {
+        if group.is_full_for(by_id.or(by_instance), max) {
             return Err(ClassicGroupError::Full { max });
         }
         let is_compatible = join.protocol_type == CONSUMER

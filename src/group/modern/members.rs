@@ -114,7 +114,7 @@ impl<K: GroupType> ModernGroup<K> {
     ) -> Result<Requester, ModernError> {
         let by_id = self.find(member_id);
         let by_instance = instance_id.and_then(|instance_id| self.find_instance(instance_id));
-        if by_id.or(by_instance).is_none() && self.len() >= max_size {
+        if self.is_full_for(by_id.or(by_instance), max_size) {
             return Err(ModernError::Full { max_size });
         }
         let may_replace =
@@ -130,6 +130,15 @@ impl<K: GroupType> ModernGroup<K> {
             (_, Some(_)) if joins => Err(ModernError::UnreleasedInstance),
             (_, Some(_)) => Err(ModernError::FencedInstance),
         }
+    }
+
+    /// Whether `max_size` rejects a request. It never rejects that of an existing `member`.
+    pub(in crate::group) const fn is_full_for(
+        &self,
+        member: Option<MemberKey>,
+        max_size: usize,
+    ) -> bool {
+        member.is_none() && self.len() >= max_size
     }
 
     /// The member with this id, which must own the instance id if one is given.

@@ -243,7 +243,7 @@ fn stored_group<'a>(
 /// no member could join the group.
 #[test]
 fn an_inconsistent_record_loads_as_a_usable_group() {
-    let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
+    let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i")), ("d", Some("i"))]
         .map(|(id, instance_id)| stored_member(id, instance_id, -1));
     let value = stored_group("nobody", &members);
     let other = GroupMetadataValue { protocol: None, ..value };
