@@ -4,7 +4,7 @@
 //! The logs are an array of offsets and sizes, so that only the crate's code is measured.
 
 use crate::baseline::{Baseline, ChangedOnlyBaseline, EvictionBaseline, LruBaseline};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -62,7 +62,7 @@ fn idle_with_change_tracking(criterion: &mut Criterion, partitions: usize) {
     let mut baseline = ChangedOnlyBaseline::new(partitions);
     let name = format!("cache/idle with change tracking/{partitions}");
     let logs = vec![Log::default(); partitions];
-    paired(criterion, &name, || baseline.fetch(&[], &logs), || host.fetch());
+    compare_to_baseline(criterion, &name, || baseline.fetch(&[], &logs), || host.fetch());
 }
 
 /// `percent` of the partitions return records in each fetch, and only those partitions are read.
@@ -79,7 +79,7 @@ fn read_changed_partitions(criterion: &mut Criterion, partitions: usize, percent
     let mut baseline_watermark = 0;
     let mut watermark = 0;
     let baseline_slots = slots.clone();
-    paired(
+    compare_to_baseline(
         criterion,
         &name,
         || {
@@ -124,7 +124,7 @@ fn read_all_partitions(
         ReadKey::ByKey => " by key",
     };
     let name = format!("cache/visited{by_key} {percent}%/{partitions}");
-    paired(
+    compare_to_baseline(
         criterion,
         &name,
         || {
@@ -160,7 +160,7 @@ fn create_session(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
     let name = format!("cache/created/{partitions}");
-    paired(criterion, &name, || baseline.rebuild(), || host.recreate_session());
+    compare_to_baseline(criterion, &name, || baseline.rebuild(), || host.recreate_session());
 }
 
 /// One partition is marked as changed.
@@ -170,7 +170,7 @@ fn mark_partition_changed(criterion: &mut Criterion, partitions: usize) {
     let mut baseline = Baseline::new(partitions);
     let mut baseline_random = Pcg64Mcg::new(1);
     let name = format!("cache/partition marked as changed/{partitions}");
-    paired(
+    compare_to_baseline(
         criterion,
         &name,
         || baseline.mark_changed(baseline_random.next_u32() as usize % partitions),
@@ -186,7 +186,7 @@ fn create_session_with_eviction(criterion: &mut Criterion, sessions: usize) {
     // The first eviction from a full cache sorts all of its sessions, once.
     host.replace_lru();
     let name = format!("cache/created with eviction/{sessions}");
-    paired(criterion, &name, || baseline.replace_lru(), || host.replace_lru());
+    compare_to_baseline(criterion, &name, || baseline.replace_lru(), || host.replace_lru());
 }
 
 /// `begin` accepts an incremental fetch for one of many sessions.
@@ -195,7 +195,7 @@ fn begin_incremental_fetch(criterion: &mut Criterion, sessions: usize) {
     let mut baseline = LruBaseline::new(sessions);
     let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
     let name = format!("cache/incremental fetch accepted/{sessions}");
-    paired(
+    compare_to_baseline(
         criterion,
         &name,
         || {

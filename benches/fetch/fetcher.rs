@@ -8,7 +8,7 @@
 //! Baseline: for each partition, looks it up in a hash table, compares the fetch parameters, and
 //! stores the number of the current round.
 
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -30,7 +30,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let mut baseline = Baseline::new(&list);
             let mut session = session(&requested_partitions(partitions));
             build(&mut session, &list);
-            paired(criterion, &name, || baseline.run(&list), || build(&mut session, &list));
+            compare_to_baseline(criterion, &name, || baseline.run(&list), || build(&mut session, &list));
         }
         for percent in [10, 100] {
             let name = format!("fetcher/changing/{partitions}/{percent}%");
@@ -46,7 +46,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 advance_fetch_offsets(&mut list, percent);
                 build(&mut session, &list);
             };
-            paired(criterion, &name, baseline, case);
+            compare_to_baseline(criterion, &name, baseline, case);
         }
     }
 }

@@ -11,7 +11,7 @@ use kafka_coordination::group::assignor::{
 };
 use std::hint::black_box;
 
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for members in [100, 10_000] {
@@ -75,7 +75,7 @@ fn assign(criterion: &mut Criterion, name: &str, members: usize, subscriptions: 
         _ = black_box(baseline_assign(&specs, black_box(&members_with_partitions), subscriptions));
     };
     let case = || _ = black_box(assign(black_box(&members_with_partitions)));
-    paired(criterion, name, baseline, case);
+    compare_to_baseline(criterion, name, baseline, case);
 }
 
 /// Returns the concatenated assignments of all members, and the end index of each assignment.

@@ -12,7 +12,7 @@ use kafka_coordination::metadata::ImageDelta;
 use std::hint::black_box;
 
 use crate::cluster::{add_topics, cluster, replicas, topic_id, topic_name};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 
 const BROKERS: i32 = 300;
 const CHANGED: u32 = 10;
@@ -54,7 +54,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         let refreshed = subscriptions.on_image_changes(black_box(&changes), &next_image);
         black_box(refreshed.map(str::len).sum::<usize>());
     };
-    paired(criterion, &format!("metadata update/10 topics changed/{topics}"), baseline, case);
+    compare_to_baseline(criterion, &format!("metadata update/10 topics changed/{topics}"), baseline, case);
 
     // The broker whose rack changes has no replica of any topic.
     cache_hashes(&mut subscriptions);
@@ -68,7 +68,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         let refreshed = subscriptions.on_metadata_update([], black_box(&[1_000]), &image);
         assert_eq!(black_box(refreshed.len()), 0);
     };
-    paired(
+    compare_to_baseline(
         criterion,
         &format!("metadata update/rack of a broker without replicas/{topics}"),
         baseline,

@@ -17,7 +17,7 @@ use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 use std::hint::black_box;
 
 use crate::classic_baseline::Baseline;
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 
 /// The size of a rebalancing group, and the number of such groups.
 const LARGE_GROUP_SIZE: usize = 100;
@@ -223,7 +223,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             *index
         };
         let (mut baseline_cursor, mut case_cursor) = (0, 0);
-        paired(
+        compare_to_baseline(
             criterion,
             &heartbeat_name,
             || {
@@ -245,7 +245,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let (mut baseline_cursor, mut case_cursor) =
             (large_groups.iter().cycle(), large_groups.iter().cycle());
         let protocols = PROTOCOLS.map(|name| (name, &SUBSCRIPTION));
-        paired(
+        compare_to_baseline(
             criterion,
             &rebalance_name,
             || {

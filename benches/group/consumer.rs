@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
 use crate::offsets::{MULTI_PARTITION_GROUPS, OffsetsByTopic, PendingCommits, offsets_to_commit};
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 use crate::table::Table;
 
 /// The client id and host of all clients.
@@ -163,7 +163,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let groups = groups.map(|((group, member), &epoch)| (group, vec![(member, epoch)]));
         let mut baseline = Baseline::new(groups, CLIENT_ID_AND_HOST);
         let (mut baseline_cursor, mut coordinator_cursor) = (0, 0);
-        paired(
+        compare_to_baseline(
             criterion,
             &name,
             || {
@@ -191,7 +191,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             };
             (0..active_groups).for_each(|group| baseline.commit(&request(group)));
             (0..active_groups).for_each(|group| commit(&mut host, &request(group)));
-            paired(
+            compare_to_baseline(
                 criterion,
                 &name,
                 || baseline.commit(&request(next_index(&mut baseline_cursor, active_groups))),

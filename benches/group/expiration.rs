@@ -12,7 +12,7 @@ use std::hint::black_box;
 
 use crate::classic::{Host, group_id};
 use crate::offsets::offsets_to_commit;
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 
 const OFFSETS_PER_GROUP: usize = 20;
 
@@ -41,7 +41,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!deadlines.first().is_some_and(is_due), "nothing is due");
             next_check = black_box(next_check + INTERVAL_MS);
         };
-        paired(criterion, &name, baseline, || host.advance(INTERVAL_MS));
+        compare_to_baseline(criterion, &name, baseline, || host.advance(INTERVAL_MS));
         assert_eq!(host.time_to_next_deadline(), Some(INTERVAL_MS), "the expiration has run");
     }
 }

@@ -13,7 +13,7 @@ use std::hint::black_box;
 use twox_hash::XxHash3_64;
 
 use crate::cluster::{add_topics, cluster, topic_name};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 
 /// Benchmarks four topic counts.
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -26,7 +26,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let bytes: Vec<u8> = (0..u64::from(topics)).flat_map(u64::to_le_bytes).collect();
         let baseline = || _ = black_box(XxHash3_64::oneshot(black_box(&bytes)));
         let case = || _ = black_box(subscriptions.metadata_hash(black_box("group"), &image));
-        paired(criterion, &format!("group/hash/{topics}"), baseline, case);
+        compare_to_baseline(criterion, &format!("group/hash/{topics}"), baseline, case);
 
         let changed = topic_name(topics / 2);
         let baseline = || _ = black_box(XxHash3_64::oneshot(black_box(&bytes)));
@@ -35,7 +35,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert_eq!(refreshed, 1);
             black_box(subscriptions.metadata_hash(black_box("group"), &image));
         };
-        paired(criterion, &format!("group/one topic changed/{topics}"), baseline, case);
+        compare_to_baseline(criterion, &format!("group/one topic changed/{topics}"), baseline, case);
 
         let names: Vec<String> = (0..topics).map(topic_name).collect();
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
@@ -45,7 +45,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             black_box(indexes.sum::<u32>());
         };
         let case = || subscriptions.subscribe(black_box("group"), &names);
-        paired(criterion, &format!("group/subscribed again/{topics}"), baseline, case);
+        compare_to_baseline(criterion, &format!("group/subscribed again/{topics}"), baseline, case);
     }
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let now = Monotonic::from_millis(5);
@@ -53,5 +53,5 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     group.commit(update.expect("an epoch")).expect("the same epoch");
     let baseline = || _ = black_box(black_box(5) >= black_box(1_000));
     let case = || _ = black_box(black_box(&group).has_expired(black_box(now)));
-    paired(criterion, "group/heartbeat", baseline, case);
+    compare_to_baseline(criterion, "group/heartbeat", baseline, case);
 }

@@ -16,7 +16,7 @@ use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId};
 use std::collections::VecDeque;
 use std::hint::black_box;
 
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 
 const TOPIC: &str = "orders";
 const NOW: Monotonic = Monotonic::from_millis(0);
@@ -63,7 +63,7 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         }
         let baseline = || baseline.commit(next(&mut baseline_cursor), black_box(partition_offsets));
         let case = || host.commit(next(&mut case_cursor), black_box(partition_offsets));
-        paired(criterion, &format!("offsets/commit of {count}/{groups}"), baseline, case);
+        compare_to_baseline(criterion, &format!("offsets/commit of {count}/{groups}"), baseline, case);
     }
 
     let requested: Vec<_> = (0..10)
@@ -81,7 +81,7 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         host.offsets.fetch(RequestId(1), black_box(&fetch), None, NOW, TIME);
         black_box(host.offsets.poll_effect());
     };
-    paired(criterion, &format!("offsets/fetch of 10/{groups}"), baseline, case);
+    compare_to_baseline(criterion, &format!("offsets/fetch of 10/{groups}"), baseline, case);
 }
 
 pub(crate) fn offsets_to_commit(count: i32) -> Vec<OffsetToCommit<'static>> {

@@ -6,7 +6,7 @@ use criterion::Criterion;
 use std::hint::black_box;
 
 use crate::consumer::{Baseline, next_index};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use crate::streams_host::{GROUP, Host, minimal_heartbeat};
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -19,7 +19,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let client = (requests[0].client_id, requests[0].client_host);
         let mut baseline = Baseline::new([(GROUP.into(), epochs.collect())].into_iter(), client);
         let (mut baseline_cursor, mut case_cursor) = (0, 0);
-        paired(
+        compare_to_baseline(
             criterion,
             &format!("streams/heartbeat/{members}"),
             || {

@@ -9,7 +9,7 @@ use kafka_coordination::group::streams::assignor::{
 };
 use std::hint::black_box;
 
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [10, 500] {
@@ -34,7 +34,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         {
             let baseline = || _ = black_box(round_robin(black_box(&group)));
             let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
-            paired(criterion, &format!("sticky/{case_name}/{size}"), baseline, case);
+            compare_to_baseline(criterion, &format!("sticky/{case_name}/{size}"), baseline, case);
         }
     }
 }

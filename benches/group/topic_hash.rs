@@ -10,7 +10,7 @@ use std::hint::black_box;
 use twox_hash::XxHash3_64;
 
 use crate::cluster::{RACKS, add_topics, cluster, replicas, topic_id, topic_name};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 
 /// Benchmarks three partition counts, on few and on many brokers.
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -36,16 +36,16 @@ fn topic_hash_only(criterion: &mut Criterion, partitions: i32, brokers: i32) {
 
     let case_name = format!("topic/cold rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(&image, black_box(topic)));
-    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
 
     let mut hasher = hasher.with_image(&image);
     let case_name = format!("topic/warm rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
 
     let case_name = format!("topic/against XXH3 alone/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    paired(criterion, &case_name, || _ = black_box(hash(black_box(&bytes))), case);
+    compare_to_baseline(criterion, &case_name, || _ = black_box(hash(black_box(&bytes))), case);
 }
 
 /// The total cost of a topic change: the topic hash and the group's metadata hash, computed from a
@@ -62,7 +62,7 @@ fn hash_after_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
         black_box((refreshed, subscriptions.metadata_hash("group", &image)));
     };
     let case_name = format!("topic/after a change/{brokers} brokers/{partitions}");
-    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
     assert_eq!(image.topic_by_name(&name).map(TopicView::partition_count), Some(partitions));
 }
 

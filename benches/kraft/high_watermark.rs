@@ -4,7 +4,7 @@
 //! Baseline: stores the offset, insertion-sorts a copy of all offsets, and compares the median with
 //! the high watermark.
 
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::voter_changes::{Election, Leader};
@@ -41,7 +41,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let result = leader.fetched(black_box(keys[follower]), end_offset, NOW);
             let _ = black_box(result.expect("a follower"));
         };
-        paired(criterion, &format!("high watermark/{voters}"), baseline, case);
+        compare_to_baseline(criterion, &format!("high watermark/{voters}"), baseline, case);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Voter sets: adding a voter, and encoding and decoding a `VotersRecord`.
 
 use crate::baseline::{self, Voter};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
@@ -51,7 +51,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let baseline =
             || drop(black_box(baseline::add(black_box(&shared_voters), &new_baseline_voter)));
         let case = || drop(black_box(black_box(&set).add_voter(new_voter.clone())));
-        paired(criterion, &format!("voters/add/{size}"), baseline, case);
+        compare_to_baseline(criterion, &format!("voters/add/{size}"), baseline, case);
 
         let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
         baseline::encode(&baseline_set, &mut baseline_out);
@@ -67,12 +67,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             black_box(&set).encode(&mut out).expect("short strings");
             black_box(&out);
         };
-        paired(criterion, &format!("voters/to bytes/{size}"), baseline, case);
+        compare_to_baseline(criterion, &format!("voters/to bytes/{size}"), baseline, case);
 
         let baseline = || drop(black_box(baseline::decode(black_box(&out))));
         let case = || {
             drop(black_box(VoterSet::decode(&mut black_box(out.as_slice())).expect("as written")));
         };
-        paired(criterion, &format!("voters/from bytes/{size}"), baseline, case);
+        compare_to_baseline(criterion, &format!("voters/from bytes/{size}"), baseline, case);
     }
 }

@@ -69,7 +69,7 @@ fn main() {
         let topics = PARTITIONS / size;
         let values = records(topics as u32, size);
         let snapshot_bytes = snapshot(&values);
-        ratio::paired(
+        ratio::compare_to_baseline(
             &mut criterion,
             &format!("loader/snapshot/{size}"),
             || drop(black_box(baseline_load(&values))),
@@ -81,7 +81,7 @@ fn main() {
         let mut batches: Vec<_> = changes.chunks(1).map(|change| batch(0, 1, change)).collect();
         let (mut table, mut loader) = (baseline_load(&values), load(&snapshot_bytes));
         let (mut changes, mut indexes) = (changes.iter().cycle(), (0..batches.len()).cycle());
-        ratio::paired(
+        ratio::compare_to_baseline(
             &mut criterion,
             &format!("loader/one change/{size}"),
             || apply(&mut table, changes.next().expect("it cycles")),

@@ -58,7 +58,7 @@ fn high_watermark(criterion: &mut Criterion, size: i32) {
     let mut baseline_partitions = vec![([LOG_END_OFFSET, 0, LOG_END_OFFSET], 0); keys.len()];
     let (mut indexes, mut keys) =
         ((0..baseline_partitions.len()).cycle().zip(1..), keys.iter().cycle().zip(1..));
-    ratio::paired(
+    ratio::compare_to_baseline(
         criterion,
         &format!("leader/high watermark/{size}"),
         || {
@@ -82,14 +82,14 @@ fn idle(criterion: &mut Criterion, size: i32) {
     broker.start_followers();
     broker.serve(&[]);
     let mut last_fetch = HashMap::new();
-    ratio::paired(
+    ratio::compare_to_baseline(
         criterion,
         &format!("leader/idle fetch/{size}"),
         || _ = last_fetch.insert(black_box(2), NOW),
         || assert_eq!(broker.serve(&[]), 0),
     );
     let later = NOW.saturating_add(60_000);
-    ratio::paired(
+    ratio::compare_to_baseline(
         criterion,
         &format!("leader/lag check/{size}"),
         || _ = black_box(black_box(NOW) <= later),

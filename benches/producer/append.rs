@@ -5,7 +5,7 @@
 //! order.
 
 use crate::baseline::{BaselineStates, BatchMetadata};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
@@ -44,7 +44,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert!(!append(&mut states, producer, *sequence));
             *sequence += 1;
         };
-        paired(criterion, &name, baseline, case);
+        compare_to_baseline(criterion, &name, baseline, case);
 
         let name = format!("append/duplicate/{producers}");
         let baseline = || {
@@ -59,7 +59,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let producer = order.next();
             assert!(append(&mut states, producer, sequences[producer as usize] - 3));
         };
-        paired(criterion, &name, baseline, case);
+        compare_to_baseline(criterion, &name, baseline, case);
     }
     new_producers(criterion);
 }
@@ -84,7 +84,7 @@ fn new_producers(criterion: &mut Criterion) {
             append(&mut states, next_id, 0);
             next_id += 1;
         };
-        paired(criterion, &format!("append/new/{producers}"), baseline, case);
+        compare_to_baseline(criterion, &format!("append/new/{producers}"), baseline, case);
     }
 }
 

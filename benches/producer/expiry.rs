@@ -12,7 +12,7 @@ use kafka_coordination::producer::{ProducerConfig, ProducerStates, SnapshotEntry
 use std::hint::black_box;
 use std::time::Instant;
 
-use crate::ratio::{is_measuring, median, paired};
+use crate::ratio::{is_measuring, median, compare_to_baseline};
 
 const LAST_TIMESTAMP: i64 = 1_000_000;
 const EXPIRATION_MS: i64 = 86_400_000;
@@ -29,7 +29,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             black_box(timestamps.iter().filter(|&&timestamp| timestamp <= cutoff).count());
         };
         let case = || assert_eq!(states.expire(before_expiration), 0);
-        paired(criterion, &format!("expiry/none due/{producers}"), baseline, case);
+        compare_to_baseline(criterion, &format!("expiry/none due/{producers}"), baseline, case);
         all_expired(criterion, producers);
     }
 }

@@ -4,7 +4,7 @@
 //! baseline for loading verifies the checksum and reads the fields into new states and a new table.
 
 use crate::baseline::{BatchMetadata, State};
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -41,7 +41,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         states.encode_snapshot(&mut out);
         black_box(&out);
     };
-    paired(criterion, "snapshot/to bytes/100000", baseline, case);
+    compare_to_baseline(criterion, "snapshot/to bytes/100000", baseline, case);
 
     let baseline = || drop(black_box(baseline_load(&bytes)));
     let case = || {
@@ -49,7 +49,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         load(&mut states, &bytes);
         drop(black_box(states));
     };
-    paired(criterion, "snapshot/from bytes/100000", baseline, case);
+    compare_to_baseline(criterion, "snapshot/from bytes/100000", baseline, case);
 }
 
 fn load(states: &mut ProducerStates, bytes: &[u8]) {

@@ -23,7 +23,7 @@ pub(crate) fn criterion() -> Criterion {
 /// passes both to Criterion.
 ///
 /// Without `--bench`, as under `cargo test`, `baseline` and `case` each run once.
-pub(crate) fn paired(
+pub(crate) fn compare_to_baseline(
     criterion: &mut Criterion,
     name: &str,
     mut baseline: impl FnMut(),

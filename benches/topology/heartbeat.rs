@@ -2,7 +2,7 @@
 //! topology description, after that window, and with the description already stored.
 
 use crate::baseline::BackoffWindows;
-use crate::ratio::paired;
+use crate::ratio::compare_to_baseline;
 use criterion::Criterion;
 use kafka_coordination::topology::{
     Belief, Fencing, Groups, Heartbeat, Life, Plugin, StreamsGroup, TopologyConfig, TopologyEpoch,
@@ -78,7 +78,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        paired(criterion, &format!("topology heartbeat/in backoff/{groups}"), baseline, case);
+        compare_to_baseline(criterion, &format!("topology heartbeat/in backoff/{groups}"), baseline, case);
 
         // The clock advances by more than the longest backoff window before each heartbeat.
         let (mut baseline_now, mut now) = (0, 0);
@@ -92,7 +92,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(now);
             assert!(manager.heartbeat(&request, &LiveGroups, &mut random, now));
         };
-        paired(
+        compare_to_baseline(
             criterion,
             &format!("topology heartbeat/description requested/{groups}"),
             baseline,
@@ -109,7 +109,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        paired(
+        compare_to_baseline(
             criterion,
             &format!("topology heartbeat/description already stored/{groups}"),
             baseline,

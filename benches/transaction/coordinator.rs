@@ -2,7 +2,7 @@
 //! and coordinator loads.
 
 use crate::baseline::Baseline;
-use crate::ratio::{is_measuring, paired};
+use crate::ratio::{is_measuring, compare_to_baseline};
 use criterion::Criterion;
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, InitProducerId, MarkOutcome, ProducerIdSlot, ProducerKey,
@@ -164,7 +164,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let topic = TopicName::from("orders");
             let mut producers: Vec<ProducerKey> =
                 (0..count as i64).map(|id| ProducerKey::new(id, 0)).collect();
-            paired(
+            compare_to_baseline(
                 criterion,
                 &name("transaction"),
                 || baseline.run_transaction(&ids[next_index(&mut baseline_cursor)], &topic, NOW),
@@ -174,7 +174,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 },
             );
             let deadlines = [NOW + HOUR; 2];
-            paired(
+            compare_to_baseline(
                 criterion,
                 &name("nothing due"),
                 || {
@@ -202,7 +202,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 replay_next(&mut coordinator, &mut case_cursor);
                 baseline_cursor += 1;
             }
-            paired(
+            compare_to_baseline(
                 criterion,
                 &name("load"),
                 || {

@@ -49,7 +49,7 @@ pub enum TransactionOutput {
 
 /// The records of one batch for `__transaction_state`, as an owned value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the ids of a write stay pending until its result is reported"]
+#[must_use = "its transactional ids stay pending until its result is reported"]
 pub struct TransactionWrite {
     pub(super) id: WriteId,
     pub(super) timestamp: Timestamp,

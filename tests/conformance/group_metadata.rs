@@ -248,7 +248,7 @@ impl Replay<'_> {
     /// Stops the comparison with Kafka if this leave triggers the Kafka defect
     /// `LEAVE_AFTER_FAILED_BUMP`.
     fn detect_leave_defect(&mut self, id: &str, member: &str) -> Result<(), String> {
-        if !pins::has_diverged() && self.shard.leave_masks_rolled_back_refresh(id, member) {
+        if !pins::has_diverged() && self.shard.leave_reuses_rolled_back_epoch(id, member) {
             self.require_defect(LEAVE_AFTER_FAILED_BUMP)?;
             pins::report_divergence(LEAVE_AFTER_FAILED_BUMP);
         }

@@ -353,7 +353,7 @@ impl Shard {
 
     /// Whether a leave, which keeps a streams group's hash, would bump the group to the epoch of a
     /// refresh that was rolled back.
-    pub(crate) fn leave_masks_rolled_back_refresh(&self, id: &str, member: &str) -> bool {
+    pub(crate) fn leave_reuses_rolled_back_epoch(&self, id: &str, member: &str) -> bool {
         let group = self.groups.get(id).filter(|group| group.kind == GroupType::Streams);
         let is_member = group.is_some_and(|group| group.members.contains_key(member));
         let metadata = self.metadata.get(id).filter(|_| is_member);

@@ -24,7 +24,7 @@ pub(crate) enum StartCase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MessageCase {
     /// No response for the partition: the peer is unreachable.
-    Unavailable,
+    PeerUnreachable,
     /// No response for the partition, for another reason.
     NoPartition,
     /// A peer does not support pre-votes.

@@ -130,7 +130,7 @@ impl fmt::Display for Transition {
 }
 
 const MESSAGE_CASES: [MessageCase; 17] = [
-    MessageCase::Unavailable,
+    MessageCase::PeerUnreachable,
     MessageCase::NoPartition,
     MessageCase::PreVoteUnsupported,
     MessageCase::EndpointsFromVoterSet,
