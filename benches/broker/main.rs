@@ -27,7 +27,12 @@ fn main() {
         let (baseline, broker_layer) =
             (produce_on_state_machines(records), produce_on_broker_layer(records));
         let name = format!("produce/a batch of {records}");
-        ratio::compare_to_baseline(&mut criterion, &name, black_boxed(baseline), black_boxed(broker_layer));
+        ratio::compare_to_baseline(
+            &mut criterion,
+            &name,
+            black_boxed(baseline),
+            black_boxed(broker_layer),
+        );
     }
     let baseline = commit_on_state_machines(|write| {
         black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());

@@ -30,7 +30,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let mut baseline = Baseline::new(&list);
             let mut session = session(&requested_partitions(partitions));
             build(&mut session, &list);
-            compare_to_baseline(criterion, &name, || baseline.run(&list), || build(&mut session, &list));
+            compare_to_baseline(
+                criterion,
+                &name,
+                || baseline.run(&list),
+                || build(&mut session, &list),
+            );
         }
         for percent in [10, 100] {
             let name = format!("fetcher/changing/{partitions}/{percent}%");

@@ -11,7 +11,7 @@ use kafka_coordination::group::assignor::{
 };
 use std::hint::black_box;
 
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for members in [100, 10_000] {

@@ -54,7 +54,12 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         let refreshed = subscriptions.on_image_changes(black_box(&changes), &next_image);
         black_box(refreshed.map(str::len).sum::<usize>());
     };
-    compare_to_baseline(criterion, &format!("metadata update/10 topics changed/{topics}"), baseline, case);
+    compare_to_baseline(
+        criterion,
+        &format!("metadata update/10 topics changed/{topics}"),
+        baseline,
+        case,
+    );
 
     // The broker whose rack changes has no replica of any topic.
     cache_hashes(&mut subscriptions);

@@ -17,7 +17,7 @@ use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 use std::hint::black_box;
 
 use crate::classic_baseline::Baseline;
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 
 /// The size of a rebalancing group, and the number of such groups.
 const LARGE_GROUP_SIZE: usize = 100;

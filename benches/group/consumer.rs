@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
 use crate::offsets::{MULTI_PARTITION_GROUPS, OffsetsByTopic, PendingCommits, offsets_to_commit};
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 use crate::table::Table;
 
 /// The client id and host of all clients.

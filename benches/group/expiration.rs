@@ -12,7 +12,7 @@ use std::hint::black_box;
 
 use crate::classic::{Host, group_id};
 use crate::offsets::offsets_to_commit;
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 
 const OFFSETS_PER_GROUP: usize = 20;
 

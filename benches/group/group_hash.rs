@@ -35,7 +35,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             assert_eq!(refreshed, 1);
             black_box(subscriptions.metadata_hash(black_box("group"), &image));
         };
-        compare_to_baseline(criterion, &format!("group/one topic changed/{topics}"), baseline, case);
+        compare_to_baseline(
+            criterion,
+            &format!("group/one topic changed/{topics}"),
+            baseline,
+            case,
+        );
 
         let names: Vec<String> = (0..topics).map(topic_name).collect();
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));

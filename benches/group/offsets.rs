@@ -16,7 +16,7 @@ use kafka_coordination::{Monotonic, RequestId, Timestamp, TopicId};
 use std::collections::VecDeque;
 use std::hint::black_box;
 
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 
 const TOPIC: &str = "orders";
 const NOW: Monotonic = Monotonic::from_millis(0);
@@ -63,7 +63,12 @@ fn offsets(criterion: &mut Criterion, groups: usize) {
         }
         let baseline = || baseline.commit(next(&mut baseline_cursor), black_box(partition_offsets));
         let case = || host.commit(next(&mut case_cursor), black_box(partition_offsets));
-        compare_to_baseline(criterion, &format!("offsets/commit of {count}/{groups}"), baseline, case);
+        compare_to_baseline(
+            criterion,
+            &format!("offsets/commit of {count}/{groups}"),
+            baseline,
+            case,
+        );
     }
 
     let requested: Vec<_> = (0..10)

@@ -36,12 +36,22 @@ fn topic_hash_only(criterion: &mut Criterion, partitions: i32, brokers: i32) {
 
     let case_name = format!("topic/cold rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(&image, black_box(topic)));
-    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(
+        criterion,
+        &case_name,
+        || _ = black_box(baseline.serialize_and_hash()),
+        case,
+    );
 
     let mut hasher = hasher.with_image(&image);
     let case_name = format!("topic/warm rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(
+        criterion,
+        &case_name,
+        || _ = black_box(baseline.serialize_and_hash()),
+        case,
+    );
 
     let case_name = format!("topic/against XXH3 alone/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
@@ -62,7 +72,12 @@ fn hash_after_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
         black_box((refreshed, subscriptions.metadata_hash("group", &image)));
     };
     let case_name = format!("topic/after a change/{brokers} brokers/{partitions}");
-    compare_to_baseline(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
+    compare_to_baseline(
+        criterion,
+        &case_name,
+        || _ = black_box(baseline.serialize_and_hash()),
+        case,
+    );
     assert_eq!(image.topic_by_name(&name).map(TopicView::partition_count), Some(partitions));
 }
 

@@ -1,7 +1,7 @@
 //! Three replicas in steady state: appending and replicating, or idle.
 
 use crate::cluster::{Cluster, Disk, value};
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 use bytes::Bytes;
 use criterion::Criterion;
 use std::hint::black_box;
@@ -28,7 +28,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             cluster.append(&value);
             black_box(cluster.high_watermark());
         };
-        compare_to_baseline(criterion, &format!("replica/append and replicate/{name}"), baseline, case);
+        compare_to_baseline(
+            criterion,
+            &format!("replica/append and replicate/{name}"),
+            baseline,
+            case,
+        );
     }
     print_call_rate();
     idle(criterion);

@@ -12,7 +12,7 @@ use kafka_coordination::producer::{ProducerConfig, ProducerStates, SnapshotEntry
 use std::hint::black_box;
 use std::time::Instant;
 
-use crate::ratio::{is_measuring, median, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring, median};
 
 const LAST_TIMESTAMP: i64 = 1_000_000;
 const EXPIRATION_MS: i64 = 86_400_000;

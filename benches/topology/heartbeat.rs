@@ -54,7 +54,7 @@ const fn heartbeat(group_id: &str, stored_epochs: Belief) -> Heartbeat<'_> {
 pub(crate) fn bench(criterion: &mut Criterion) {
     for groups in [1_000, 100_000, 1_000_000] {
         // 21 characters, a typical length for an `application.id`.
-        let ids: Vec<Box<str>> =
+        let group_ids: Vec<Box<str>> =
             (0..groups).map(|id| format!("application-{id:09}").into_boxed_str()).collect();
         let plugin = Plugin::Present(Fencing::Tokens);
         let config = TopologyConfig::default().with_plugin(plugin).with_hash_seed(0x5eed);
@@ -62,7 +62,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         manager.loaded(0, Monotonic::from_millis(0)).expect("it is new");
         let mut random = Pcg32::seed_from_u64(1);
         let mut windows = BackoffWindows::new();
-        for id in &ids {
+        for id in &group_ids {
             windows.arm(id, EPOCH, 0);
             let now = Monotonic::from_millis(0);
             assert!(manager.heartbeat(&heartbeat(id, Belief::NEW), &LiveGroups, &mut random, now));
@@ -72,23 +72,28 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut order = RandomOrder::new(groups, 0x9e37_79b9_7f4a_7c15);
         let mut baseline_order = RandomOrder::new(groups, 0xd1b5_4a32_d192_ed03);
 
-        let baseline = || assert!(windows.is_active(&ids[baseline_order.next()], EPOCH, 1));
+        let baseline = || assert!(windows.is_active(&group_ids[baseline_order.next()], EPOCH, 1));
         let case = || {
-            let request = heartbeat(&ids[order.next()], Belief::NEW);
+            let request = heartbeat(&group_ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        compare_to_baseline(criterion, &format!("topology heartbeat/in backoff/{groups}"), baseline, case);
+        compare_to_baseline(
+            criterion,
+            &format!("topology heartbeat/in backoff/{groups}"),
+            baseline,
+            case,
+        );
 
         // The clock advances by more than the longest backoff window before each heartbeat.
         let (mut baseline_now, mut now) = (0, 0);
         let baseline = || {
             baseline_now += 4_000_000;
-            assert!(windows.arm(&ids[baseline_order.next()], EPOCH, baseline_now));
+            assert!(windows.arm(&group_ids[baseline_order.next()], EPOCH, baseline_now));
         };
         let case = || {
             now += 4_000_000;
-            let request = heartbeat(&ids[order.next()], Belief::NEW);
+            let request = heartbeat(&group_ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(now);
             assert!(manager.heartbeat(&request, &LiveGroups, &mut random, now));
         };
@@ -101,11 +106,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
         let stored = Belief::from_record(EPOCH, -1).expect("an epoch");
         let baseline = || {
-            let id = &ids[baseline_order.next()];
+            let id = &group_ids[baseline_order.next()];
             assert!(black_box(id.len()) == 21);
         };
         let case = || {
-            let request = heartbeat(&ids[order.next()], stored);
+            let request = heartbeat(&group_ids[order.next()], stored);
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };

@@ -41,9 +41,9 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    pub(crate) fn new(ids: &[String]) -> Self {
+    pub(crate) fn new(transactional_ids: &[String]) -> Self {
         let mut baseline = Self::default();
-        for id in ids {
+        for id in transactional_ids {
             let index = baseline.find_or_insert(id);
             baseline.entries[index].metadata.timeout_ms = 60_000;
         }

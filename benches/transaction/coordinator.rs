@@ -2,7 +2,7 @@
 //! and coordinator loads.
 
 use crate::baseline::Baseline;
-use crate::ratio::{is_measuring, compare_to_baseline};
+use crate::ratio::{compare_to_baseline, is_measuring};
 use criterion::Criterion;
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, InitProducerId, MarkOutcome, ProducerIdSlot, ProducerKey,
@@ -29,7 +29,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(ids: &[String]) -> Self {
+    pub(crate) fn new(transactional_ids: &[String]) -> Self {
         let mut host = Self {
             coordinator: TransactionCoordinator::new(TransactionConfig::default(), 1),
             now: 0,
@@ -38,7 +38,7 @@ impl Host {
             bytes_written: 0,
         };
         host.call(TransactionCoordinator::loaded);
-        for id in ids {
+        for id in transactional_ids {
             let init = InitProducerId {
                 transactional_id: id,
                 timeout_ms: 60_000,
@@ -123,9 +123,10 @@ impl Host {
     }
 }
 
-/// Returns the key and value of a `CompleteCommit` record for the first transaction of each id.
-pub(crate) fn records(ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let records = ids.iter().enumerate().map(|(index, id)| {
+/// Returns the key and value of a `CompleteCommit` record for the first transaction of each
+/// transactional id.
+pub(crate) fn records(transactional_ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let records = transactional_ids.iter().enumerate().map(|(index, id)| {
         let key = [&[0, 0], &(id.len() as i16).to_be_bytes()[..], id.as_bytes()].concat();
         let value = [
             &[0, 1][..],

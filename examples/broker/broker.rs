@@ -83,7 +83,7 @@ impl Broker {
             stats: Arc::clone(&stats),
             defaults: BrokerDefaults::of(&args),
             topic_bytes_max: limits.topics,
-            topic_memory: Mutex::new(Allocation::of(&logs.user_topic_resources.records)),
+            topic_memory: Mutex::new(Allocation::of(&logs.user_topic_resources.record_memory)),
         });
         let metadata_source = stored_metadata.start(&args, Arc::clone(&publisher), producer_ids)?;
         Ok(Self {

@@ -79,8 +79,8 @@ fn render(broker: &Broker) -> String {
     add("isr_shrinks_total", &replication.isr_shrinks, "ISR shrinks.");
     add("isr_failed_updates_total", &replication.failed_isr_updates, "Failed ISR updates.");
     add("delayed_operations", &replication.delayed_operations, "Writes that await replication.");
-    let (ids, open) = broker.coordinators.transaction_counts();
-    add("transactional_ids", &ids, "Transactional ids that this broker coordinates.");
+    let (transactional_ids, open) = broker.coordinators.transaction_counts();
+    add("transactional_ids", &transactional_ids, "Transactional ids that this broker coordinates.");
     add("open_transactions", &open, "Open transactions that this broker coordinates.");
     add("groups", &group_and_session_stats.groups.groups, "Groups that this broker coordinates.");
     add(
@@ -109,7 +109,7 @@ fn render(broker: &Broker) -> String {
         &stats.records_appended.value(),
         "Records appended by producers.",
     );
-    let record_memory = &broker.logs.user_topic_resources.records;
+    let record_memory = &broker.logs.user_topic_resources.record_memory;
     add("memory_free_bytes", &record_memory.available(), "Unused bytes of --memory-bytes.");
     add(
         "metadata_lag",

@@ -63,6 +63,7 @@ pub(crate) struct Topics {
     image: ClusterImage,
     /// Invariant: holds the topics of the image, each with an entry for each partition.
     entries: HashTrieMapSync<TopicId, Arc<Topic>>,
+    /// The partition count of all topics.
     partitions: usize,
     /// The memory use of all topics, excluding records.
     pub(crate) memory: usize,
@@ -121,8 +122,8 @@ impl Topics {
         &self.image
     }
 
-    /// The partition count of the internal topic, which maps ids to coordinators; 0 if the topic
-    /// does not exist.
+    /// The partition count of the internal topic, which maps group ids or transactional ids to
+    /// coordinators; 0 if the topic does not exist.
     pub(crate) fn coordinator_partition_count(&self, kind: CoordinatorType) -> u32 {
         self.coordinator_partitions.get(&self.image, kind).map_or(0, |(_, count)| count)
     }

@@ -66,6 +66,7 @@ pub(crate) struct Args {
     pub(crate) fetch_timeout_ms: u32,
     pub(crate) max_connections: usize,
     pub(crate) status: Option<BootstrapServers>,
+    /// The nodes against which to run the load test.
     pub(crate) load: Option<BootstrapServers>,
     pub(crate) records: u64,
     pub(crate) self_test: bool,

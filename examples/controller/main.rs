@@ -30,6 +30,7 @@
 //! - `node/requests.rs` and `node/replies.rs` translate between Kafka's messages and the replica's.
 //! - `peers/` has a connection for each node that the replica sends requests to, and reports the
 //!   outcome of each request.
+//! - `machine/` is the state machine that committed records are applied to.
 //! - `storage/recovery.rs` rebuilds the replica's state from the files that a crash has left.
 //!
 //! All queues are bounded: a request is not read until there is capacity for it.
@@ -49,6 +50,7 @@ mod api;
 mod args;
 mod client;
 mod frame;
+// The load generator of `--load`.
 mod load;
 mod machine;
 mod node;

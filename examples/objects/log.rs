@@ -1,4 +1,6 @@
 //! The object store, and the partition logs that are stored in it.
+//!
+//! The bracket comments enclose the lines that add idempotent producers: see `main.rs`.
 
 // [
 use kafka_coordination::producer::{

@@ -37,8 +37,8 @@ fn check(bytes: &[u8]) {
                     .count();
                 assert!(count <= usize::try_from(batch.header().count).unwrap());
             }
-            if let Ok(read) = batch.producer_batch() {
-                batches.push(read);
+            if let Ok(producer_batch) = batch.producer_batch() {
+                batches.push(producer_batch);
             }
             rest = after;
         }

@@ -32,8 +32,9 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 #[derive(Debug)]
 pub struct GroupShard {
     pub(super) coordinator: GroupCoordinator,
-    /// Stores the topology descriptions of streams groups through the host's plugin (KIP-1331).
-    pub(super) driver: TopologyDriver,
+    /// Runs the topology manager, which stores the topology descriptions of streams groups through
+    /// the host's plugin (KIP-1331).
+    pub(super) topology_driver: TopologyDriver,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
@@ -67,7 +68,7 @@ impl GroupShard {
         }
         Self {
             coordinator: GroupCoordinator::new(config),
-            driver: TopologyDriver::new(topology),
+            topology_driver: TopologyDriver::new(topology),
             leader_epoch: Some(leader_epoch),
             replayed_end_offset: 0,
             encoder: BatchEncoder::default(),
@@ -170,17 +171,18 @@ impl GroupShard {
     ) -> Option<GroupOutput> {
         if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
             self.coordinator.close(env);
-            self.driver.close();
+            self.topology_driver.close();
         }
         if let Some(leader_epoch) = self.leader_epoch {
             if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
-                self.driver.on_loaded(leader_epoch, env.now);
+                self.topology_driver.on_loaded(leader_epoch, env.now);
             }
             self.coordinator.committed(log.high_watermark(), env);
         }
         loop {
-            if let Some((request, response)) = self.driver.poll(&mut self.coordinator, env) {
+            if let Some((request, response)) = self.topology_driver.poll(&mut self.coordinator, env)
+            {
                 return Some(GroupOutput::Respond { request, response });
             }
             let Some(output) = self.coordinator.poll() else {
@@ -199,8 +201,8 @@ impl GroupShard {
                 GroupOutput::Respond { request, response } => {
                     self.txn_commits.retain(|(id, ..)| *id != request);
                     self.markers.retain(|(id, _)| *id != request);
-                    let Self { driver, coordinator, .. } = self;
-                    let response = driver.on_response(request, response, coordinator, env);
+                    let Self { topology_driver, coordinator, .. } = self;
+                    let response = topology_driver.on_response(request, response, coordinator, env);
                     if let Some(response) = response {
                         return Some(GroupOutput::Respond { request, response });
                     }

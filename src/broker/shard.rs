@@ -88,12 +88,16 @@ impl Shard for GroupShard {
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.coordinator.next_deadline().into_iter().chain(self.driver.next_deadline()).min()
+        self.coordinator
+            .next_deadline()
+            .into_iter()
+            .chain(self.topology_driver.next_deadline())
+            .min()
     }
 
     fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
         self.coordinator.handle_timeout(env);
-        self.driver.handle_timeout(&mut self.coordinator, env);
+        self.topology_driver.handle_timeout(&mut self.coordinator, env);
     }
 }
 

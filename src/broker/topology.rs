@@ -116,13 +116,13 @@ impl GroupShard {
     ) {
         let StreamsHeartbeat { group_id, version, member_epoch, .. } = *heartbeat;
         self.coordinator.streams_heartbeat(request, heartbeat, env);
-        if self.driver.manager.config().has_plugin()
+        if self.topology_driver.manager.config().has_plugin()
             && let Some(group) = CoordinatorGroups(&self.coordinator).latest(group_id)
             && group.current.is_some_and(|epoch| group.belief.stored.wants_push(epoch))
         {
             let heartbeat =
                 Intercepted::Heartbeat { group_id: group_id.into(), version, member_epoch };
-            self.driver.intercepted.insert(request, heartbeat);
+            self.topology_driver.intercepted.insert(request, heartbeat);
         }
     }
 
@@ -131,7 +131,9 @@ impl GroupShard {
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
         let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
-            self.driver.intercepted.insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
+            self.topology_driver
+                .intercepted
+                .insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
         self.coordinator.join(request, join, env);
     }
@@ -148,16 +150,22 @@ impl GroupShard {
         mut description: TopologyDescription,
         env: &mut GroupEnv<'_>,
     ) {
-        let Self { coordinator, driver, .. } = self;
+        let Self { coordinator, topology_driver, .. } = self;
         if let Err(error) = coordinator.check_streams_available() {
-            return driver.respond_to_push(request, Err(PushError::Write(error.code())));
+            return topology_driver.respond_to_push(request, Err(PushError::Write(error.code())));
         }
         let validity = normalize_and_validate(&mut description);
         let push = PushRequest { group_id, member_id, topology_epoch, description: validity };
-        let operation =
-            driver.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
-        driver.pending.insert(operation, (request, PendingRequest::Push(Some(description))));
-        driver.process_effects(coordinator, env);
+        let operation = topology_driver.manager.push(
+            &push,
+            &CoordinatorGroups(coordinator),
+            env.random,
+            env.now,
+        );
+        topology_driver
+            .pending
+            .insert(operation, (request, PendingRequest::Push(Some(description))));
+        topology_driver.process_effects(coordinator, env);
     }
 
     /// Handles one group of `StreamsGroupDescribe`. The response is emitted by the next poll, or
@@ -168,13 +176,13 @@ impl GroupShard {
         group_id: &str,
         include_topology_description: bool,
     ) {
-        let driver = &mut self.driver;
+        let topology_driver = &mut self.topology_driver;
         let mut group = match self.coordinator.describe_streams_group(group_id) {
             Ok(group) => Box::new(group),
-            Err(error) => return driver.respond_to_describe(request, Err(error)),
+            Err(error) => return topology_driver.respond_to_describe(request, Err(error)),
         };
         let StreamsGroup { current, belief, .. } = streams_group(group.topology_epochs);
-        match driver.manager.describe(&Described {
+        match topology_driver.manager.describe(&Described {
             is_requested: include_topology_description,
             error: ErrorCode::None,
             current,
@@ -182,12 +190,12 @@ impl GroupShard {
         }) {
             Describe::Answer(status) => {
                 group.topology_description_status = status.code();
-                driver.respond_to_describe(request, Ok(group));
+                topology_driver.respond_to_describe(request, Ok(group));
             }
             Describe::Ask(epoch) => {
-                driver.pending_describes.insert(request, group);
+                topology_driver.pending_describes.insert(request, group);
                 let call = GetCall { request, group_id: group_id.into(), epoch };
-                driver.plugin_calls.push_back(PluginCall::Get(call));
+                topology_driver.plugin_calls.push_back(PluginCall::Get(call));
             }
         }
     }
@@ -195,21 +203,21 @@ impl GroupShard {
     /// Returns the next plugin call. Call this whenever [`poll`](Self::poll) has returned `None`.
     /// There are no calls unless the shard was created [with a plugin](Self::with_topology). O(1).
     pub fn poll_plugin_call(&mut self) -> Option<PluginCall> {
-        self.driver.plugin_calls.pop_front()
+        self.topology_driver.plugin_calls.pop_front()
     }
 
     /// Reports the result of a [`PluginCall::Set`]. A call that has timed out is ignored.
     pub fn set_ended(&mut self, call: &SetCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = CoordinatorGroups(&self.coordinator);
-        self.driver.manager.set_ended(call, ending, &groups, env.random, env.now);
-        self.driver.process_effects(&mut self.coordinator, env);
+        self.topology_driver.manager.set_ended(call, ending, &groups, env.random, env.now);
+        self.topology_driver.process_effects(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Delete`]. A call that has timed out is ignored.
     pub fn delete_ended(&mut self, call: &DeleteCall, ending: Ending, env: &mut GroupEnv<'_>) {
         let groups = CoordinatorGroups(&self.coordinator);
-        self.driver.manager.delete_ended(call, ending, &groups, env.random, env.now);
-        self.driver.process_effects(&mut self.coordinator, env);
+        self.topology_driver.manager.delete_ended(call, ending, &groups, env.random, env.now);
+        self.topology_driver.process_effects(&mut self.coordinator, env);
     }
 
     /// Reports the result of a [`PluginCall::Get`]: the description, `None` if the plugin has no
@@ -222,9 +230,9 @@ impl GroupShard {
         result: Result<Option<TopologyDescription>, String>,
         env: &mut GroupEnv<'_>,
     ) {
-        let Self { coordinator, driver, .. } = self;
+        let Self { coordinator, topology_driver, .. } = self;
         let GetCall { request, group_id, epoch } = call;
-        let Some(mut group) = driver.pending_describes.remove(&request) else { return };
+        let Some(mut group) = topology_driver.pending_describes.remove(&request) else { return };
         let outcome = match &result {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,
@@ -233,17 +241,21 @@ impl GroupShard {
                 GetEnding::Failed
             }
         };
-        let status =
-            driver.manager.described(&group_id, epoch, outcome, &CoordinatorGroups(coordinator));
+        let status = topology_driver.manager.described(
+            &group_id,
+            epoch,
+            outcome,
+            &CoordinatorGroups(coordinator),
+        );
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
-        driver.respond_to_describe(request, Ok(group));
-        driver.process_effects(coordinator, env);
+        topology_driver.respond_to_describe(request, Ok(group));
+        topology_driver.process_effects(coordinator, env);
     }
 
     /// The topology manager, for its [counters](TopologyManager::counters).
     pub const fn topology(&self) -> &TopologyManager {
-        &self.driver.manager
+        &self.topology_driver.manager
     }
 }
 

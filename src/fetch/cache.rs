@@ -1,4 +1,6 @@
 //! The broker's fetch session cache, and the path of a fetch from request to response.
+//!
+//! A *detached* session has been removed, but its partitions are kept to finish its pending fetch.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

@@ -164,16 +164,16 @@ impl FetchCache {
 
     /// Frees the memory that a session still holds for forgotten partitions.
     fn compact(&mut self, session_key: u32) {
-        self.unwatch_all(session_key);
+        self.unwatch_all_partitions(session_key);
         let Some(session) = self.sessions.get_mut(session_key) else { return };
         *session.table = session.table.compacted();
         if let Some(dirty_list) = &mut session.dirty_list {
             dirty_list.rebuild(&session.table);
         }
-        self.watch_all(session_key);
+        self.watch_all_partitions(session_key);
     }
 
-    pub(super) fn watch_all(&mut self, session_key: u32) {
+    pub(super) fn watch_all_partitions(&mut self, session_key: u32) {
         if self.tracks_changes() {
             let slots =
                 self.sessions.get(session_key).map_or(0, |it| as_u32(it.table.entries.len()));
@@ -181,7 +181,7 @@ impl FetchCache {
         }
     }
 
-    pub(super) fn unwatch_all(&mut self, session_key: u32) {
+    pub(super) fn unwatch_all_partitions(&mut self, session_key: u32) {
         if self.tracks_changes() {
             let topics =
                 self.sessions.get(session_key).map_or(&[][..], |it| it.table.topics.as_slice());
@@ -263,6 +263,7 @@ pub(super) enum WatchKey {
 #[derive(Clone, Debug)]
 struct WatchedTopic {
     key: WatchKey,
+    /// The key of the first watcher in the topic's linked list.
     first: u32,
 }
 

@@ -247,7 +247,7 @@ impl<'a> Iterator for Visit<'a> {
     fn next(&mut self) -> Option<FetchPartition<'a>> {
         loop {
             let slot = Slot(*self.slots.next()?);
-            // Skip the holes that removed partitions left in the order.
+            // Skip the holes that removed partitions left in the ordered list of slots.
             let Some(entry) = self.entries.get(slot.as_usize()) else { continue };
             // A free slot has no topic.
             let Some(topic) = self.topics.get(entry.topic() as usize) else { continue };

@@ -241,12 +241,12 @@ impl EvictionOrder {
         size: u32,
     ) -> Option<(i32, EvictionReason)> {
         let sorted_sessions = self.sorted_sessions.as_ref()?;
-        let order = if is_privileged {
+        let evictable = if is_privileged {
             &sorted_sessions.evictable_by_privileged
         } else {
             &sorted_sessions.evictable_by_all
         };
-        let &(victim_is_privileged, victim_size, id) = order.first()?;
+        let &(victim_is_privileged, victim_size, id) = evictable.first()?;
         // Session ids are positive, so a session of equal privilege and size is not evicted.
         if (is_privileged, size, 0) < (victim_is_privileged, victim_size, id) {
             return None;

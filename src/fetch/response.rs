@@ -108,8 +108,8 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
 
 impl PartitionTable {
     /// Decides which of the reads an incremental response includes, and stores the reported
-    /// offsets. Partitions that return records move to the end of the order. `on_entry` is then
-    /// called with each read's entry, even if the entry is on the free list.
+    /// offsets. Partitions that return records move to the end of the fetch order. `on_entry` is
+    /// then called with each read's entry, even if the entry is on the free list.
     ///
     /// Returns how many partitions are included although they are unchanged. Amortised O(reads).
     #[inline]
@@ -119,7 +119,7 @@ impl PartitionTable {
         mut on_entry: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
         // Partitions that return records in every fetch are already contiguous at the end of the
-        // order, in the order of the reads, and need not move.
+        // fetch order, in the order of the reads, and need not move.
         let order_end = self.order.next_position();
         let (mut contiguous_runs, mut run_end, mut unchanged_count) = (0_usize, order_end, 0);
         for read in &mut *reads {
@@ -150,7 +150,7 @@ impl PartitionTable {
         self.apply_reads(reads, |_, _| {})
     }
 
-    /// Moves partitions that returned records to the end of the order, in the order of the reads.
+    /// Moves partitions that returned records to the end of the fetch order, in read order.
     fn move_to_end(&mut self, reads: &[PartitionRead]) {
         for read in reads.iter().filter(|read| read.records_size() > 0) {
             if let Some(entry) =

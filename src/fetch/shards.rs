@@ -246,7 +246,7 @@ impl FetchCache {
             shard.eviction_order.insert(session.id, &mut session.eviction_key, priority);
         }
         let key = self.sessions.insert(session);
-        self.watch_all(key);
+        self.watch_all_partitions(key);
     }
 
     /// Closes a session if it exists, as a full request with its session id would. A pending fetch
@@ -273,7 +273,7 @@ impl FetchCache {
 
     /// Removes a session from the cache, the eviction order and the change tracking index.
     pub(super) fn take_session(&mut self, key: u32, reason: RemovalReason) -> Option<Session> {
-        self.unwatch_all(key);
+        self.unwatch_all_partitions(key);
         let session = self.sessions.remove(key)?;
         debug!(session_id = session.id, why = ?reason, "fetch session removed");
         self.stats.sessions -= 1;

@@ -1,4 +1,7 @@
 //! The ordered partitions of one session or one full request, indexed by topic and partition.
+//!
+//! A partition's *slot* is its index in the table. Its *position* is its place in the *fetch
+//! order*, the order in which the partitions are read.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,7 +19,7 @@ use super::state::CachedPartition;
 use super::topics::{StridedRun, Topic, TopicKey, TopicTable};
 use crate::metadata::TopicNames;
 
-/// The absence of a slot, a topic index or a position in the order.
+/// The absence of a slot, a topic index or a position in the fetch order.
 pub(super) const NIL: u32 = u32::MAX;
 
 /// How many unused slots a table may keep regardless of its size.
@@ -45,7 +48,7 @@ pub(super) struct Entry {
     leader_epoch: i32,
     max_bytes: i32,
     last_fetched_epoch: i32,
-    /// The entry's position in the table's order. On the free list, the slot of the next free
+    /// The entry's position in the fetch order. On the free list, the slot of the next free
     /// entry.
     pub(super) position: u32,
 }
@@ -333,7 +336,7 @@ impl PartitionTable {
         }
     }
 
-    /// Removes the partitions that have no position in the order.
+    /// Removes the partitions that have no position in the fetch order.
     pub(super) fn remove_unpositioned(&mut self) {
         let mut delta = TableDelta::default();
         for slot in (0..as_u32(self.entries.len())).map(Slot) {
@@ -346,7 +349,7 @@ impl PartitionTable {
         }
     }
 
-    /// Removes the holes that removed partitions left in the order, if they outnumber the
+    /// Removes the holes that removed partitions left in the fetch order, if they outnumber the
     /// partitions.
     pub(super) fn remove_holes(&mut self) {
         let entries = &mut self.entries;
@@ -390,7 +393,7 @@ impl PartitionTable {
         compact
     }
 
-    /// The partitions in their order, as exported.
+    /// The partitions in fetch order, as exported.
     pub(super) fn export(&self) -> impl Iterator<Item = CachedPartition> {
         self.order.iter().filter_map(|slot| {
             let entry = self.entry(slot)?;
@@ -459,7 +462,7 @@ impl PartitionTable {
         self.entries.get_mut(slot.as_usize()).filter(|entry| entry.is_live())
     }
 
-    /// How far from the front of the order a partition is.
+    /// How far from the front of the fetch order a partition is.
     pub(super) fn distance_from_front(&self, slot: Slot) -> u32 {
         self.entries
             .get(slot.as_usize())

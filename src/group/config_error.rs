@@ -56,14 +56,14 @@ impl GroupConfigError {
     }
 
     pub(super) const fn at_most(config: NamedValue, other: NamedValue) -> Result<(), Self> {
-        Self::order(config.1 <= other.1, config, "at most", other)
+        Self::check_relation(config.1 <= other.1, config, "at most", other)
     }
 
     pub(super) const fn less_than(config: NamedValue, other: NamedValue) -> Result<(), Self> {
-        Self::order(config.1 < other.1, config, "less than", other)
+        Self::check_relation(config.1 < other.1, config, "less than", other)
     }
 
-    const fn order(
+    const fn check_relation(
         holds: bool,
         (name, value): NamedValue,
         relation: &'static str,

@@ -88,7 +88,7 @@ impl ClusterImage {
             | MetadataRecord::RemoveUserScramCredential(_)
             | MetadataRecord::DelegationToken(_)
             | MetadataRecord::RemoveDelegationToken(_) => {
-                dirty_keys.access_keys.insert(self.state.access_records.replay(record)?);
+                dirty_keys.access_entries.insert(self.state.access_records.replay(record)?);
             }
 
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}

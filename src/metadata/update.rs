@@ -21,7 +21,8 @@ pub(super) struct DirtyKeys {
     topics: BTreeMap<TopicId, Option<BTreeSet<i32>>>,
     pub(super) brokers: BTreeSet<i32>,
     pub(super) configs: BTreeSet<(ConfigResourceType, Arc<str>)>,
-    pub(super) access_keys: BTreeSet<access::AccessEntryKey>,
+    /// The keys of client quotas, ACLs, SCRAM credentials and delegation tokens.
+    pub(super) access_entries: BTreeSet<access::AccessEntryKey>,
 }
 
 impl DirtyKeys {
@@ -33,7 +34,7 @@ impl DirtyKeys {
             dirty_keys.brokers.extend(image.brokers.keys());
             let configs = image.state.configs.iter();
             dirty_keys.configs.extend(configs.map(|(kind, name, _)| (kind, Arc::clone(name))));
-            dirty_keys.access_keys.extend(image.state.access_records.keys().cloned());
+            dirty_keys.access_entries.extend(image.state.access_records.keys().cloned());
         }
         dirty_keys
     }
@@ -62,7 +63,7 @@ impl DirtyKeys {
         }
         self.brokers.extend(other.brokers);
         self.configs.extend(other.configs);
-        self.access_keys.extend(other.access_keys);
+        self.access_entries.extend(other.access_entries);
     }
 }
 
@@ -292,7 +293,8 @@ impl ImageUpdate {
     /// The changes to client quotas, ACLs, SCRAM credentials and delegation tokens
     /// ([`ClusterImage::access_records`]), as records that set or remove an entry.
     pub fn access_records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
-        self.dirty_keys.access_keys.iter().filter_map(|removal| {
+        // An entry's key is the encoded record that removes the entry.
+        self.dirty_keys.access_entries.iter().filter_map(|removal| {
             let after = self.image.state.access_records.get(removal);
             let is_changed = self.previous.state.access_records.get(removal) != after;
             is_changed.then(|| access::decode(after.unwrap_or(removal)))?

@@ -17,6 +17,7 @@ use hashbrown::HashTable;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PartitionKey {
     index: u32,
+    /// Distinguishes the partitions that have used the same index.
     generation: u32,
 }
 

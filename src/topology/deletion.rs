@@ -1,5 +1,6 @@
 //! Deleting topology descriptions: for the periodic cleanup of empty groups, for `DeleteGroups`,
-//! and for classic members that join an empty streams group.
+//! and for classic members that join an empty streams group, which converts it to a classic group
+//! (a *conversion*).
 //!
 //! Each plugin delete is preceded by a *barrier*: a committed record that marks the group's stored
 //! topology epoch as uncertain.
@@ -303,7 +304,7 @@ impl TopologyManager {
                 if progress == DeleteProgress::Deleted {
                     self.push_backoff.clear_group(&group_id);
                     self.conversion_backoff.clear_group(&group_id);
-                    self.deleted_unlocked.insert(group_id, (id, index));
+                    self.unlocked_early.insert(group_id, (id, index));
                 }
             }
         }
@@ -323,7 +324,7 @@ impl TopologyManager {
         let mut records = Vec::new();
         for DeletionEntry { group_id, progress } in &called_groups {
             if *progress == DeleteProgress::Deleted {
-                self.deleted_unlocked.remove(group_id);
+                self.unlocked_early.remove(group_id);
                 self.locks.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
                 if let Some(belief) = latest.and_then(|group| after_delete(group.belief)) {

@@ -88,8 +88,8 @@ impl TopologyManager {
         // Also free the memory of the tables.
         self.locks.clear();
         self.locks.shrink_to_fit();
-        self.deleted_unlocked.clear();
-        self.deleted_unlocked.shrink_to_fit();
+        self.unlocked_early.clear();
+        self.unlocked_early.shrink_to_fit();
         self.cleanup_candidates.clear();
         self.cleanup_candidates.shrink_to_fit();
         self.push_backoff.clear_all();

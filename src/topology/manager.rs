@@ -50,7 +50,7 @@ pub struct TopologyManager {
     /// Groups that were unlocked early: their description is deleted, but their operation still
     /// waits for other groups. A new operation may lock them. The value is the waiting operation
     /// and the group's index in it.
-    pub(super) deleted_unlocked: HashMap<Arc<str>, (OperationId, usize), FixedState>,
+    pub(super) unlocked_early: HashMap<Arc<str>, (OperationId, usize), FixedState>,
     pub(super) calls: PendingCalls,
     /// The candidates of the next cleanup: all eligible groups, and some that are no longer
     /// eligible.
@@ -98,7 +98,7 @@ impl TopologyManager {
             next_operation: 0,
             operations: BTreeMap::new(),
             locks: HashMap::with_hasher(hasher.clone()),
-            deleted_unlocked: HashMap::with_hasher(hasher.clone()),
+            unlocked_early: HashMap::with_hasher(hasher.clone()),
             calls: PendingCalls::default(),
             cleanup_candidates: HashSet::with_hasher(hasher),
             cleanup_cycle: None,
@@ -188,7 +188,7 @@ impl TopologyManager {
     /// Sets the group's progress to [`DeleteProgress::Superseded`] in the deletion that unlocked
     /// the group early, if there is one. That deletion then writes no final record for the group.
     fn mark_superseded(&mut self, group_id: &str) {
-        if let Some((id, index)) = self.deleted_unlocked.remove(group_id)
+        if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: OperationKind::Deletion(deletion), .. }) =
                 self.operations.get_mut(&id)
             && let DeletionStep::CallingPlugin { groups, .. } = &mut deletion.step

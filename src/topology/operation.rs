@@ -352,7 +352,7 @@ impl Operation {
 
     /// The groups whose description is deleted, and that were unlocked while the operation waits
     /// for its other plugin calls. Each comes with its index.
-    pub(super) fn deleted_unlocked(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
+    pub(super) fn unlocked_early(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             OperationKind::Deletion(Deletion {
                 step: DeletionStep::CallingPlugin { groups, .. },
@@ -360,9 +360,9 @@ impl Operation {
             }) => &**groups,
             _ => &[],
         };
-        let deleted_unlocked =
+        let unlocked_early =
             groups.iter().enumerate().filter(|(_, it)| it.progress == DeleteProgress::Deleted);
-        deleted_unlocked.map(|(index, it)| (index, &it.group_id))
+        unlocked_early.map(|(index, it)| (index, &it.group_id))
     }
 
     /// Whether the operation's fields are consistent. A deserialized operation may not be.

@@ -218,7 +218,7 @@ impl TopologyManager {
         self.push_backoff.get(group_id)
     }
 
-    /// The group's latest conversion backoff window, in which it is not converted.
+    /// The group's latest backoff window in which it is not converted to a classic group.
     pub fn conversion_window(&self, group_id: &str) -> Option<&BackoffWindow> {
         self.conversion_backoff.get(group_id)
     }
@@ -304,9 +304,9 @@ impl TopologyManager {
                 manager
                     .locks
                     .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
-                let deleted_unlocked = operation.deleted_unlocked();
-                manager.deleted_unlocked.extend(
-                    deleted_unlocked
+                let unlocked_early = operation.unlocked_early();
+                manager.unlocked_early.extend(
+                    unlocked_early
                         .map(|(group_index, group_id)| (group_id.clone(), (*id, group_index))),
                 );
             }
@@ -383,8 +383,8 @@ impl TopologyState {
             }
         }
         for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_shard_unloaded) {
-            for (_, group_id) in operation.deleted_unlocked() {
-                // `deleted_unlocked` omits superseded groups, since the operation no longer writes
+            for (_, group_id) in operation.unlocked_early() {
+                // `unlocked_early` omits superseded groups, since the operation no longer writes
                 // their records.
                 if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));

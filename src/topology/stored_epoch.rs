@@ -290,7 +290,8 @@ impl<G: Groups + ?Sized> Groups for &G {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "only two plugin calls change a description")]
 pub enum Caller {
-    /// A push, which will set a description. Its group may have members.
+    /// A push (`StreamsGroupTopologyDescriptionUpdate`), which will set a description. Its group
+    /// may have members.
     Push,
     /// A cleanup, `DeleteGroups` or conversion to a classic group, which will delete the
     /// description of an empty group.

@@ -62,8 +62,8 @@ struct AckedMarkers(BTreeSet<usize>);
 impl AckedMarkers {
     /// In lists up to this length, an acknowledged partition is removed immediately.
     const EAGER_REMOVAL_MAX: usize = 256;
-    /// A longer list is compacted once 1 in `COMPACTION_RATIO` of its partitions is acknowledged.
-    const COMPACTION_RATIO: usize = 32;
+    /// A longer list is pruned once 1 in `PRUNE_RATIO` of its partitions is acknowledged.
+    const PRUNE_RATIO: usize = 32;
 
     /// The index of a partition that still lacks its marker.
     fn find_unacked(&self, list: &[TopicPartition], topic: &str, partition: i32) -> Option<usize> {
@@ -78,7 +78,7 @@ impl AckedMarkers {
             return;
         }
         self.0.insert(index);
-        if self.0.len() * Self::COMPACTION_RATIO >= list.len() {
+        if self.0.len() * Self::PRUNE_RATIO >= list.len() {
             let mut acked_markers = core::mem::take(&mut self.0).into_iter().peekable();
             let mut indexes = 0..;
             list.retain(|_| {

@@ -18,6 +18,7 @@ pub struct TransactionConfig {
     pub(super) write_timeout_ms: i64,
     pub(super) two_phase_commit: bool,
     pub(super) batch_max_bytes: usize,
+    /// The maximum number of transactional ids.
     pub(super) ids_max: usize,
     pub(super) bytes_max: usize,
     pub(super) pending_writes_max: usize,

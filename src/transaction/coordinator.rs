@@ -179,8 +179,8 @@ impl TransactionCoordinator {
             Some(Timer::CompletionRetry(completion)) => self.retry(completion, env),
             Some(Timer::WriteTimeout(write)) => self.write_timed_out(write),
             Some(Timer::ExpirationCheck) => {
-                let delay_ms =
-                    if self.expire_next_ids(env) { self.config.expiry_interval_ms } else { 0 };
+                let is_finished = self.expire_transactional_ids(env);
+                let delay_ms = if is_finished { self.config.expiry_interval_ms } else { 0 };
                 self.deadlines.expiration_check = env.now.saturating_add(delay_ms);
             }
         }

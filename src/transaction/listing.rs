@@ -86,12 +86,13 @@ impl TransactionCoordinator {
         self.check_ready()?;
         let mut producer_ids = filter.producer_ids.to_vec();
         sort(&mut producer_ids);
-        let ids = self.metadata_cache.iter().filter(move |it| {
+        let listed = self.metadata_cache.iter().filter(move |it| {
             let producer_id = &it.entry.values.producer_id;
             (producer_ids.is_empty() || producer_ids.binary_search(producer_id).is_ok())
                 && filter.passes(&it.transactional_id, &it.entry, now)
         });
-        Ok(ids.map(|it| (&*it.transactional_id, it.entry.values.producer(), it.entry.values.state)))
+        Ok(listed
+            .map(|it| (&*it.transactional_id, it.entry.values.producer(), it.entry.values.state)))
     }
 
     /// Hooks for conformance tests. Hosts do not need them.
@@ -112,8 +113,7 @@ impl Inspect<'_> {
     pub fn entries(
         &self,
     ) -> impl Iterator<Item = (&str, &TransactionEntry, Option<TransactionState>, bool)> {
-        let ids = self.0.metadata_cache.iter();
-        ids.map(|metadata| {
+        self.0.metadata_cache.iter().map(|metadata| {
             (
                 &*metadata.transactional_id,
                 &metadata.entry,
@@ -138,7 +138,7 @@ impl Inspect<'_> {
 
     /// Expires unused transactional ids.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
-        while !self.0.expire_next_ids(env) {}
+        while !self.0.expire_transactional_ids(env) {}
     }
 
     /// Retries failed writes of `CompleteCommit` and `CompleteAbort` records, and resends the

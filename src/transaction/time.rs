@@ -273,7 +273,7 @@ impl TransactionCoordinator {
 
     /// Writes tombstones for the next chunk of expired transactional ids. Returns whether the
     /// expiration pass is finished.
-    pub(super) fn expire_next_ids(&mut self, env: &TransactionEnv<'_>) -> bool {
+    pub(super) fn expire_transactional_ids(&mut self, env: &TransactionEnv<'_>) -> bool {
         let cutoff = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
         self.expiration_order.start_pass(cutoff);

@@ -1,6 +1,6 @@
 //! Encoding of requests and responses at every version that Kafka 4.4.0 serves.
 
-use super::fields::move_to_tags;
+use super::fields::move_topic_ids_to_tags;
 use super::{Preamble, WireError, validation};
 use alloc::format;
 use bytes::BytesMut;
@@ -32,7 +32,7 @@ pub fn encode_request(
             return body.encode(out, version);
         }
         let mut body = body.clone();
-        move_to_tags(&mut body);
+        move_topic_ids_to_tags(&mut body);
         body.encode(out, library_version)
     })
 }

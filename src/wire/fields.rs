@@ -271,7 +271,7 @@ pub(super) fn move_topic_ids_from_tags(request: &mut RequestKind) {
 }
 
 /// The reverse of [`move_topic_ids_from_tags`], before a request is encoded.
-pub(super) fn move_to_tags(request: &mut RequestKind) {
+pub(super) fn move_topic_ids_to_tags(request: &mut RequestKind) {
     let put_id = |id: Uuid, tagged: &mut TaggedFields| TOPIC_ID.set(tagged, id.as_bytes());
     match request {
         RequestKind::OffsetCommit(request) => {

@@ -73,9 +73,9 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
     };
     for heartbeat in [minimal_heartbeat, full_heartbeat] {
         let mut send_heartbeat = |now| {
-            let response =
+            let response_epoch =
                 call(now, &|it, env| it.consumer_heartbeat(RequestId(2), &heartbeat, env));
-            assert_eq!(response, epoch);
+            assert_eq!(response_epoch, epoch);
         };
         send_heartbeat(1);
         assert_eq!(allocations(|| (2..1_000).for_each(&mut send_heartbeat)), 0);

@@ -1,7 +1,9 @@
 //! Steady-state heartbeats of a streams group, and its memory. Each member is a stream thread.
 
 use crate::allocations;
-use crate::streams_host::{Host, Thread, config_without_delays, join, minimal_heartbeat, topology};
+use crate::streams_host::{
+    Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
+};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::streams::{StreamsHeartbeat, TaskOffset};
 use kafka_coordination::metadata::ClusterImage;
@@ -90,7 +92,7 @@ fn streams_groups_take_no_more_than_the_estimate() {
                 task_offsets: Some(&task_offsets),
                 ..join(&id, &topology)
             };
-            Thread::join(&mut host, &request)
+            StreamThread::join(&mut host, &request)
         });
         let mut threads: Vec<_> = threads.collect();
         host.stabilize(&mut threads);

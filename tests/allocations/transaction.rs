@@ -96,9 +96,9 @@ fn init_producer_with_timeout(
 fn a_transaction_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     call(&mut coordinator, TransactionCoordinator::loaded);
-    let ids = ["payments-0", "payments-1", "payments-2"];
+    let transactional_ids = ["payments-0", "payments-1", "payments-2"];
     let topic = TopicName::from("orders");
-    let mut producers = ids.map(|id| init_producer(&mut coordinator, id));
+    let mut producers = transactional_ids.map(|id| init_producer(&mut coordinator, id));
     let mut seconds = 0;
     let mut round = |coordinator: &mut TransactionCoordinator| {
         seconds += 1;
@@ -106,7 +106,7 @@ fn a_transaction_allocates_nothing() {
         while coordinator.next_deadline().is_some_and(|deadline| deadline <= now) {
             call_at(coordinator, now, TransactionCoordinator::handle_timeout);
         }
-        for (id, producer) in ids.iter().zip(&mut producers) {
+        for (id, producer) in transactional_ids.iter().zip(&mut producers) {
             *producer = run_transaction(coordinator, id, *producer, &topic, now);
         }
     };
@@ -121,7 +121,7 @@ fn a_transaction_allocates_nothing() {
 }
 
 #[test]
-fn the_check_for_expired_ids_allocates_nothing() {
+fn the_check_for_expired_transactional_ids_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     call(&mut coordinator, TransactionCoordinator::loaded);
     init_producer(&mut coordinator, "payments-0");
@@ -154,17 +154,17 @@ fn shortening_the_transaction_timeout_leaks_no_memory() {
 
 /// The bytes per transactional id: after `InitProducerId`, and after one transaction whose timeout
 /// has not elapsed.
-fn bytes_per_id(count: i64) -> [u64; 2] {
+fn bytes_per_transactional_id(count: i64) -> [u64; 2] {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");
-    let ids: Vec<String> = (0..count).map(|id| format!("payments-{id:07}")).collect();
-    let mut producers = Vec::with_capacity(ids.len());
+    let transactional_ids: Vec<String> = (0..count).map(|id| format!("payments-{id:07}")).collect();
+    let mut producers = Vec::with_capacity(transactional_ids.len());
     let init_memory = allocation_counter::measure(|| {
         call(&mut coordinator, TransactionCoordinator::loaded);
-        producers.extend(ids.iter().map(|id| init_producer(&mut coordinator, id)));
+        producers.extend(transactional_ids.iter().map(|id| init_producer(&mut coordinator, id)));
     });
     let transaction_memory = allocation_counter::measure(|| {
-        for (id, producer) in ids.iter().zip(&producers) {
+        for (id, producer) in transactional_ids.iter().zip(&producers) {
             run_transaction(&mut coordinator, id, *producer, &topic, Monotonic::from_millis(5));
         }
     });
@@ -175,7 +175,7 @@ fn bytes_per_id(count: i64) -> [u64; 2] {
 #[test]
 fn a_transactional_id_takes_little_memory() {
     for (count, limit) in [(1_000, [150, 185]), (100_000, [180, 210])] {
-        let bytes = bytes_per_id(count);
+        let bytes = bytes_per_transactional_id(count);
         assert!(
             bytes.iter().zip(&limit).all(|(bytes, limit)| bytes <= limit),
             "{bytes:?} bytes per id with {count} ids"

@@ -1,5 +1,6 @@
 //! Mistakes of the host (the embedding broker) that would break exactly-once semantics or stall
 //! transactions. `Admission` is the crate's type for a transaction verification (KIP-890).
+//! `cluster.output` is the replica of the topic that the transactions produce to.
 //!
 //! | mistake | how the `broker` module prevents it |
 //! | --- | --- |

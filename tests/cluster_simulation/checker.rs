@@ -174,9 +174,9 @@ impl Checker {
         for (&id, partition) in &controller.partitions {
             let log = self.committed.entry(id).or_default();
             let lacking_records = partition.electable_replicas().find(|broker| {
-                let host = &mut brokers[*broker as usize];
-                let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
-                let disk = host.disk.logs.get_mut(&id);
+                let member = &mut brokers[*broker as usize];
+                let end_offset = member.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
+                let disk = member.disk.logs.get_mut(&id);
                 let offset = disk.map_or(0, |disk| matching_prefix_end(log, disk)).min(end_offset);
                 offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
             });

@@ -59,8 +59,8 @@ impl FaultInjector {
 }
 
 fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
-    let ids: Vec<_> = controller.partitions.keys().copied().collect();
-    let partition = cx.rng.pick(&ids);
+    let partitions: Vec<_> = controller.partitions.keys().copied().collect();
+    let partition = cx.rng.pick(&partitions);
     // Leaders and ISR members are picked more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
     let candidates: Vec<_> =
@@ -195,8 +195,8 @@ fn inject(
             );
         }
         Fault::RecreateTopic => controller.recreate_events_topic(cx),
-        Fault::ProcessorCrash => clients.crash_a_processor(cx),
-        Fault::ProcessorPause => clients.pause_a_processor(cx),
+        Fault::TransactionalClientCrash => clients.crash_transactional_client(cx),
+        Fault::TransactionalClientPause => clients.pause_transactional_client(cx),
         // The state of the broker or the partition does not allow this fault.
         Fault::Stop
         | Fault::ControlledShutdown

@@ -70,9 +70,9 @@ pub(crate) enum Fault {
     DeleteRecords,
     RecreateTopic,
     /// A consume-transform-produce client restarts without leaving its group.
-    ProcessorCrash,
+    TransactionalClientCrash,
     /// A consume-transform-produce client is suspended for about its session timeout, or longer.
-    ProcessorPause,
+    TransactionalClientPause,
     /// A lagging follower briefly becomes the leader, which the previous leader may not notice.
     LeadershipFlap,
     /// A follower crashes while its leader cannot deliver the `AlterPartition` request that adds
@@ -99,8 +99,8 @@ const FAULTS: [(Fault, usize); 19] = [
     (Fault::FullDisk, 1),
     (Fault::DeleteRecords, 3),
     (Fault::RecreateTopic, 1),
-    (Fault::ProcessorCrash, 1),
-    (Fault::ProcessorPause, 3),
+    (Fault::TransactionalClientCrash, 1),
+    (Fault::TransactionalClientPause, 3),
     (Fault::LeadershipFlap, 6),
     (Fault::CrashDuringIsrExpansion, 3),
     (Fault::IsolatedLeader, 3),

@@ -22,13 +22,13 @@ pub(crate) const SUITE: VectorSuite =
 const MAX_SEEDS: u64 = 10_000;
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let order = scenario.value("id_order")?.as_array();
-    let order: Vec<&str> = order.into_iter().flatten().filter_map(Value::as_str).collect();
+    let id_order = scenario.value("id_order")?.as_array();
+    let id_order: Vec<&str> = id_order.into_iter().flatten().filter_map(Value::as_str).collect();
     for seed in 0..MAX_SEEDS {
         for tracking in [ChangeTracking::Off, ChangeTracking::On] {
             let mut replay = Replay::new(scenario, seed, tracking)?;
             let result = each_step(scenario, |op, step, expect| replay.step(op, step, expect));
-            let ids: Vec<i32> = order.iter().filter_map(|it| replay.id_of(it)).collect();
+            let ids: Vec<i32> = id_order.iter().filter_map(|it| replay.id_of(it)).collect();
             if !ids.is_sorted() {
                 break;
             }
@@ -38,7 +38,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
         }
     }
-    Err(format!("no seed below {MAX_SEEDS} gives ids in the order {order:?}"))
+    Err(format!("no seed below {MAX_SEEDS} gives ids in the order {id_order:?}"))
 }
 
 /// A partition with its topic's id and name.
@@ -216,11 +216,11 @@ impl<'a> Replay<'a> {
         let expected: Vec<(PartitionId, FetchParams)> = expected.collect::<Result<_, String>>()?;
         // The vectors do not mark changed partitions, so mark all of them for every request.
         self.cache.mark_all();
-        let visited = self.cache.visit(&context).map(|it| {
+        let to_read = self.cache.visit(&context).map(|it| {
             let topic = it.topic.map(|name| name.as_str().to_owned());
             ((it.topic_id, topic, it.partition), it.params)
         });
-        check_eq("enumerated", &expected, &visited.collect())?;
+        check_eq("enumerated", &expected, &to_read.collect())?;
         check_eq("partition count", &expected.len(), &context.partition_count())?;
         Ok(context)
     }

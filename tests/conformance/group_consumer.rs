@@ -162,8 +162,8 @@ impl Replay {
             let mut expected = expect.value("response")?.clone();
             let generated =
                 response.as_ref().ok().and_then(|response| response.new_member_id.as_deref());
-            if let Some((generated, name)) = generated.zip(expected["member_id"].as_str()) {
-                self.generated_ids.insert(generated.to_owned(), name.to_owned());
+            if let Some((generated, scenario_id)) = generated.zip(expected["member_id"].as_str()) {
+                self.generated_ids.insert(generated.to_owned(), scenario_id.to_owned());
             }
             let response = response_value(step, response)?;
             if let Some(message) = expected.get_mut("error_message") {
@@ -376,7 +376,7 @@ impl Replay {
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
         let member_id = request.string("member_id")?;
         let generated =
-            self.generated_ids.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
+            self.generated_ids.iter().find(|(_, id)| *id == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
             group_id: request.string("group_id")?,
             member_id: generated.as_deref().unwrap_or(member_id),
@@ -449,12 +449,14 @@ impl Replay {
     /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
     /// have the same length.
     fn with_scenario_ids(&self, value: &Value) -> Value {
-        let string =
-            self.generated_ids.iter().fold(value.to_string(), |string, (generated, name)| {
+        let string = self.generated_ids.iter().fold(
+            value.to_string(),
+            |string, (generated, scenario_id)| {
                 string
-                    .replace(generated, name)
-                    .replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
-            });
+                    .replace(generated, scenario_id)
+                    .replace(&hex(generated.as_bytes()), &hex(scenario_id.as_bytes()))
+            },
+        );
         serde_json::from_str(&string).expect("names do not matter")
     }
 }

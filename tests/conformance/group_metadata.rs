@@ -118,12 +118,12 @@ impl Replay<'_> {
 
         let names = changed.iter().map(|id| &after[id]).chain(deleted.iter().map(|id| &before[id]));
         let names: BTreeSet<String> = names.cloned().collect();
-        let racks = changed_racks(&self.shard.image, &image);
-        if self.shard.has_topic_on_brokers(&image, &racks, &names) {
+        let rack_changed_brokers = brokers_with_changed_rack(&self.shard.image, &image);
+        if self.shard.has_topic_on_brokers(&image, &rack_changed_brokers, &names) {
             self.require_defect(RACK_CHANGE_DEFECT)?;
             pins::report_divergence(RACK_CHANGE_DEFECT);
         }
-        let groups = self.shard.update(image, created.len(), &names, &racks);
+        let groups = self.shard.update(image, created.len(), &names, &rack_changed_brokers);
         let expected: BTreeSet<String> = expect
             .list("refresh_requested")?
             .iter()
@@ -447,7 +447,7 @@ fn topic_names_by_id(image: &Image) -> BTreeMap<String, String> {
     topics.map(|(name, topic)| (format!("{:032x}", topic.id.as_u128()), name.clone())).collect()
 }
 
-fn changed_racks(before: &Image, after: &Image) -> Vec<i32> {
+fn brokers_with_changed_rack(before: &Image, after: &Image) -> Vec<i32> {
     let rack = |image: &Image, broker: &i32| image.brokers.get(broker).cloned().flatten();
     let brokers: BTreeSet<i32> =
         before.brokers.keys().chain(after.brokers.keys()).copied().collect();

@@ -34,7 +34,7 @@ pub(crate) struct Member {
 #[derive(Clone)]
 pub(crate) struct ResolvedRegex {
     topics: BTreeSet<String>,
-    offset: i64,
+    image_offset: i64,
     started_ms: i64,
 }
 
@@ -263,7 +263,7 @@ impl Shard {
             .resolved
             .values()
             .next()
-            .map(|it| (it.offset, Timestamp::from_millis(it.started_ms)));
+            .map(|it| (it.image_offset, Timestamp::from_millis(it.started_ms)));
         let new_regex = member.regex.as_deref().filter(|_| member.regex != before.regex);
         let has_new = new_regex.is_some_and(|regex| !group.regexes().contains_key(regex));
         let is_resolved = new_regex.is_some_and(|regex| group.resolved.contains_key(regex));
@@ -392,7 +392,7 @@ impl Shard {
                 let topics = self.image.topics.keys().filter(|topic| matches(regex, topic));
                 let topics: BTreeSet<String> = topics.cloned().collect();
                 let resolution =
-                    ResolvedRegex { topics, offset: self.image.offset, started_ms: self.now };
+                    ResolvedRegex { topics, image_offset: self.image.offset, started_ms: self.now };
                 let before = group.resolved.insert(regex.clone(), resolution.clone());
                 is_changed |= before.map(|it| it.topics).unwrap_or_default() != resolution.topics;
             }
@@ -456,8 +456,11 @@ impl Shard {
             return Value::Null;
         }
         let resolved = group.resolved.iter().map(|(regex, it)| {
-            let value =
-                json!({"topics": it.topics, "version": it.offset, "timestamp_ms": it.started_ms});
+            let value = json!({
+                "topics": it.topics,
+                "version": it.image_offset,
+                "timestamp_ms": it.started_ms,
+            });
             (regex.clone(), value)
         });
         json!({

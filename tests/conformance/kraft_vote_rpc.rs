@@ -67,19 +67,19 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
         fetch_timeout_ms: config.integer("fetch_timeout_ms")?,
     };
     let listener = ListenerName::new(string("default_listener")?);
-    let mut replica = ReplicaConfig::new(quorum, string("cluster_id")?, listener);
-    replica.request_timeout_ms = config.integer("request_timeout_ms")?;
-    replica.retry_backoff_ms = config.integer("retry_backoff_ms")?;
-    replica.election_backoff_max_ms = config.integer("election_backoff_max_ms")?;
-    replica.append_linger_ms = config.integer("append_linger_ms")?;
-    replica.fetch_max_wait_ms = config.integer("fetch_max_wait_ms")?;
-    replica.can_become_voter = config.boolean("can_become_voter")?;
-    replica.auto_join = config.boolean("auto_join")?;
+    let mut replica_config = ReplicaConfig::new(quorum, string("cluster_id")?, listener);
+    replica_config.request_timeout_ms = config.integer("request_timeout_ms")?;
+    replica_config.retry_backoff_ms = config.integer("retry_backoff_ms")?;
+    replica_config.election_backoff_max_ms = config.integer("election_backoff_max_ms")?;
+    replica_config.append_linger_ms = config.integer("append_linger_ms")?;
+    replica_config.fetch_max_wait_ms = config.integer("fetch_max_wait_ms")?;
+    replica_config.can_become_voter = config.boolean("can_become_voter")?;
+    replica_config.auto_join = config.boolean("auto_join")?;
     for (index, server) in config.list("bootstrap_servers")?.iter().enumerate() {
         let server = Fields::of(server)?;
         let id = -2 - i32::try_from(index).map_err(|error| error.to_string())?;
         let (host, port) = (server.string("host")?, server.integer("port")?);
-        replica.bootstrap.push(Node { id, host: host.into(), port });
+        replica_config.bootstrap.push(Node { id, host: host.into(), port });
     }
     config.check_all_read()?;
 
@@ -106,7 +106,7 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
     let stored = scenario.value("stored")?;
     let election = if stored.is_null() { None } else { Some(election_state(stored)?) };
     let now = Monotonic::from_millis(scenario.integer("now")?);
-    Host::start(replica, Storage { election, log, control }, batches, random, now)
+    Host::start(replica_config, Storage { election, log, control }, batches, random, now)
 }
 
 /// The random values that Kafka generated in a step, in order, each as bound and value.

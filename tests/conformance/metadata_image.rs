@@ -30,7 +30,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let broker = scenario.integer("broker_id")?;
     // `known_window` names a Kafka defect that the vector triggers.
     let mut is_deviated = scenario.find("known_window").is_some();
-    let (mut loader, mut expected, mut position) = (MetadataLoader::new(), Map::new(), (-1, -1));
+    let (mut loader, mut expected, mut offset_and_epoch) =
+        (MetadataLoader::new(), Map::new(), (-1, -1));
     each_step_with_optional_expect(scenario, |op, step, _| {
         let faults = match op {
             "commit" => loader.load_batches(&batches(step)?),
@@ -48,7 +49,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         check_eq("faults", step.find("faults").unwrap_or(&json!([])), &faults)?;
         let mut local = json!({});
         if let Some(update) = loader.publish() {
-            position = (update.offset(), update.epoch());
+            offset_and_epoch = (update.offset(), update.epoch());
             let changes = update.local(broker);
             local = without_defaults(json!({
                 "deleted": partition_names(changes.deleted.iter()),
@@ -57,7 +58,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 "follows": partition_names(changes.followers.iter()),
             }));
         }
-        check_eq("position", &(step.integer("offset")?, step.integer("offset_epoch")?), &position)?;
+        check_eq(
+            "position",
+            &(step.integer("offset")?, step.integer("offset_epoch")?),
+            &offset_and_epoch,
+        )?;
         check_eq("local", &step.find("local").cloned().unwrap_or_else(|| json!({})), &local)?;
         expected.extend(step.find("image").and_then(Value::as_object).cloned().unwrap_or_default());
         expected.retain(|_, value| !value.is_null());

@@ -42,7 +42,7 @@ struct Replay {
     broker: Broker,
     commits_at_once: bool,
     /// Group ids that were mentioned so far.
-    ids: BTreeSet<String>,
+    group_ids: BTreeSet<String>,
     /// Kafka's backoff windows, one per group.
     backoff_windows: BTreeMap<String, BackoffWindow>,
     /// The groups whose backoff window differs from Kafka's on purpose.
@@ -72,7 +72,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     // `known_windows` names the Kafka defects that the scenario triggers.
     let may_differ = !scenario.list("known_windows")?.is_empty();
 
-    let ids = groups.keys().cloned().collect();
+    let group_ids = groups.keys().cloned().collect();
     let mut broker = Broker::new(config, groups);
     broker.log.commits_at_once = commits_at_once;
     broker.now = Monotonic::from_millis(1_000);
@@ -84,7 +84,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut replay = Replay {
         broker,
         commits_at_once,
-        ids,
+        group_ids,
         backoff_windows: BTreeMap::new(),
         groups_with_other_backoff: BTreeSet::new(),
         call_ids: BTreeMap::new(),
@@ -117,7 +117,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         if pins::has_diverged() || !replay.groups_with_other_backoff.is_empty() {
             let manager = &replay.broker.manager;
             let backoff_windows = replay
-                .ids
+                .group_ids
                 .iter()
                 .map(|id| (manager.push_window(id), manager.conversion_window(id)));
             let backoff_windows: Vec<_> = backoff_windows.collect();
@@ -205,7 +205,7 @@ impl Replay {
         }
         let ids = step.find("group_ids").and_then(Value::as_array).into_iter().flatten();
         let ids = ids.chain(step.find("group_id")).filter_map(Value::as_str);
-        self.ids.extend(ids.map(str::to_owned));
+        self.group_ids.extend(ids.map(str::to_owned));
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl Replay {
             };
             (id.clone(), states)
         };
-        self.ids.iter().map(state).collect()
+        self.group_ids.iter().map(state).collect()
     }
 
     fn compare(
@@ -274,7 +274,7 @@ impl Replay {
             check_eq(key, &expected, &&*changed.filter(is_compared).collect::<Vec<_>>())?;
         }
         let manager = &self.broker.manager;
-        for id in self.ids.difference(&self.groups_with_other_backoff) {
+        for id in self.group_ids.difference(&self.groups_with_other_backoff) {
             let window = manager.push_window(id).or_else(|| manager.conversion_window(id));
             check_eq(
                 &format!("window of {id}"),
@@ -422,6 +422,7 @@ fn response(event: &Fields<'_>) -> Result<Response, String> {
         return Ok(Response::Push { error: code, message });
     }
     if event.find("topology_description_required").is_some() {
+        // The epochs that decide whether the response requests a topology description.
         let gate = Gate {
             current: optional_topology_epoch(event.value("current_topology_epoch")?)?,
             belief: description_epochs(event)?,

@@ -207,7 +207,7 @@ fn a_session_with_a_partly_resolved_topic_is_marked_once() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.clear();
-    // Partition 64 is unresolved, and shares its slot in the change index with partition 0.
+    // Partition 64 is unresolved, and shares a `WatchIndex` Bloom filter bit with partition 0.
     let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 64), |_| at_hwm(10));
     assert_eq!(mark_changed(&mut broker, FOO, 0, Change::HighWatermark), [id]);
     assert_eq!(mark_changed(&mut broker, FOO, 64, Change::HighWatermark), [id]);
@@ -225,7 +225,7 @@ fn open_partly_resolved_session(broker: &mut Broker) -> i32 {
 }
 
 #[test]
-fn removing_a_session_with_a_partly_resolved_topic_keeps_the_change_index_intact() {
+fn removing_a_session_with_a_partly_resolved_topic_keeps_the_watch_index_intact() {
     let mut broker = broker(10, ChangeTracking::On);
     let other = broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
     let first = open_partly_resolved_session(&mut broker);

@@ -35,6 +35,7 @@ fn a_session_that_grows_too_big_is_removed_after_its_response() {
     assert_eq!((stats.over_limit, stats.partitions, stats.evictions()), (1, 0, 0));
 }
 
+/// A detached session is a removed session that the cache keeps to finish its delayed fetch.
 #[test]
 fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_sessions() {
     let config = one_shard(10, 1000).with_session_partitions_max(3).unwrap();

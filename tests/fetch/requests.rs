@@ -66,24 +66,24 @@ fn response_topics_groups_the_included_partitions_in_order() {
         let names = |_: TopicId| Some(TopicName::from("a"));
         let request = FetchRequest::new(version, FetchMetadata::LEGACY);
         let context = request.with_lists(partitions, [], |it| cache.begin(it, &names, NOW));
-        let (mut reads, mut visited_partitions) = (Vec::new(), Vec::new());
+        let (mut reads, mut partitions_to_read) = (Vec::new(), Vec::new());
         for it in cache.visit(&context) {
             reads.push(PartitionRead::new(it.slot, 1, 0));
-            visited_partitions.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
+            partitions_to_read.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
         }
         // A read that is not marked as included is omitted.
         let excluded = reads[0];
         cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
         reads.push(excluded);
-        visited_partitions.push((id(9), None, (id(9), 9)));
-        let response = response_topics(version, &reads, visited_partitions.clone());
+        partitions_to_read.push((id(9), None, (id(9), 9)));
+        let response = response_topics(version, &reads, partitions_to_read.clone());
         assert_eq!(
             response.iter().map(|it| it.name.as_deref().unwrap()).collect::<Vec<_>>(),
             expected_names
         );
         let included_partitions: Vec<_> =
             response.into_iter().flat_map(|topic| topic.partitions).collect();
-        let all: Vec<_> = visited_partitions.into_iter().map(|(.., it)| it).collect();
+        let all: Vec<_> = partitions_to_read.into_iter().map(|(.., it)| it).collect();
         assert_eq!(included_partitions, all[..all.len() - 1]);
     }
 }
@@ -136,9 +136,9 @@ fn several_partitions_under_the_zero_topic_id_are_unknown() {
         [(TopicId::ZERO, "", partition_request(0)), (TopicId::ZERO, "", partition_request(1))];
     let request = FetchRequest::new(13, FetchMetadata::INITIAL);
     let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
-    let visited: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();
-    assert!(matches!(visited[..], [(None, _), (None, _)]), "{visited:?}");
-    let mut reads: Vec<_> = visited.iter().map(|&(_, slot)| at_hwm(0).to_read(slot)).collect();
+    let to_read: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();
+    assert!(matches!(to_read[..], [(None, _), (None, _)]), "{to_read:?}");
+    let mut reads: Vec<_> = to_read.iter().map(|&(_, slot)| at_hwm(0).to_read(slot)).collect();
     let response = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
     assert_eq!((response.error, reads.len()), (ErrorCode::None, 2));
 }

@@ -255,9 +255,9 @@ fn replicas_that_move_within_their_racks_change_nothing() {
         |delta| _ = delta.set_replicas(ORDERS, 1, &[3, 1]).set_replicas(ORDERS, 2, &[2, 3]),
         |delta| _ = delta.register_broker(3, None),
     ];
-    for (at, change) in hash_changes.into_iter().enumerate() {
+    for (index, change) in hash_changes.into_iter().enumerate() {
         coordinator.apply_delta(change);
-        assert!(coordinator.heartbeat_bumps_epoch("g"), "{at}");
+        assert!(coordinator.heartbeat_bumps_epoch("g"), "{index}");
     }
 }
 

@@ -16,9 +16,10 @@ const RESOLVED_GROUP: GroupRegexes = GroupRegexes {
     is_running: false,
 };
 
-fn new_topics(offsets: &[(i64, usize)]) -> NewTopics {
+/// The state after these metadata images: the offset of each, and its number of created topics.
+fn new_topics(images: &[(i64, usize)]) -> NewTopics {
     let mut topics = NewTopics::new();
-    for &(offset, created) in offsets {
+    for &(offset, created) in images {
         topics.on_image(offset, created);
     }
     topics

@@ -114,6 +114,7 @@ impl MetadataImage for FourRacks {
 /// A randomly mutated topic on the four brokers.
 struct RandomTopic {
     id: u128,
+    /// An index into `TOPIC_NAMES`.
     name: usize,
     partitions: Vec<Vec<i32>>,
     rng: Pcg32,

@@ -73,11 +73,11 @@ fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
     })
 }
 
-/// The result of the voter change `requested`, if its response is in `host.effects`.
-fn change_result(host: &Host, requested: RequestId) -> Option<&Result<(), ChangeError>> {
+/// The result of the voter change with this request id, if its response is in `host.effects`.
+fn change_result(host: &Host, id: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
-            if *request == requested =>
+            if *request == id =>
         {
             Some(result)
         }

@@ -330,10 +330,10 @@ fn delayed_fetches_complete_in_order_of_arrival() {
         |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
     let mut host = Host::leader();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
-    let mut ids = Vec::new();
+    let mut replica_ids = Vec::new();
     for id in [8, 7, 9, 3] {
         assert_eq!(immediate_response(&mut host, &delayed_fetch(id)), None);
-        ids.push(id);
+        replica_ids.push(id);
     }
     append(&mut host, 1);
     let completed: Vec<_> = host
@@ -346,9 +346,9 @@ fn delayed_fetches_complete_in_order_of_arrival() {
             _ => None,
         })
         .collect();
-    let (order, records): (Vec<_>, Vec<_>) = completed.into_iter().unzip();
-    assert_eq!(order.len(), ids.len(), "each once");
-    assert!(order.is_sorted(), "{order:?}");
+    let (request_ids, records): (Vec<_>, Vec<_>) = completed.into_iter().unzip();
+    assert_eq!(request_ids.len(), replica_ids.len(), "each once");
+    assert!(request_ids.is_sorted(), "{request_ids:?}");
     let read = records[0].expect("there is something to read");
     assert_eq!((read.from, read.max_bytes), (13, 1_000));
     assert!(records.iter().all(|it| *it == Some(read)));

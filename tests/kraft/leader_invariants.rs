@@ -35,7 +35,7 @@ enum Step {
 fn replica() -> impl Strategy<Value = ReplicaKey> {
     // The leader always has its first directory id.
     (1..7, 1..3_u32)
-        .prop_map(|(id, disk)| key_with_directory(id, if id == LEADER { 1 } else { disk }))
+        .prop_map(|(id, dir_id)| key_with_directory(id, if id == LEADER { 1 } else { dir_id }))
 }
 
 fn voter_keys() -> impl Strategy<Value = Vec<ReplicaKey>> {

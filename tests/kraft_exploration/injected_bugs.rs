@@ -17,7 +17,7 @@ impl Replica {
         change: VoterChange,
         committed: &Log,
     ) -> bool {
-        let (mut offset, voters) = self.voters();
+        let (mut voters_offset, voters) = self.voters();
         let Some(leader_state) = &mut self.leader_state else { return false };
         let mut pending =
             if leader_state.queued.is_some() { PendingChange::Yes } else { PendingChange::No };
@@ -31,14 +31,14 @@ impl Replica {
                 high_watermark = high_watermark.or(Some(learned));
             }
             InjectedBug::ChangesUncommittedVoters => {
-                offset = 0;
+                voters_offset = 0;
             }
             InjectedBug::IgnoresQueuedRecords => pending = PendingChange::No,
             InjectedBug::None => {}
         }
         let current_voters = voter_set(voters);
         let situation =
-            Situation { pending, high_watermark, log: log_voters(&current_voters, offset) };
+            Situation { pending, high_watermark, log: log_voters(&current_voters, voters_offset) };
         let new_voters = match change {
             VoterChange::Add(id) => check_add(&situation, key(id)).and_then(|()| {
                 let supported = Some(SupportedVersions::ALL);

@@ -113,6 +113,7 @@ struct Model {
 
 struct PartitionSnapshot {
     log: LogState,
+    /// The leader epoch and the partition epoch.
     epochs: (i32, i32),
     is_leader: bool,
     has_proposal: bool,

@@ -135,7 +135,7 @@ impl Log {
     }
 }
 
-/// Returns a data batch with the sequences `first..=last` and the base offset `offset`.
+/// Returns a data batch with these first and last sequence numbers, and the base offset `offset`.
 pub(crate) fn data_batch(
     producer: i64,
     epoch: i16,

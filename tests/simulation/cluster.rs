@@ -60,14 +60,15 @@ pub(crate) struct Cluster {
     /// The index of the node that has the injected `bug`.
     pub(crate) buggy_node: usize,
     pub(crate) next_request: u64,
+    /// The counter from which the client takes the values of its records.
     pub(crate) next_value: u64,
     /// The input that a replica is handling.
     pub(crate) input_kind: InputKind,
     /// The last value that the client sent before the faults ended.
     pub(crate) last_value_before_heal: Option<u64>,
     /// The end offset of the first batch that was appended after the faults and is known to be
-    /// committed.
-    target_offset: Option<i64>,
+    /// committed. The cluster has made progress once every high watermark has reached it.
+    progress_offset: Option<i64>,
     /// Whether a leader has been seen since the faults ended.
     has_leader_since_heal: bool,
     pub(crate) report: Report,
@@ -113,7 +114,7 @@ impl Cluster {
             next_value: 0,
             input_kind: InputKind::Other,
             last_value_before_heal: None,
-            target_offset: None,
+            progress_offset: None,
             has_leader_since_heal: false,
             report: Report::default(),
             trace: is_traced.then(Vec::new),
@@ -202,7 +203,7 @@ impl Cluster {
             return Ok(());
         }
         let node_states: Vec<_> = self.nodes.iter().map(|node| self.describe(node.index)).collect();
-        Err(format!("no progress to {:?}: {node_states:#?}", self.target_offset))
+        Err(format!("no progress to {:?}: {node_states:#?}", self.progress_offset))
     }
 
     /// Why the cluster is stuck, if it is.
@@ -230,10 +231,10 @@ impl Cluster {
         )
     }
 
-    /// Sets `target_offset` once a record that was sent after the faults is committed.
-    pub(crate) fn update_target_offset(&mut self) {
-        if let Some(last) = self.last_value_before_heal.filter(|_| self.target_offset.is_none()) {
-            self.target_offset = self.safety.committed_offset_after_value(last);
+    /// Sets `progress_offset` once a record that was sent after the faults is committed.
+    pub(crate) fn update_progress_offset(&mut self) {
+        if let Some(last) = self.last_value_before_heal.filter(|_| self.progress_offset.is_none()) {
+            self.progress_offset = self.safety.committed_offset_after_value(last);
         }
     }
 
@@ -241,13 +242,13 @@ impl Cluster {
         self.has_made_progress_except(&[])
     }
 
-    /// Whether every node that is not in `except` has a high watermark of at least `target_offset`.
+    /// Whether every node outside `except` has a high watermark of at least `progress_offset`.
     fn has_made_progress_except(&self, except: &[usize]) -> bool {
-        let Some(target_offset) = self.target_offset else { return false };
+        let Some(progress_offset) = self.progress_offset else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
             node.replica
                 .as_ref()
-                .is_some_and(|replica| replica.log().high_watermark() >= target_offset)
+                .is_some_and(|replica| replica.log().high_watermark() >= progress_offset)
         })
     }
 
@@ -258,10 +259,10 @@ impl Cluster {
         self.nodes.iter().map(|node| high_watermark(node).unwrap_or(-1)).collect()
     }
 
-    /// Whether the high watermark of every node has reached `target_offset` or has advanced.
+    /// Whether the high watermark of every node has reached `progress_offset` or has advanced.
     fn high_watermarks_advanced(&self, before: &[i64], now: &[i64]) -> bool {
-        let target_offset = self.target_offset.unwrap_or(i64::MAX);
-        before.iter().zip(now).all(|(before, now)| *now >= target_offset || now > before)
+        let progress_offset = self.progress_offset.unwrap_or(i64::MAX);
+        before.iter().zip(now).all(|(before, now)| *now >= progress_offset || now > before)
     }
 
     /// The index of the leader with the highest epoch, if any node considers itself the leader.

@@ -217,7 +217,7 @@ impl Cluster {
             ReplicaEffect::HighWatermark(offset) => {
                 SafetyChecker::check_majority_flushed(&self.nodes, &self.nodes[index], offset)?;
                 self.report.commits += self.safety.on_high_watermark(&self.nodes[index], offset)?;
-                self.update_target_offset();
+                self.update_progress_offset();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
                 self.nodes[index].snapshot_bytes_received = 0;

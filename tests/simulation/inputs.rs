@@ -105,6 +105,7 @@ impl Cluster {
         correlation: Correlation,
         mut request: Request,
     ) -> Result<(), String> {
+        // The older software release of the two nodes determines the request version.
         let (bug, release) =
             (self.bug_of(to), self.nodes[from].release.min(self.nodes[to].release));
         let (now, node) = (self.now, &mut self.nodes[to]);

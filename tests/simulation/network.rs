@@ -18,6 +18,7 @@ impl Cluster {
     ) {
         self.trace_event(|_| format!("send    {from} -> {to}: {}", summary(&request)));
         let incarnation = self.nodes[from].incarnation;
+        // The older of the two nodes' software releases decides the request version.
         let release = self.nodes[from].release.min(self.nodes[to].release);
         let Some(request) = downgraded(request, release) else {
             // The request fails locally: the peer supports no version that can express it.

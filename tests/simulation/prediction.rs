@@ -188,7 +188,8 @@ impl<'a> Receiver<'a> {
 
     fn without_partition(error: ErrorCode) -> Prediction {
         let is_reachable = error != ErrorCode::BrokerNotAvailable;
-        let case = if is_reachable { MessageCase::NoPartition } else { MessageCase::PeerUnreachable };
+        let case =
+            if is_reachable { MessageCase::NoPartition } else { MessageCase::PeerUnreachable };
         Prediction { cases: vec![case], expected: ExpectedTransition::Stays }
     }
 }

@@ -96,12 +96,12 @@ pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String
         Request::UpdateVoter(update) => (update.leader_epoch, false),
         _ => return Ok(()),
     };
-    let disk = node.disk.election().filter(|disk| disk.epoch() == epoch);
-    let voted = disk.and_then(ElectionState::voted_key);
-    if disk.is_some() && (!is_vote || voted.is_some_and(|voted| voted.matches(&node.key()))) {
+    let stored = node.disk.election().filter(|stored| stored.epoch() == epoch);
+    let voted = stored.and_then(ElectionState::voted_key);
+    if stored.is_some() && (!is_vote || voted.is_some_and(|voted| voted.matches(&node.key()))) {
         return Ok(());
     }
-    Err(format!("node {} sends {request:?}, and {disk:?} is durable", node.index))
+    Err(format!("node {} sends {request:?}, and {stored:?} is durable", node.index))
 }
 
 /// Checks that the epoch, the leader and the vote in a response are durable.
@@ -123,14 +123,14 @@ pub(crate) fn check_response(
         Response::FetchSnapshot(result) => epoch_and_leader(result),
         _ => None,
     };
-    let (index, disk) = (node.index, node.disk.election());
-    let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
+    let (index, stored) = (node.index, node.disk.election());
+    let durable = stored.map(|stored| (stored.epoch(), stored.leader_id()));
     // A response for an epoch that has since ended is valid if it contains no leader id.
     let is_past_epoch = |(epoch, leader): (i32, Option<i32>)| {
         leader.is_none() && durable.is_some_and(|(durable_epoch, _)| epoch < durable_epoch)
     };
     if sent.is_some_and(|sent| Some(sent) != durable && !is_past_epoch(sent)) {
-        return Err(format!("node {index} responds with {response:?}, and {disk:?} is durable"));
+        return Err(format!("node {index} responds with {response:?}, and {stored:?} is durable"));
     }
     let (Request::Vote(vote), Response::Vote(result)) = (request, response) else { return Ok(()) };
     let grants = result.partition.as_ref().is_some_and(|partition| partition.body);
@@ -166,9 +166,9 @@ pub(crate) fn check_invariants(
     if let Some(leader) = state.leader_id() {
         safety.check_single_leader(state.epoch(), leader)?;
     }
-    let disk = node.disk.election();
-    if persists_votes && !disk.is_some_and(|disk| matches_durable_state(disk, state)) {
-        return Err(format!("node {index} is {state:?}, and {disk:?} is durable"));
+    let stored = node.disk.election();
+    if persists_votes && !stored.is_some_and(|stored| matches_durable_state(stored, state)) {
+        return Err(format!("node {index} is {state:?}, and {stored:?} is durable"));
     }
     let endpoint_count = state.leader_endpoints().map_or(0, Endpoints::len);
     match state {
@@ -309,10 +309,10 @@ pub(crate) fn check_log_matches_disk(node: &Node) -> Result<(), String> {
 
 /// Whether the durable election state equals the state in memory. Ignores the voters, and the voted
 /// directory id if the file's version has none.
-fn matches_durable_state(disk: &ElectionState, state: &EpochState) -> bool {
-    let is_vote_same = match (disk.voted_key(), state.voted_key()) {
-        (Some(disk), Some(memory)) => disk.matches(&memory),
-        (disk, memory) => disk == memory,
+fn matches_durable_state(stored: &ElectionState, state: &EpochState) -> bool {
+    let is_vote_same = match (stored.voted_key(), state.voted_key()) {
+        (Some(stored), Some(memory)) => stored.matches(&memory),
+        (stored, memory) => stored == memory,
     };
-    is_vote_same && disk.epoch() == state.epoch() && disk.leader_id() == state.leader_id()
+    is_vote_same && stored.epoch() == state.epoch() && stored.leader_id() == state.leader_id()
 }

@@ -37,7 +37,7 @@ pub(crate) struct SafetyChecker {
     digests: BTreeMap<i64, u64>,
     snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
     voters: VoterSet,
-    version: KRaftVersion,
+    kraft_version: KRaftVersion,
 }
 
 /// Whether two keys identify the same replica. Older versions have no directory id.
@@ -327,10 +327,10 @@ impl SafetyChecker {
                     self.voters = voters.clone();
                 }
                 ControlRecord::KRaftVersion(version) => {
-                    if *version < self.version {
-                        return Err(format!("{version:?} follows {:?}", self.version));
+                    if *version < self.kraft_version {
+                        return Err(format!("{version:?} follows {:?}", self.kraft_version));
                     }
-                    self.version = *version;
+                    self.kraft_version = *version;
                 }
                 _ => {}
             }

@@ -66,6 +66,7 @@ impl Cluster {
         self.check_voter_history(index)
     }
 
+    /// Applies the committed batches in `from..to` to the node's state machine.
     pub(crate) fn deliver(&mut self, index: usize, from: i64, to: i64) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
         if node.state_machine.next_offset != from {

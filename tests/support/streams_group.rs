@@ -183,7 +183,7 @@ impl Host {
 
     /// A stable group with two members in each process, four stateful tasks for each member, and
     /// one standby replica.
-    pub(crate) fn stable(members: usize) -> (Self, Vec<Thread>) {
+    pub(crate) fn stable(members: usize) -> (Self, Vec<StreamThread>) {
         let streams = StreamsConfig::default().with_standby_replicas(1, 2);
         let (config, topology) = (GroupConfig::default().with_streams_groups(streams), topology(4));
         let mut host = Self::new(config, &topology, members.try_into().expect("few members"));
@@ -191,7 +191,7 @@ impl Host {
             let (id, process) =
                 (format!("member-{member:05}"), format!("process-{:05}", member / 2));
             let request = StreamsHeartbeat { process_id: Some(&process), ..join(&id, &topology) };
-            Thread::join(&mut host, &request)
+            StreamThread::join(&mut host, &request)
         });
         let mut threads: Vec<_> = threads.collect();
         host.advance(3_000);
@@ -200,7 +200,7 @@ impl Host {
     }
 
     /// Lets all threads send heartbeats until the group is stable.
-    pub(crate) fn stabilize(&mut self, threads: &mut [Thread]) {
+    pub(crate) fn stabilize(&mut self, threads: &mut [StreamThread]) {
         let is_stable = (0..10).any(|_| {
             for thread in &mut *threads {
                 thread.heartbeat(self);
@@ -213,13 +213,13 @@ impl Host {
 
 /// A stream thread: a member that owns exactly the tasks that it is assigned.
 #[derive(Clone, Debug)]
-pub(crate) struct Thread {
+pub(crate) struct StreamThread {
     pub(crate) id: String,
     pub(crate) epoch: i32,
     pub(crate) tasks: Tasks,
 }
 
-impl Thread {
+impl StreamThread {
     pub(crate) fn join(host: &mut Host, request: &StreamsHeartbeat<'_>) -> Self {
         let response = host.heartbeat(request).expect("the join succeeds");
         let tasks = response.tasks.expect("the response to a join has tasks");

@@ -5,8 +5,9 @@ use crate::driver::broker_with_groups;
 use crate::streams_broker::{Behaviour, Broker};
 use kafka_coordination::ErrorCode;
 
-/// Both only require that the result of the plugin's delete call is appended, and that no plugin
-/// call is pending.
+/// Expiring an empty streams group, and converting it to a classic group on a classic join, only
+/// require that the result of the plugin's delete call is appended, and that no plugin call is
+/// pending.
 #[test]
 fn a_group_expires_or_converts_before_the_record_of_its_delete_is_committed() {
     let final_group_type = |request: fn(&mut Broker)| {
@@ -28,7 +29,7 @@ fn a_group_expires_or_converts_before_the_record_of_its_delete_is_committed() {
     );
 }
 
-/// The group is no longer empty, so there is nothing to convert.
+/// The streams group is no longer empty, so it is not converted to a classic group.
 #[test]
 fn a_classic_join_continues_at_once_if_the_group_got_a_member_during_the_plugin_call() {
     let mut broker = broker_with_groups(&[("g", group(3, &[]))]);

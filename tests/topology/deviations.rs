@@ -86,7 +86,7 @@ fn a_second_operation_is_rejected_until_the_first_completes() {
 
 /// Kafka converts the group first, regardless of what the plugin has stored by then.
 #[test]
-fn a_conversion_commits_that_nothing_is_stored_before_it_converts() {
+fn a_classic_join_commits_that_nothing_is_stored_before_it_converts() {
     let mut broker = broker_with_groups(&[("g", group(3, &[]))]);
     broker.log.commits_at_once = false;
     broker.classic_join(0, "g", "");
@@ -199,7 +199,7 @@ fn a_completed_batch_keeps_the_backoff_window_of_a_later_push() {
 /// Kafka has converted the group by then. Rejected clients rejoin at once, and each join would call
 /// the plugin.
 #[test]
-fn a_conversion_whose_delete_could_not_be_recorded_backs_off() {
+fn a_classic_join_whose_delete_could_not_be_recorded_backs_off() {
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = SingleGroup::new(-2, Life::Empty);
     manager.observe("g", group.0.as_ref());

@@ -27,16 +27,18 @@ pub(crate) enum Step {
     Cleanup,
     ExpireGroups,
     CompleteCall(usize, Behaviour),
-    /// A call that the manager no longer waits for takes effect at the plugin.
+    /// A call that the `TopologyManager` no longer waits for takes effect at the plugin.
     ApplyAbandonedCall(usize),
     FailAppend(ErrorCode),
     SetCommitsAtOnce(bool),
+    /// Commits all appended batches of the log.
     Commit,
     AdvanceTime(i64),
     /// Handles the timeouts that have expired.
     HandleTimeouts,
     /// A get call for this group and topology epoch finds no description.
     GetFindsNothing(usize, i32),
+    /// Unloads the coordinator shard.
     Unload,
     Load,
     /// Crashes and restarts the broker. If `true`, the uncommitted records survive.
@@ -155,8 +157,8 @@ pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
             broker.push(step_index, GROUPS[*index], member(*is_second_member), *epoch);
         }
         Step::ClassicJoin(index) => broker.classic_join(step_index, GROUPS[*index], ""),
-        Step::DeleteGroups(ids) => {
-            let ids = ids.iter().map(|index| GROUPS[*index].to_owned()).collect();
+        Step::DeleteGroups(indexes) => {
+            let ids = indexes.iter().map(|index| GROUPS[*index].to_owned()).collect();
             broker.delete_groups(step_index, ids);
         }
         Step::Cleanup => broker.cleanup(step_index),

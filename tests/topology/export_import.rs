@@ -10,9 +10,9 @@ use kafka_coordination::topology::{
     TopologyStateError,
 };
 
-fn group(stored: i32, members: &[&str]) -> Group {
+fn group(stored_epoch: i32, members: &[&str]) -> Group {
     let mut group = Group { current: TopologyEpoch::new(3), ..Group::new("streams") };
-    group.description_epochs = Belief::from_record(stored, -1).unwrap();
+    group.description_epochs = Belief::from_record(stored_epoch, -1).unwrap();
     group.members = members.iter().map(|it| (*it).to_owned()).collect();
     group
 }
@@ -52,7 +52,7 @@ fn a_state_is_not_exported_while_effects_are_unpolled() {
 fn each_invalid_state_fails_the_import_with_its_error() {
     type Error = TopologyStateError;
     let window = BackoffWindow { epoch: 3, attempts: -1, ends: Monotonic::from_millis(0) };
-    let order = |list| Error::Order { list };
+    let unsorted = |list| Error::Order { list };
     let not_loaded = |list| Error::NotLoaded { list };
     let invalid_counter = |list| Error::Numbers { list };
 
@@ -60,11 +60,11 @@ fn each_invalid_state_fails_the_import_with_its_error() {
     assert_eq!(attempts, Error::Attempts { group_id: "a".into(), attempts: -1 });
     assert_eq!(
         import_error(|it| it.push_windows.push(it.push_windows[0].clone())),
-        order("push windows")
+        unsorted("push windows")
     );
-    assert_eq!(import_error(|it| it.uncleaned.reverse()), order("uncleaned groups"));
-    assert_eq!(import_error(|it| it.operations.reverse()), order("operations"));
-    assert_eq!(import_error(|it| it.calls.reverse()), order("calls"));
+    assert_eq!(import_error(|it| it.uncleaned.reverse()), unsorted("uncleaned groups"));
+    assert_eq!(import_error(|it| it.operations.reverse()), unsorted("operations"));
+    assert_eq!(import_error(|it| it.calls.reverse()), unsorted("calls"));
     assert_eq!(import_error(|it| it.shard = None), not_loaded("push windows"));
     let unload = |it: &mut TopologyState| {
         (it.shard, it.push_windows, it.uncleaned) = (None, Vec::new(), Vec::new());

@@ -163,8 +163,8 @@ proptest! {
     fn tb_6_a_group_reported_as_failed_is_uncertain_or_unchanged(steps in steps()) {
         let mut pushes = BTreeMap::new();
         run_checked(&steps, |transition| {
-            if let Step::PushDescription((at, _), _) = transition.step {
-                pushes.insert(transition.step_index, (GROUPS[*at], stored_epoch(transition.before, GROUPS[*at])[0]));
+            if let Step::PushDescription((group, _), _) = transition.step {
+                pushes.insert(transition.step_index, (GROUPS[*group], stored_epoch(transition.before, GROUPS[*group])[0]));
             }
             for (request, response) in transition.responses {
                 if let (Response::Push { error, .. }, Some((group_id, before))) =
@@ -236,8 +236,10 @@ proptest! {
                 let before: Option<BackoffWindow> =
                     windows.insert(group_id, window).flatten();
                 let is_heartbeat_of_group = |step: &Step| match step {
-                    Step::Join((at, _), _) | Step::Heartbeat((at, _)) | Step::Leave((at, _)) => {
-                        GROUPS[*at] == group_id
+                    Step::Join((group, _), _)
+                    | Step::Heartbeat((group, _))
+                    | Step::Leave((group, _)) => {
+                        GROUPS[*group] == group_id
                     }
                     _ => false,
                 };
@@ -382,11 +384,11 @@ proptest! {
     }
 
     #[test]
-    fn tb_16_an_imported_manager_continues_as_before(steps in steps(), at in 0..60_usize) {
+    fn tb_16_an_imported_manager_continues_as_before(steps in steps(), import_step in 0..60_usize) {
         let mut original = broker();
         let mut imported = broker();
         for (step_index, step) in (0..).zip(&steps) {
-            if step_index as usize == at {
+            if step_index as usize == import_step {
                 let state = imported.manager.export().expect("all effects are polled");
                 let config = imported.manager.config().clone();
                 imported.manager = TopologyManager::import(config, &state).unwrap();

@@ -52,7 +52,7 @@ impl Input<'_> {
         self.int64() as i32
     }
 
-    fn id(&mut self) -> &'static str {
+    fn group_id(&mut self) -> &'static str {
         GROUP_IDS[self.below(GROUP_IDS.len())]
     }
 
@@ -142,7 +142,7 @@ impl Host<'_> {
             0 | 1 => self.push(),
             2 => self.delete_groups(),
             3 => {
-                let join = self.manager.classic_join(self.input.id(), &self.groups, self.now);
+                let join = self.manager.classic_join(self.input.group_id(), &self.groups, self.now);
                 if let ClassicJoin::Pending(operation) = join {
                     self.expect_response(operation);
                 }
@@ -182,7 +182,7 @@ impl Host<'_> {
     }
 
     fn push(&mut self) {
-        let group_id = self.input.id();
+        let group_id = self.input.group_id();
         let current = self.groups.latest(group_id).and_then(|group| group.current);
         let request = PushRequest {
             group_id,
@@ -198,13 +198,13 @@ impl Host<'_> {
     }
 
     fn delete_groups(&mut self) {
-        let ids: Vec<_> = (0..self.input.below(4)).map(|_| self.input.id()).collect();
-        let operation = self.manager.delete_groups(ids, &self.groups, self.now);
+        let group_ids: Vec<_> = (0..self.input.below(4)).map(|_| self.input.group_id()).collect();
+        let operation = self.manager.delete_groups(group_ids, &self.groups, self.now);
         self.expect_response(operation);
     }
 
     fn heartbeat(&mut self) {
-        let group_id = self.input.id();
+        let group_id = self.input.group_id();
         let known = self.groups.latest(group_id);
         let heartbeat = Heartbeat {
             group_id,
@@ -221,7 +221,7 @@ impl Host<'_> {
     fn describe(&mut self) {
         let call_results =
             [GetEnding::Found, GetEnding::Missing, GetEnding::Failed, GetEnding::Unreadable];
-        let (group_id, call_result) = (self.input.id(), call_results[self.input.below(4)]);
+        let (group_id, call_result) = (self.input.group_id(), call_results[self.input.below(4)]);
         if let Some(epoch) = TopologyEpoch::new(self.input.int32()) {
             self.manager.described(group_id, epoch, call_result, &self.groups);
         }
@@ -229,7 +229,7 @@ impl Host<'_> {
 
     /// Changes or removes a group, whether or not the manager would allow it.
     fn change_group(&mut self) {
-        let group_id = self.input.id();
+        let group_id = self.input.group_id();
         if self.input.byte() < 32 {
             self.groups.0[0].remove(group_id);
         } else if let Ok(belief) = Belief::from_record(self.input.int32(), self.input.int32()) {

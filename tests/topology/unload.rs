@@ -88,7 +88,7 @@ fn is_idle(manager: &TopologyManager) -> bool {
 }
 
 #[test]
-fn an_unpolled_set_fails_its_push_when_the_shard_is_unloaded() {
+fn an_unpolled_set_call_fails_its_push_when_the_shard_is_unloaded() {
     let mut push = None;
     let (mut manager, _) = with_unpolled_calls(|manager, groups| {
         push = Some(manager.push(&PUSH_REQUEST, groups, &mut ZeroRandom, at_ms(0)));
@@ -124,7 +124,7 @@ fn unpolled_deletes_are_not_awaited_when_the_shard_is_unloaded() {
 }
 
 #[test]
-fn cleanups_and_conversions_end_with_the_shard_if_their_calls_were_not_polled() {
+fn cleanups_and_classic_joins_end_with_the_shard_if_their_calls_were_not_polled() {
     let (mut manager, groups) = with_unpolled_calls(|manager, groups| {
         assert!(matches!(manager.start_cleanup(groups, at_ms(0)), Cleanup::Started(_)));
     });

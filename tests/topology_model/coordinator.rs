@@ -71,7 +71,7 @@ pub(crate) enum Effect {
     Call(Call),
     /// `DeleteGroups` has reached its last step: write the tombstone.
     Tombstone,
-    /// A classic join has reached its last step: convert the group.
+    /// A classic join has reached its last step: convert the streams group to a classic group.
     Convert,
 }
 
@@ -99,7 +99,7 @@ pub(crate) trait Coordinator: Clone + Debug {
     /// Reports that the latest state of the group has changed.
     fn observe(&mut self, view: GroupView);
     fn poll(&mut self) -> Option<Effect>;
-    /// Whether the last step of `DeleteGroups` or a conversion may continue.
+    /// Whether the last step of `DeleteGroups`, or of a conversion to a classic group, may run.
     fn may_remove(&self, view: GroupView) -> bool;
     /// Whether the group may expire.
     fn may_expire(&self, view: GroupView) -> bool;

@@ -1,4 +1,6 @@
-//! The invariants that the model checker verifies.
+//! The invariants that the model checker verifies. The plugin stores a streams group's topology
+//! description (KIP-1331), which a member pushes. A call to the plugin sets the description of the
+//! topology epoch `set_epoch`, or deletes the description if that is `None`.
 
 use crate::coordinator::{CallResult, Coordinator, Group};
 use crate::model::{Action, ModelState};

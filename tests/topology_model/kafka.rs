@@ -14,7 +14,8 @@ enum OperationKind {
     Push(TopologyEpoch),
     Cleanup,
     DeleteGroups,
-    Conversion,
+    /// A classic member joins an empty streams group, which converts it to a classic group.
+    ClassicJoin,
 }
 
 /// The stage that an operation has reached.
@@ -27,9 +28,9 @@ enum Stage {
     /// The final write is queued.
     FinalWriteQueued(CallResult),
     WritingFinal,
-    /// The tombstone or the conversion is queued.
+    /// The tombstone or the conversion to a classic group is queued.
     RemovalQueued,
-    /// A conversion's final write, which comes after the join, is queued.
+    /// The final write of a classic join, which comes after the join itself, is queued.
     FinalWriteAfterJoinQueued,
 }
 
@@ -136,7 +137,7 @@ impl Coordinator for KafkaCoordinator {
     fn classic_join(&mut self, view: GroupView) {
         match view.latest {
             Group::Streams(group) if group.wants_cleanup() => {
-                self.begin(OperationKind::Conversion, Stage::BarrierQueued);
+                self.begin(OperationKind::ClassicJoin, Stage::BarrierQueued);
             }
             _ => self.effects.push_back(Effect::Convert),
         }
@@ -157,7 +158,7 @@ impl Coordinator for KafkaCoordinator {
             Stage::FinalWriteQueued(call_result) => {
                 self.write_final_record(operation, kind, call_result, view);
             }
-            Stage::RemovalQueued if kind == OperationKind::Conversion => {
+            Stage::RemovalQueued if kind == OperationKind::ClassicJoin => {
                 self.effects.push_back(Effect::Convert);
                 self.set_stage(operation, kind, Stage::FinalWriteAfterJoinQueued);
             }
@@ -195,7 +196,7 @@ impl Coordinator for KafkaCoordinator {
         let Some(operation) = self.calls.remove(&call.token) else { return };
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
         match (kind, call_result) {
-            (OperationKind::Conversion, CallResult::Done) => {
+            (OperationKind::ClassicJoin, CallResult::Done) => {
                 self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             (OperationKind::Push(_), CallResult::Done | CallResult::Rejected)

@@ -34,9 +34,9 @@ enum PluginCall {
 const OTHER_GROUP: &str = "other";
 
 /// The group states that the manager reads.
-struct Snapshot<const HAS_OTHER_GROUP: bool>(GroupView);
+struct GroupSet<const HAS_OTHER_GROUP: bool>(GroupView);
 
-impl<const HAS_OTHER_GROUP: bool> Snapshot<HAS_OTHER_GROUP> {
+impl<const HAS_OTHER_GROUP: bool> GroupSet<HAS_OTHER_GROUP> {
     fn of(group_id: &str, group: Option<StreamsGroup>) -> Option<StreamsGroup> {
         if group_id == GROUP {
             return group;
@@ -46,7 +46,7 @@ impl<const HAS_OTHER_GROUP: bool> Snapshot<HAS_OTHER_GROUP> {
     }
 }
 
-impl<const HAS_OTHER_GROUP: bool> Groups for Snapshot<HAS_OTHER_GROUP> {
+impl<const HAS_OTHER_GROUP: bool> Groups for GroupSet<HAS_OTHER_GROUP> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         Self::of(group_id, self.0.latest.streams())
     }
@@ -127,21 +127,21 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             description: Description::WellFormed,
         };
         let operation =
-            self.inner.push(&push, &Snapshot::<HAS_OTHER_GROUP>(view), &mut ZeroRandom, self.now);
+            self.inner.push(&push, &GroupSet::<HAS_OTHER_GROUP>(view), &mut ZeroRandom, self.now);
         self.operations.insert(operation.number(), operation);
     }
 
     fn cleanup(&mut self, view: GroupView) {
-        let _ = self.inner.start_cleanup(&Snapshot::<HAS_OTHER_GROUP>(view), self.now);
+        let _ = self.inner.start_cleanup(&GroupSet::<HAS_OTHER_GROUP>(view), self.now);
     }
 
     fn delete_groups(&mut self, view: GroupView) {
         let group_ids = [GROUP, OTHER_GROUP].into_iter().take(if HAS_OTHER_GROUP { 2 } else { 1 });
-        self.inner.delete_groups(group_ids, &Snapshot::<HAS_OTHER_GROUP>(view), self.now);
+        self.inner.delete_groups(group_ids, &GroupSet::<HAS_OTHER_GROUP>(view), self.now);
     }
 
     fn classic_join(&mut self, view: GroupView) {
-        if self.inner.classic_join(GROUP, &Snapshot::<HAS_OTHER_GROUP>(view), self.now)
+        if self.inner.classic_join(GROUP, &GroupSet::<HAS_OTHER_GROUP>(view), self.now)
             == ClassicJoin::Admitted
         {
             self.effects.push_back(Effect::Convert);
@@ -154,7 +154,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
 
     fn run_scheduled(&mut self, step: u64, view: GroupView) {
         if let Some(call) = self.other_group_calls.remove(&step) {
-            let (groups, outcome) = (Snapshot::<HAS_OTHER_GROUP>(view), Ending::Failed(None));
+            let (groups, outcome) = (GroupSet::<HAS_OTHER_GROUP>(view), Ending::Failed(None));
             self.inner.delete_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
         }
     }
@@ -165,7 +165,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             self.inner.written(
                 *operation,
                 result,
-                &Snapshot::<HAS_OTHER_GROUP>(view),
+                &GroupSet::<HAS_OTHER_GROUP>(view),
                 &mut ZeroRandom,
                 self.now,
             );
@@ -178,7 +178,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             CallResult::Rejected => Ending::Refused(None),
             CallResult::Failed => Ending::Failed(None),
         };
-        let groups = Snapshot::<HAS_OTHER_GROUP>(view);
+        let groups = GroupSet::<HAS_OTHER_GROUP>(view);
         match self.calls.remove(&call.token) {
             Some(PluginCall::Set(call)) => {
                 self.inner.set_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
@@ -191,7 +191,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
     }
 
     fn observe(&mut self, view: GroupView) {
-        let groups = Snapshot::<HAS_OTHER_GROUP>(view);
+        let groups = GroupSet::<HAS_OTHER_GROUP>(view);
         for group_id in [GROUP, OTHER_GROUP] {
             self.inner.observe(group_id, groups.latest(group_id).as_ref());
         }
@@ -248,7 +248,7 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
         if let Some(group) = view.latest.streams()
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
-            let groups = Snapshot::<HAS_OTHER_GROUP>(view);
+            let groups = GroupSet::<HAS_OTHER_GROUP>(view);
             self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }

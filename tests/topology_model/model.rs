@@ -1,4 +1,5 @@
-//! The model: a log, a plugin, a coordinator between them, and all possible actions.
+//! The model: a log, a topology description plugin (KIP-1331), a coordinator between them, and all
+//! possible actions.
 
 use crate::coordinator::{Call, CallResult, Coordinator, Effect, Group, GroupView};
 use kafka_coordination::topology::{Belief, Life, StreamsGroup, Token, TopologyEpoch};
@@ -10,6 +11,7 @@ use std::hash::{Hash, Hasher};
 pub(crate) struct ActionBudget {
     /// `StreamsGroupTopologyDescriptionUpdate` requests.
     pub(crate) pushes: u8,
+    /// Periodic cleanups, which delete the topology description of an empty group.
     pub(crate) cleanups: u8,
     pub(crate) delete_groups_requests: u8,
     pub(crate) classic_joins: u8,

@@ -1,5 +1,8 @@
 //! Race conditions in Kafka's logic: concurrent operations lose or leak the topology description
 //! that the plugin stores.
+//!
+//! A *push* is a member's upload of a description, and a *set* is the plugin call that stores it.
+//! A *barrier* is the record that marks the stored topology epoch as uncertain before a call.
 
 use crate::coordinator::{CallResult, Group};
 use crate::invariants::safety_invariants;
@@ -179,7 +182,7 @@ fn delete_groups_ignores_that_a_push_was_stored_meanwhile() {
 }
 
 #[test]
-fn a_conversion_ignores_that_a_push_was_stored_meanwhile() {
+fn a_classic_join_ignores_that_a_push_was_stored_meanwhile() {
     let mut state = push_in_progress();
     apply_steps(&mut state, &[Leave, Commit, ClassicJoin, RunScheduled(1), ApplyCall(1)]);
     assert_eq!(

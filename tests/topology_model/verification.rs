@@ -1,4 +1,7 @@
 //! Model checking of `TopologyManager`: it keeps the invariants in every interleaving.
+//!
+//! A push is a `StreamsGroupTopologyDescriptionUpdate` request. A cleanup is the periodic deletion
+//! of the topology descriptions of empty groups.
 
 use crate::coordinator::Coordinator;
 use crate::invariants::{Invariant, per_state_invariants, safety_invariants};
@@ -42,7 +45,7 @@ fn two_pushes_and_delete_groups() {
 }
 
 #[test]
-fn two_pushes_and_a_conversion() {
+fn two_pushes_and_a_conversion_to_a_classic_group() {
     verify(ActionBudget { pushes: 2, classic_joins: 1, ..BASE_BUDGET });
 }
 

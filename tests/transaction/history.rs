@@ -94,7 +94,7 @@ pub(crate) struct Step {
     pub(crate) writes: Vec<Vec<Record>>,
     pub(crate) markers: Vec<(TransactionalId, TransactionMarker, i32)>,
     /// The state of each transactional id after the step.
-    pub(crate) ids: BTreeMap<TransactionalId, TransactionalIdState>,
+    pub(crate) states: BTreeMap<TransactionalId, TransactionalIdState>,
     /// The wall clock, in milliseconds.
     pub(crate) time: i64,
 }
@@ -203,13 +203,13 @@ impl Simulation {
         let epoch = self.epoch;
         let coordinator = self.coordinators.at(STATE_PARTITION, epoch).unwrap();
         let inspect = coordinator.inspect();
-        let ids = inspect.entries().map(|(id, entry, pending, has_failed_epoch_fence)| {
+        let states = inspect.entries().map(|(id, entry, pending, has_failed_epoch_fence)| {
             (
                 id_of(id),
                 TransactionalIdState { entry: entry.clone(), pending, has_failed_epoch_fence },
             )
         });
-        let ids: BTreeMap<_, _> = ids.collect();
+        let states: BTreeMap<_, _> = states.collect();
         let (mut responses, mut writes, mut markers) = (Vec::new(), Vec::new(), Vec::new());
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
@@ -230,7 +230,8 @@ impl Simulation {
                     let has_marker_producer = |state: &TransactionalIdState| {
                         state.entry.values.producer_id == marker.producer.id
                     };
-                    let id = *ids.iter().find(|(_, state)| has_marker_producer(state)).unwrap().0;
+                    let id =
+                        *states.iter().find(|(_, state)| has_marker_producer(state)).unwrap().0;
                     let partition = partition.partition;
                     markers.push((id, marker, partition));
                     self.pending_io.push(PendingIo::WriteMarker { epoch, mark, id, partition });
@@ -239,7 +240,7 @@ impl Simulation {
         }
         self.record_producers(&responses);
         let time = self.clock.timestamp().as_millis();
-        self.steps.push(Step { event, sent_responses: responses, writes, markers, ids, time });
+        self.steps.push(Step { event, sent_responses: responses, writes, markers, states, time });
     }
 
     fn record_producers(&mut self, responses: &[(u64, TransactionAnswer)]) {

@@ -57,7 +57,7 @@ impl History {
     fn transitions(
         &self,
     ) -> impl Iterator<Item = (&BTreeMap<TransactionalId, TransactionalIdState>, &Step)> {
-        self.steps.windows(2).map(|steps| (&steps[0].ids, &steps[1]))
+        self.steps.windows(2).map(|steps| (&steps[0].states, &steps[1]))
     }
 
     /// The requests, with their transactional ids.
@@ -119,7 +119,7 @@ fn the_runs_cover_every_scenario() {
         count("a late result", step.event == Event::StaleResult);
         count(
             "a failed epoch fence",
-            step.ids.values().any(|id_state| id_state.has_failed_epoch_fence),
+            step.states.values().any(|id_state| id_state.has_failed_epoch_fence),
         );
         let rejected = MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch);
         let is_rejected =
@@ -151,12 +151,13 @@ fn the_log_matches_the_entries_in_memory() {
                 Event::Failover => {
                     // The new coordinator has read the log.
                     uncertain.clear();
-                    let ids = step.ids.iter();
-                    log = ids.map(|(&id, id_state)| (id, Some(id_state.entry.clone()))).collect();
+                    let states = step.states.iter();
+                    log =
+                        states.map(|(&id, id_state)| (id, Some(id_state.entry.clone()))).collect();
                 }
                 _ => {}
             }
-            for (id, id_state) in &step.ids {
+            for (id, id_state) in &step.states {
                 let Some(Some(entry)) = log.get(id) else { continue };
                 if uncertain.contains(id) {
                     continue;
@@ -218,7 +219,7 @@ fn at_most_one_record_per_id_is_in_flight() {
 fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
     check_all_runs(|history| {
         for (step, ids) in in_flight(history) {
-            for (id, id_state) in &step.ids {
+            for (id, id_state) in &step.states {
                 let is_busy = ids.contains(id) || id_state.entry.values.state.is_prepared();
                 assert_eq!(id_state.pending.is_some(), is_busy, "{id}: {id_state:?}");
             }
@@ -297,7 +298,7 @@ fn prepare_records(history: &History) -> Vec<(TransactionalId, &TransactionEntry
         for record in records.iter().filter(|record| is_prepared(record)) {
             let steps = &history.steps[index..];
             let is_open = |step: &Step| {
-                let id_state = step.ids.get(record.id);
+                let id_state = step.states.get(record.id);
                 id_state.is_some_and(|id_state| id_state.entry.values.state.is_prepared())
             };
             let end = steps.iter().position(|step| !is_open(step)).unwrap_or(steps.len());
@@ -349,7 +350,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                 }
                 // The new coordinator resumes from the log, and resends all markers.
                 Event::Failover => {
-                    step.ids.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect()
+                    step.states.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect()
                 }
                 _ => Vec::new(),
             };
@@ -393,14 +394,14 @@ fn an_acknowledged_commit_is_never_aborted() {
                 }
                 // Until the next transaction begins, or the transactional id is re-initialized.
                 for later in &history.steps[index..] {
-                    match later.ids.get(id).map(|id_state| id_state.entry.values.state) {
+                    match later.states.get(id).map(|id_state| id_state.entry.values.state) {
                         Some(
                             TransactionState::PrepareCommit | TransactionState::CompleteCommit,
                         ) => {}
                         Some(TransactionState::PrepareAbort) => {
                             // An abort without partitions, from a client that does not know whether
                             // a transaction is open.
-                            assert!(later.ids[id].entry.partitions.is_empty());
+                            assert!(later.states[id].entry.partitions.is_empty());
                             break;
                         }
                         Some(TransactionState::CompleteAbort) => panic!("{id} is aborted"),
@@ -471,13 +472,13 @@ fn a_rejected_request_changes_nothing() {
                 _ => continue,
             };
             // A transactional id has no producer epoch while its first record is being written.
-            let entry = |ids: &BTreeMap<TransactionalId, TransactionalIdState>| {
-                let id_state = ids
+            let entry = |states: &BTreeMap<TransactionalId, TransactionalIdState>| {
+                let id_state = states
                     .get(id)
                     .filter(|it| it.entry.values.producer_epoch != -1 || it.pending.is_none());
                 id_state.map(|id_state| id_state.entry.clone())
             };
-            assert_eq!(entry(before), entry(&step.ids));
+            assert_eq!(entry(before), entry(&step.states));
         }
     });
 }
@@ -489,7 +490,7 @@ fn late_results_change_nothing() {
         for (before, step) in
             history.transitions().filter(|(_, step)| step.event == Event::StaleResult)
         {
-            assert_eq!(*before, step.ids);
+            assert_eq!(*before, step.states);
             assert!(
                 step.sent_responses.is_empty() && step.writes.is_empty() && step.markers.is_empty()
             );
@@ -513,7 +514,7 @@ fn every_request_gets_one_response() {
 #[test]
 fn every_prepared_transaction_completes() {
     check_all_runs(|history| {
-        for (id, id_state) in &history.steps.last().unwrap().ids {
+        for (id, id_state) in &history.steps.last().unwrap().states {
             assert!(!id_state.entry.values.state.is_prepared(), "{id}: {id_state:?}");
             assert_eq!(id_state.pending, None, "{id}: {id_state:?}");
         }
@@ -529,7 +530,7 @@ fn state_transitions_are_valid_in_kafka() {
     check_all_runs(|history| {
         for (_, step) in history.transitions() {
             for Record { id, entry } in step.writes.iter().flatten() {
-                let current = step.ids[id].entry.values.state;
+                let current = step.states[id].entry.values.state;
                 let has_no_transaction = matches!(current, Empty | CompleteCommit | CompleteAbort);
                 let bumps_epoch = history.version == TransactionVersion::V2;
                 let is_legal = match entry.as_ref().map(|entry| entry.values.state) {
@@ -555,13 +556,13 @@ fn open_transactions_time_out_and_do_not_expire() {
         for steps in history.steps.windows(2) {
             let [step, next] = steps else { panic!() };
             for Record { id, entry } in step.writes.iter().flatten() {
-                assert!(entry.is_some() || step.ids[id].entry.values.state.may_expire());
+                assert!(entry.is_some() || step.states[id].entry.values.state.may_expire());
             }
             // Check only after the last deadline that was due at this time has been handled.
             if step.event != Event::Timeout || next.event == Event::Timeout {
                 continue;
             }
-            for (id, TransactionalIdState { entry, pending, .. }) in &step.ids {
+            for (id, TransactionalIdState { entry, pending, .. }) in &step.states {
                 let values = &entry.values;
                 let deadline = values.started.as_millis() + i64::from(values.timeout_ms);
                 let is_overdue = values.state == TransactionState::Ongoing && deadline < step.time;
@@ -585,7 +586,7 @@ impl History {
             })
             .any(|entry| {
                 let is_abort = entry.values.state == TransactionState::PrepareAbort;
-                is_abort && step.ids[id].entry.values.producer_id == entry.values.producer_id
+                is_abort && step.states[id].entry.values.producer_id == entry.values.producer_id
             })
     }
 }
@@ -598,7 +599,7 @@ fn a_record_has_the_previous_producer_id() {
         for step in history.steps.iter().filter(|_| history.version >= TransactionVersion::V1) {
             for Record { id, entry } in step.writes.iter().flatten() {
                 if let Some(entry) = entry {
-                    let current = step.ids[id].entry.values.producer_id;
+                    let current = step.states[id].entry.values.producer_id;
                     let is_new_instance = matches!(
                         step.event,
                         Event::ClientRequest {

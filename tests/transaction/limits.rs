@@ -11,7 +11,7 @@ const POLICY_VIOLATION: Response = Some(Err(ErrorCode::PolicyViolation));
 const WEEK_MS: i64 = 604_800_000;
 
 #[test]
-fn limits_reject_new_ids_but_not_known_or_loaded_ids() {
+fn limits_reject_new_transactional_ids_but_not_known_or_loaded_ones() {
     let config = TransactionConfig::default;
     for config in [config().with_ids_max(20), config().with_bytes_max(4_000)] {
         let mut host = Host::new(config);
@@ -151,7 +151,7 @@ fn a_marker_that_keeps_failing_is_retried_with_a_backoff() {
 }
 
 #[test]
-fn one_call_expires_a_bounded_number_of_ids() {
+fn one_call_expires_a_bounded_number_of_transactional_ids() {
     let mut host = Host::default();
     for id in 0..10_000 {
         host.init_new_producer(&id.to_string());
@@ -230,7 +230,7 @@ fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
 }
 
 #[test]
-fn an_id_that_does_not_fit_into_a_record_key_is_rejected() {
+fn a_transactional_id_that_does_not_fit_into_a_record_key_is_rejected() {
     let mut host = Host::default();
     let longest = "a".repeat(32_767);
     let producer = host.init_new_producer(&longest);

@@ -38,7 +38,7 @@ const TRANSACTIONAL_IDS: [&str; 2] = ["a", "b"];
 /// A transactional producer. Several producers may share a transactional id; the last to initialize
 /// fences the others.
 struct Client {
-    id: &'static str,
+    transactional_id: &'static str,
     producer: Option<ProducerKey>,
     /// The index of the transaction that the client considers open.
     transaction: Option<usize>,
@@ -129,8 +129,8 @@ impl Simulation {
             returned_producers: BTreeMap::new(),
             are_faults_stopped: false,
         };
-        for id in TRANSACTIONAL_IDS {
-            simulation.start_client(id);
+        for transactional_id in TRANSACTIONAL_IDS {
+            simulation.start_client(transactional_id);
         }
         simulation.call(TransactionCoordinator::loaded);
         simulation
@@ -145,9 +145,9 @@ impl Simulation {
         !self.are_faults_stopped && self.below(n) == 0
     }
 
-    fn start_client(&mut self, id: &'static str) {
+    fn start_client(&mut self, transactional_id: &'static str) {
         self.clients.push(Client {
-            id,
+            transactional_id,
             producer: None,
             transaction: None,
             added_partitions: BTreeSet::new(),
@@ -218,8 +218,8 @@ impl Simulation {
                 self.partitions[partition].has_leader ^= true;
             }
             97 => {
-                let id = TRANSACTIONAL_IDS[self.below(TRANSACTIONAL_IDS.len())];
-                self.start_client(id);
+                let transactional_id = TRANSACTIONAL_IDS[self.below(TRANSACTIONAL_IDS.len())];
+                self.start_client(transactional_id);
             }
             _ => {}
         }
@@ -246,14 +246,20 @@ impl Simulation {
 
     /// Runs the next action of a client.
     fn step_client(&mut self, client: usize) {
-        let Client { id, producer, transaction, pending_commit_or_abort, awaits_response, .. } =
-            self.clients[client];
+        let Client {
+            transactional_id,
+            producer,
+            transaction,
+            pending_commit_or_abort,
+            awaits_response,
+            ..
+        } = self.clients[client];
         if awaits_response {
             return;
         }
         let Some(producer) = producer else {
             let init = InitProducerId {
-                transactional_id: id,
+                transactional_id,
                 timeout_ms: 30_000,
                 enable_two_phase_commit: false,
                 keep_prepared: false,
@@ -267,7 +273,7 @@ impl Simulation {
             let commit = pending_commit_or_abort.unwrap_or_else(|| self.below(3) > 0);
             self.clients[client].pending_commit_or_abort = Some(commit);
             let client_version = self.client_version();
-            let end = EndTransaction { transactional_id: id, producer, commit, client_version };
+            let end = EndTransaction { transactional_id, producer, commit, client_version };
             let request = self.send_request(client, ClientRequest::EndTxn(commit));
             self.call(|coordinator, env| coordinator.end_transaction(request, &end, env));
             return;
@@ -293,14 +299,14 @@ impl Simulation {
     }
 
     fn produce(&mut self, client: usize, producer: ProducerKey, partition: usize) {
-        let id = self.clients[client].id;
+        let transactional_id = self.clients[client].transactional_id;
         let sequence = *self.clients[client].sequences.entry((producer, partition)).or_default();
         let bumps_epoch = self.version.raises_epoch();
         let indexes = [partition as i32];
         let topic = &self.topic.clone();
         let partitions = &[TopicPartitions { topic, partitions: &indexes }];
         let client_version = self.client_version();
-        let add = AddPartitions { transactional_id: id, producer, partitions, client_version };
+        let add = AddPartitions { transactional_id, producer, partitions, client_version };
         if !bumps_epoch && !self.clients[client].added_partitions.contains(&partition) {
             let request = self.send_request(client, ClientRequest::AddPartition(partition));
             self.call(|coordinator, env| coordinator.add_partitions(request, &add, env));
@@ -404,8 +410,8 @@ impl Simulation {
     /// which fence all earlier clients.
     fn handle_init(&mut self, client_index: usize, producer: ProducerKey) {
         assert!(producer.epoch < i16::MAX, "{producer:?} can never end a transaction");
-        let id = self.clients[client_index].id;
-        let previous = self.returned_producers.entry(id).or_default();
+        let transactional_id = self.clients[client_index].transactional_id;
+        let previous = self.returned_producers.entry(transactional_id).or_default();
         if let Some(last) = previous.last() {
             let is_later = producer.id == last.id && producer.epoch > last.epoch;
             let is_new = previous.iter().all(|it| it.id != producer.id);
@@ -483,10 +489,13 @@ impl Simulation {
             }
             self.advance_time(5_000);
         }
-        for id in TRANSACTIONAL_IDS {
-            if let Ok(entry) = self.coordinator.describe(id) {
+        for transactional_id in TRANSACTIONAL_IDS {
+            if let Ok(entry) = self.coordinator.describe(transactional_id) {
                 let state = entry.values.state;
-                assert!(state.may_expire(), "the transaction of {id} stays in {state}");
+                assert!(
+                    state.may_expire(),
+                    "the transaction of {transactional_id} stays in {state}"
+                );
             }
         }
         assert!(self.pending_requests.is_empty(), "every request has a response");

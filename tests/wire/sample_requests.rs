@@ -189,7 +189,9 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::DescribeCluster => RequestKind::DescribeCluster(describe_cluster(v)),
         ApiKey::UpdateFeatures => RequestKind::UpdateFeatures(update_features(v)),
         ApiKey::DescribeProducers => RequestKind::DescribeProducers(describe_producers()),
-        ApiKey::ConsumerGroupHeartbeat => RequestKind::ConsumerGroupHeartbeat(heartbeat(v)),
+        ApiKey::ConsumerGroupHeartbeat => {
+            RequestKind::ConsumerGroupHeartbeat(consumer_heartbeat(v))
+        }
         other => panic!("{other:?} has no sample request: add one"),
     }
 }
@@ -538,7 +540,7 @@ fn create_partitions() -> CreatePartitionsRequest {
     )
 }
 
-fn heartbeat(v: i16) -> ConsumerGroupHeartbeatRequest {
+fn consumer_heartbeat(v: i16) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
         .with_group_id(str_bytes("group").into())
         .with_member_id(str_bytes("member"))

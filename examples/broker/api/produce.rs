@@ -93,7 +93,7 @@ struct Appender<'a> {
 pub(super) async fn append(
     handler: ProduceHandler<'_>,
     topics: Arc<Topics>,
-    peer: &ConnectionState,
+    conn: &ConnectionState,
     version: i16,
     request: ProduceRequest,
     cost: usize,
@@ -121,7 +121,7 @@ pub(super) async fn append(
 
     let mut appender = Appender {
         handler,
-        client: &peer.client,
+        client: &conn.client,
         version,
         timeout_ms: (request.acks == -1).then_some(request.timeout_ms),
         record_errors_left: MAX_RECORD_ERRORS,
@@ -340,12 +340,12 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
 pub(super) fn should_drop_response(
     faults: &ResponseFaults,
     stats: &Stats,
-    peer: &ConnectionState,
+    conn: &ConnectionState,
 ) -> bool {
     let is_dropped = faults.should_drop_response();
     if is_dropped {
         stats.responses_dropped.add(1);
-        peer.client.responses_dropped.add(1);
+        conn.client.responses_dropped.add(1);
     }
     is_dropped
 }

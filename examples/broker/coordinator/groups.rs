@@ -134,7 +134,7 @@ impl Coordinator for GroupShardState {
                 error!(?output, "the group coordinator's output is not executed");
                 continue;
             };
-            let Some(image) = context.inspect(|state| state.image.clone()) else { break };
+            let Some(image) = context.with(|state| state.image.clone()) else { break };
             regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
                 new_outputs.extend(context.poll_after(Priority::Normal, |state| {
                     state.with_env(|it, env| {

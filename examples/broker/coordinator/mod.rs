@@ -146,12 +146,12 @@ impl Coordinators {
     pub(crate) fn configs_changed(&self, update: &ImageUpdate) {
         if update.configs().next().is_some() {
             for context in self.groups.all() {
-                context.inspect(|groups| groups.configure(update.image(), update.configs()));
+                context.with(|groups| groups.configure(update.image(), update.configs()));
             }
         }
         if update.has_feature_changes() {
             for context in self.transactions.all() {
-                context.inspect(|it| it.version = update.image().transaction_version());
+                context.with(|it| it.version = update.image().transaction_version());
             }
         }
     }
@@ -177,21 +177,20 @@ impl Coordinators {
     pub(crate) fn has_open_transaction(&self, topics: &Topics, transactional_id: &str) -> bool {
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
         let context = self.transactions.get(partition_of(transactional_id, partitions));
-        context.is_ok_and(|shard| shard.inspect(|it| it.is_ongoing(transactional_id)) == Some(true))
+        context.is_ok_and(|shard| shard.with(|it| it.is_ongoing(transactional_id)) == Some(true))
     }
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         let all = self.transactions.all();
-        let stats = all.iter().filter_map(|context| context.inspect(|it| it.stats()));
+        let stats = all.iter().filter_map(|context| context.with(|it| it.stats()));
         stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
     /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
-        for stats in self.groups.all().iter().filter_map(|context| context.inspect(|it| it.stats()))
-        {
+        for stats in self.groups.all().iter().filter_map(|context| context.with(|it| it.stats())) {
             sum.groups += stats.groups;
             sum.members += stats.members;
             sum.offsets += stats.offsets;

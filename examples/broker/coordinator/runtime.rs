@@ -54,7 +54,7 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     fn with_env<T>(&mut self, call: impl FnOnce(&mut Self::Shard, &mut Env<'_, Self>) -> T) -> T;
 
     /// Runs before each request or timeout, for example to fetch a producer id.
-    fn prepare(&mut self) {}
+    fn before_call(&mut self) {}
 
     /// Executes the shard's next call to the topology description plugin, under the lock. Returns
     /// whether there was a call.
@@ -199,7 +199,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let outputs = context.poll_with(priority, |state| {
             let request = RequestId(state.last_request_id.0 + 1);
             state.last_request_id = request;
-            state.coordinator.prepare();
+            state.coordinator.before_call();
             let reply = state.coordinator.with_env(|shard, env| {
                 context.partition.with_log(|log| call.start(shard, log, request, env))
             });
@@ -240,7 +240,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
                 // One deadline per iteration, so that many expirations do not starve requests.
                 // Timeouts end sessions and transactions even when storage is full.
                 () = wait(delay) => self.update(Priority::Cleanup, |coordinator| {
-                    coordinator.prepare();
+                    coordinator.before_call();
                     coordinator.with_env(Shard::handle_timeout);
                 }),
             }
@@ -273,14 +273,14 @@ impl<C: Coordinator> CoordinatorContext<C> {
         let started = Instant::now();
         let end_offset = self.partition.log().state.end_offset();
         let loaded = self.partition.load(|batch, decompress| {
-            let replayed = self.inspect(|it| it.shard().replay(batch, decompress));
+            let replayed = self.with(|it| it.shard().replay(batch, decompress));
             replayed.unwrap_or(Err(LogError::NotLeader))
         });
         if lock(&self.state).is_none() {
             return Ok(());
         }
         loaded?;
-        self.inspect(|it| it.shard().end_replay(end_offset));
+        self.with(|it| it.shard().end_replay(end_offset));
         let (topic, partition, elapsed) =
             (C::Shard::TOPIC, self.partition_index, started.elapsed());
         debug!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
@@ -308,7 +308,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
     }
 
     /// Runs `call`, which must produce no outputs. Returns `None` if the coordinator has resigned.
-    pub(super) fn inspect<T>(&self, call: impl FnOnce(&mut C) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, call: impl FnOnce(&mut C) -> T) -> Option<T> {
         lock(&self.state).as_mut().map(|state| call(&mut state.coordinator))
     }
 

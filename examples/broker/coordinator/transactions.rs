@@ -84,7 +84,7 @@ impl Coordinator for TransactionShardState {
         call(shard, &mut TransactionEnv { now, time, transaction_version, producer_id })
     }
 
-    fn prepare(&mut self) {
+    fn before_call(&mut self) {
         if !matches!(self.producer_id, Some(Ok(_))) {
             self.producer_id = Some(self.producer_ids.next());
         }

@@ -1,5 +1,5 @@
-//! Builds the `Fetch` response from the partitions that the cache selects, and updates the
-//! counters.
+//! Builds the `Fetch` response from the partitions that the fetch session cache selects, and
+//! updates the counters.
 
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, FetchResponseParts};
@@ -84,10 +84,10 @@ fn count_fetch(fetches: &FetchCounts, kind: ContextKind, is_error: bool) {
 }
 
 fn count_new_session(client: &ClientStats, version: i16) {
-    let sessions = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
+    let counter = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
         &client.sessions_by_id
     } else {
         &client.sessions_by_name
     };
-    sessions.add(1);
+    counter.add(1);
 }

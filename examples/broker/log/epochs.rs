@@ -70,8 +70,8 @@ impl LocalLog {
 
     /// Writes the leader epoch checkpoint file, if it is stale.
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
-        let is_due = self.resources.is_replicated && !self.epochs.is_stored;
-        if let Some(files) = self.files.as_ref().filter(|_| is_due) {
+        let needs_write = self.resources.is_replicated && !self.epochs.is_stored;
+        if let Some(files) = self.files.as_ref().filter(|_| needs_write) {
             let (path, content) =
                 (files.path_of(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
             files

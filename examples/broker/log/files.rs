@@ -7,7 +7,7 @@
 
 use super::replacement::{self, CLEANED};
 use crate::storage::disk::{self, DISK_BLOCK_BYTES, TEMP_EXTENSION, corrupt_file_error, with_path};
-use crate::storage::{Priority, Reserve};
+use crate::storage::{DiskReserve, Priority};
 use kafka_coordination::producer::{snapshot_file_name, snapshot_offset};
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,7 +26,7 @@ const START: &str = "start";
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     directory: PathBuf,
-    pub(super) reserve: Arc<Reserve>,
+    pub(super) reserve: Arc<DiskReserve>,
 }
 
 /// The files found in a log's directory.
@@ -34,14 +34,14 @@ pub(super) struct Files {
 pub(super) struct FileListing {
     /// The file of each segment, by base offset.
     pub(super) segments: BTreeMap<i64, PathBuf>,
-    /// The offsets of the snapshots.
+    /// The offsets of the producer snapshots.
     pub(super) snapshots: Vec<i64>,
     pub(super) start: Option<i64>,
 }
 
 impl Files {
     /// Creates a handle to a log directory. The directory itself is created with the first batch.
-    pub(super) const fn new(directory: PathBuf, reserve: Arc<Reserve>) -> Self {
+    pub(super) const fn new(directory: PathBuf, reserve: Arc<DiskReserve>) -> Self {
         Self { directory, reserve }
     }
 
@@ -77,7 +77,7 @@ impl Files {
             disk::replace(&self.path_of(START), start.to_string().as_bytes())?;
         }
         if is_zeroed(CLEANED)? {
-            // If the replacement has already deleted a segment, the log ends there.
+            // If the swap of compacted segments has already deleted a segment, the log ends there.
             disk::remove(&self.path_of(CLEANED))?;
         }
         Ok(())

@@ -23,7 +23,7 @@ pub(super) struct LocalLogStorage<'a> {
     now: Timestamp,
     /// The high watermark of the fetch response whose batches are appended.
     leader_high_watermark: i64,
-    /// The offset of the snapshot that `checkpoint` returned last.
+    /// The offset of the producer snapshot that `checkpoint` returned last.
     loaded_snapshot_offset: Option<i64>,
     batches_replayed: usize,
 }
@@ -45,9 +45,9 @@ impl Log {
         };
         let updated = state.update(update, &mut storage, now);
         if is_truncation {
-            local.rewrite_active_index(state);
+            local.rewrite_active_txn_index(state);
         }
-        local.index_last_batch(state);
+        local.update_txn_index(state);
         self.update_usage();
         updated
     }
@@ -159,7 +159,7 @@ impl LocalLog {
         (self.first_dirty_offset, self.is_half_truncated) =
             (self.first_dirty_offset.min(segment), false);
         self.epochs.trim(self.start(), end);
-        // On failure the checkpoint is written before the next batch.
+        // On failure the leader epoch checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Cleanup);
         Ok(())
     }
@@ -180,12 +180,13 @@ impl LocalLog {
         }
         self.begin_segment(start_offset, now);
         self.is_half_truncated = false;
-        // On failure the checkpoint is written before the next batch.
+        // On failure the leader epoch checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Cleanup);
         Ok(())
     }
 
-    /// Deletes the snapshots above the new end, and completes an interrupted segment replacement.
+    /// Deletes the producer snapshots above the new end, and completes an interrupted swap of
+    /// compacted segments.
     fn begin_truncation(&mut self, end: i64) -> io::Result<()> {
         if self.is_closed || self.compacting_until.is_some_and(|until| end < until) {
             return Err(io::Error::other("a log cannot be truncated while it is compacted"));

@@ -26,7 +26,7 @@ pub(super) fn encode<'a>(entries: impl IntoIterator<Item = &'a AbortedTransactio
 
 impl LocalLog {
     /// Adds the transaction that the last batch has aborted, if any, to the active segment's index.
-    pub(super) fn index_last_batch(&mut self, state: &PartitionLog) {
+    pub(super) fn update_txn_index(&mut self, state: &PartitionLog) {
         let Some(offset) = self.unindexed_marker.take() else { return };
         let Some(aborted) = state.transaction_index(offset..offset + 1).next() else { return };
         let position = self.segments.count_txn_index_entry() * ENTRY_BYTES;
@@ -41,7 +41,7 @@ impl LocalLog {
     }
 
     /// Rewrites the active segment's transaction index after a truncation.
-    pub(super) fn rewrite_active_index(&mut self, state: &PartitionLog) {
+    pub(super) fn rewrite_active_txn_index(&mut self, state: &PartitionLog) {
         let Some(segment) = self.segments.active_base() else { return };
         let entries = state.transaction_index(segment..i64::MAX);
         self.segments.set_txn_index_entries(entries.len());

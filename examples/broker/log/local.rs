@@ -46,7 +46,7 @@ impl LocalLog {
     /// Creates an empty log without files that starts at `start_offset`.
     pub(super) fn new(context: &LogContext, start_offset: i64) -> Self {
         Self {
-            batches: Batches::new(start_offset, &context.resources.records),
+            batches: Batches::new(start_offset, &context.resources.record_memory),
             segments: Segments::default(),
             config: context.config.clone(),
             resources: Arc::clone(&context.resources),
@@ -90,7 +90,7 @@ impl LocalLog {
         if self.is_half_truncated {
             return Err(ErrorCode::KafkaStorageError);
         }
-        self.index_last_batch(state);
+        self.update_txn_index(state);
         let priority = self.reserved_space_priority(&bytes, header, state).unwrap_or(priority);
         self.check_space(bytes.len(), priority, state)?;
         self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
@@ -185,6 +185,7 @@ impl LocalLog {
         }
         while let Some(segment) = self.segments.first_below(self.start()) {
             if let Some(files) = &self.files {
+                // Complete an interrupted swap of compacted segments first.
                 replacement::finish(files)?;
                 files.delete(segment)?;
             }

@@ -64,8 +64,8 @@ impl LogManager {
         let producers_max =
             u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
         let user_topic_resources = Arc::new(LogResources {
-            records: Arc::new(Budget::new(limits.records)),
-            producers: Arc::new(Budget::new(limits.producers)),
+            record_memory: Arc::new(Budget::new(limits.records)),
+            producer_memory: Arc::new(Budget::new(limits.producers)),
             producers_max: producers_max.min(MAX_PRODUCERS),
             compaction_bytes: limits.compaction,
             decompression_bytes: limits.decompression,
@@ -77,7 +77,7 @@ impl LogManager {
         let internal = |bytes| {
             let records = Arc::new(Budget::new(bytes));
             Arc::new(LogResources {
-                records,
+                record_memory: records,
                 is_internal: true,
                 ..LogResources::clone(&user_topic_resources)
             })

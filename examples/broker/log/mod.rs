@@ -4,7 +4,8 @@
 //!
 //! [`local`] appends batches. [`follower`] implements the `LogStorage` trait, through which a
 //! follower's log is appended to and truncated. [`retention`] and [`compaction`] remove records,
-//! and [`space`] rejects batches that do not fit in memory or on disk.
+//! [`replacement`] replaces old segments with their compacted copy, and [`space`] rejects batches
+//! that do not fit in memory or on disk.
 
 mod batches;
 mod compaction;
@@ -74,7 +75,7 @@ impl Log {
             let bytes = batch.parts().concat().into();
             local.append(bytes, batch.header(), batch.log(), priority, now)
         });
-        local.index_last_batch(state);
+        local.update_txn_index(state);
         self.update_usage();
         written
     }

@@ -82,7 +82,8 @@ impl Log {
         directory: PathBuf,
         high_watermark: i64,
     ) -> io::Result<VerifiedLog> {
-        let files = Files::new(directory, Arc::clone(&context.resources.reserve));
+        let disk_reserve = Arc::clone(&context.resources.reserve);
+        let files = Files::new(directory, disk_reserve);
         let (is_replicated, had_unclean_shutdown) =
             (context.resources.is_replicated, context.had_unclean_shutdown);
         if had_unclean_shutdown {
@@ -189,9 +190,9 @@ impl VerifiedLog {
             local.epochs.recover(&header);
             local.segments.record_append(bytes.len(), modified);
             local.batches.push(bytes.into_boxed_slice().into(), &header);
-            let retained =
+            let start_for_size =
                 local.config.retention_bytes.map(|max| local.batches.start_for_size(max));
-            let start = self.start.max(retained.unwrap_or(0).min(self.high_watermark));
+            let start = self.start.max(start_for_size.unwrap_or(0).min(self.high_watermark));
             local.batches.advance_start_offset(start.min(local.end()));
         }
         if let Some(position) = first_unknown_epoch {

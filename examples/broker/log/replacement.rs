@@ -31,6 +31,7 @@ pub(super) fn replace(
     let index = index::encode(aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * DISK_BLOCK_BYTES;
+    // Compaction frees space, so on a full disk it may use the preallocated disk reserve.
     let committed = files.reserve.write(Priority::Cleanup, bytes, || {
         disk::write(&cleaned_path(files, first, LOG_EXTENSION), batches)?;
         disk::write(&cleaned_path(files, first, TXN_INDEX_EXTENSION), &[&index])?;

@@ -28,7 +28,7 @@ impl Log {
         if by_age == from {
             return by_size;
         }
-        // Take a snapshot: the state of some producers is only in the records about to be deleted.
+        // Take a producer snapshot: some producers' state is only in the records to be deleted.
         self.local.snapshot_and_prune(&self.state);
         Some(by_age)
     }

@@ -7,7 +7,7 @@ use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
 use crate::storage::disk::DISK_BLOCK_BYTES;
-use crate::storage::{Priority, Reserve, Store};
+use crate::storage::{DiskReserve, Priority, Store};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 use kafka_coordination::producer::BatchHeader;
@@ -32,15 +32,15 @@ static STORAGE_ERROR_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 #[derive(Clone, Debug)]
 pub(crate) struct LogResources {
     /// The memory for batches.
-    pub(crate) records: Arc<Budget>,
+    pub(crate) record_memory: Arc<Budget>,
     /// The memory for producer states, and the maximum producer count of one log.
-    pub(crate) producers: Arc<Budget>,
+    pub(crate) producer_memory: Arc<Budget>,
     pub(crate) producers_max: u32,
     /// The memory for a compaction's offset map. No segment of a compacted log is larger.
     pub(crate) compaction_bytes: usize,
     /// The memory limit of [`crate::records::compression`].
     pub(crate) decompression_bytes: usize,
-    pub(crate) reserve: Arc<Reserve>,
+    pub(crate) reserve: Arc<DiskReserve>,
     /// Keeps the data directory locked as long as a log can write to it.
     pub(crate) _store: Option<Arc<Store>>,
     /// Whether the logs belong to an internal topic, where deleting a key appends a tombstone.
@@ -53,8 +53,8 @@ impl Default for LogResources {
     /// No limits.
     fn default() -> Self {
         Self {
-            records: Arc::new(Budget::new(usize::MAX)),
-            producers: Arc::new(Budget::new(usize::MAX)),
+            record_memory: Arc::new(Budget::new(usize::MAX)),
+            producer_memory: Arc::new(Budget::new(usize::MAX)),
             producers_max: u32::MAX,
             compaction_bytes: usize::MAX,
             decompression_bytes: usize::MAX,
@@ -80,7 +80,7 @@ pub(super) struct ResourceUsage {
 impl ResourceUsage {
     pub(super) fn of(resources: &LogResources) -> Self {
         let (aborted, producers) =
-            (Allocation::of(&resources.records), Allocation::of(&resources.producers));
+            (Allocation::of(&resources.record_memory), Allocation::of(&resources.producer_memory));
         Self { aborted, producers, reserve: resources.reserve.new_share(), producers_max: 0 }
     }
 }
@@ -132,7 +132,7 @@ impl Log {
     /// producer evicts the producer that has been idle longest.
     pub(super) fn update_producer_limit(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        let is_full = local.resources.producers.available() == 0;
+        let is_full = local.resources.producer_memory.available() == 0;
         let max_when_full = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
         let max = max_when_full
             .ok()
@@ -155,10 +155,10 @@ impl Log {
 
     /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
     /// lacks space. With `None`, any append since the last such compaction is enough.
-    pub(crate) fn is_worth_compacting_for_space(&self, write: Option<Priority>) -> bool {
+    pub(crate) fn is_worth_compacting_for_space(&self, priority: Option<Priority>) -> bool {
         let DirtyAppends { bytes, has_cleanup, .. } = self.local.dirty_appends;
         bytes > 0
-            && match write {
+            && match priority {
                 None => true,
                 Some(Priority::Normal) if has_cleanup => true,
                 Some(_) => bytes >= self.size() / MIN_DIRTY_RATIO_INVERSE,
@@ -184,8 +184,10 @@ impl LocalLog {
         priority: Priority,
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
-        self.dirty_appends.largest_batch_bytes =
-            self.dirty_appends.largest_batch_bytes.max(bytes.min(self.resources.records.max() / 4));
+        self.dirty_appends.largest_batch_bytes = self
+            .dirty_appends
+            .largest_batch_bytes
+            .max(bytes.min(self.resources.record_memory.max() / 4));
         if !self.has_memory(bytes, priority) {
             self.warn_of_full_memory(state);
             return Err(ErrorCode::KafkaStorageError);
@@ -208,7 +210,7 @@ impl LocalLog {
         leader_high_watermark: i64,
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
-        let memory = &self.resources.records;
+        let memory = &self.resources.record_memory;
         let (max, used) = (memory.max(), memory.used().saturating_add(bytes));
         let is_exempt =
             self.resources.is_internal || header.is_control || self.bytes_over_retention(bytes) > 0;
@@ -240,7 +242,7 @@ impl LocalLog {
         } else {
             ("new records", "delete records or topics")
         };
-        let (used, partition) = (self.resources.records.used(), state.partition());
+        let (used, partition) = (self.resources.record_memory.used(), state.partition());
         if state.leader_epoch().is_some() {
             return MEMORY_FULL_WARNING.warn(format_args!(
                 "{what} are refused, for there is no more room: those in memory take {used} bytes \
@@ -256,7 +258,7 @@ impl LocalLog {
     }
 
     fn has_memory(&self, bytes: usize, priority: Priority) -> bool {
-        let memory = &self.resources.records;
+        let memory = &self.resources.record_memory;
         let with_margin = memory.max().saturating_add(memory.max() / 16);
         let max = match (priority, self.bytes_over_retention(bytes)) {
             // These writes are bounded by the data that they delete or the transaction that they

@@ -295,7 +295,7 @@ impl LifecycleManager<'_> {
         let directory = self.quorum.identity.directory_id;
         let assignments = directory_assignments(&update, id, |_| directory);
         if !assignments.is_empty() {
-            self.quorum.assignments.send_modify(|pending| pending.extend(assignments));
+            self.quorum.dir_assignments.send_modify(|pending| pending.extend(assignments));
         }
         self.epoch.send_if_modified(|current| current.replace(epoch).is_none());
         self.is_unfenced
@@ -312,7 +312,7 @@ impl LifecycleManager<'_> {
         let ready = async {
             // Unfencing triggers leader elections and a directory assignment does not, so assign
             // the directories first.
-            wait_until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
+            wait_until(&self.quorum.dir_assignments, |pending| pending.first().is_none()).await;
             self.update_lifecycle(BrokerLifecycle::ready);
             wait_until(&self.state, |state| *state == BrokerState::Running).await;
             wait_until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;

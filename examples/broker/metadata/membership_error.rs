@@ -77,7 +77,7 @@ pub(crate) enum MembershipError {
 }
 
 impl MembershipError {
-    pub(super) fn log(error: impl Display) -> Self {
+    pub(super) fn metadata_log(error: impl Display) -> Self {
         Self::Log(error.to_string())
     }
 }

@@ -64,7 +64,7 @@ pub(crate) struct Quorum {
     /// Notified when the loader has something to publish, or a chunk of a snapshot has arrived.
     metadata_loaded: Notify,
     /// The log directory assignments that are queued or in flight to the controller.
-    assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
+    dir_assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
     /// The topics whose auto-creation is queued or in flight to the controller.
     missing_topics: watch::Sender<BTreeSet<String>>,
 }
@@ -91,7 +91,7 @@ impl StoredMetadata {
         Ok((Self::Clustered(identity), node))
     }
 
-    /// The journal of a single node.
+    /// The metadata journal: the durable state of a single node's controller.
     pub(crate) fn journal(&self) -> Option<Arc<Journal>> {
         match self {
             Self::Local(journal) => Some(Arc::clone(journal)),
@@ -122,7 +122,7 @@ impl StoredMetadata {
                 identity,
                 loader: Mutex::default(),
                 metadata_loaded: Notify::new(),
-                assignments: watch::Sender::default(),
+                dir_assignments: watch::Sender::default(),
                 missing_topics: watch::Sender::default(),
             })),
         })

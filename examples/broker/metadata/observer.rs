@@ -44,8 +44,8 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
     let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };
-    let replica =
-        Replica::start(config, storage, &mut random, quorum.now()).map_err(MembershipError::log)?;
+    let replica = Replica::start(config, storage, &mut random, quorum.now())
+        .map_err(MembershipError::metadata_log)?;
     let mut observer = Observer {
         quorum,
         replica,
@@ -89,7 +89,7 @@ impl Observer<'_> {
     async fn wait(&mut self) -> Result<(), MembershipError> {
         self.publish_state();
         let Some(deadline) = self.replica.next_deadline() else {
-            return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
+            return Err(MembershipError::metadata_log(format_args!("{:?}", self.replica.fatal())));
         };
         let delay_ms = deadline.millis_since(self.quorum.now()).max(0);
         sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
@@ -121,10 +121,10 @@ impl Observer<'_> {
                         self.quorum.publisher.replicas.timestamp(),
                         &mut bytes,
                     )
-                    .map_err(MembershipError::log)?;
+                    .map_err(MembershipError::metadata_log)?;
                 }
                 let _faults_are_logged =
-                    lock(loader).load_batches(&bytes).map_err(MembershipError::log)?;
+                    lock(loader).load_batches(&bytes).map_err(MembershipError::metadata_log)?;
                 replica.applied(to, random, now);
                 self.quorum.metadata_loaded.notify_one();
             }
@@ -137,15 +137,16 @@ impl Observer<'_> {
             }
             ReplicaEffect::InstallSnapshot(id) => {
                 self.snapshot = mem::take(&mut self.partial_snapshot);
-                let reader = SnapshotReader::open(&self.snapshot).map_err(MembershipError::log)?;
-                let records = reader.control_records().map_err(MembershipError::log)?;
+                let reader =
+                    SnapshotReader::open(&self.snapshot).map_err(MembershipError::metadata_log)?;
+                let records = reader.control_records().map_err(MembershipError::metadata_log)?;
                 self.log.clear();
                 replica.snapshot_installed(id, records, random, now);
             }
             ReplicaEffect::LoadSnapshot(id) => {
                 let snapshot = mem::take(&mut self.snapshot);
                 let faults = lock(loader).load_snapshot(id.offset, id.epoch, &snapshot);
-                let _faults_are_logged = faults.map_err(MembershipError::log)?;
+                let _faults_are_logged = faults.map_err(MembershipError::metadata_log)?;
                 replica.applied(id.offset, random, now);
                 self.quorum.metadata_loaded.notify_one();
             }

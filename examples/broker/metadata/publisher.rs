@@ -57,7 +57,7 @@ impl Publisher {
     pub(crate) fn open(&self, update: &ImageUpdate, had_unclean_shutdown: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
-        let mut verified = Vec::new();
+        let mut validated_logs = Vec::new();
         for (ReplicaChange { id, topic, .. }, config) in
             self.replicas_to_open(update.image(), &steps)
         {
@@ -68,23 +68,23 @@ impl Publisher {
                 &high_watermarks,
                 had_unclean_shutdown,
             )?;
-            verified.push((*id, log));
+            validated_logs.push((*id, log));
         }
-        let mut replicas = ReplicaChanges::new();
-        for (id, log) in verified {
-            let recovered = self.open_log(id, log, &mut replicas)?;
+        let mut replica_changes = ReplicaChanges::new();
+        for (id, log) in validated_logs {
+            let recovered = self.open_log(id, log, &mut replica_changes)?;
             if self.store.is_some() {
                 self.stats.recovery.add(recovered);
             }
         }
-        self.execute(update, steps, replicas);
+        self.execute(update, steps, replica_changes);
         Ok(())
     }
 
     /// Applies an update that follows the first image.
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
-        let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
+        let (before, mut replica_changes) = (self.cache.topics(), ReplicaChanges::new());
         for (ReplicaChange { id, topic, .. }, config) in
             self.replicas_to_open(update.image(), &steps)
         {
@@ -93,12 +93,12 @@ impl Publisher {
                 failed.remove(RemovalReason::StorageFailure);
             }
             let log = self.logs.verify(*id, topic, &config.log, &BTreeMap::new(), false);
-            if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replicas)) {
+            if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replica_changes)) {
                 error!(%topic, partition = id.partition, "the replica stays offline: {error}");
-                replicas.entry(id.topic_id).or_default().push((id.partition, None));
+                replica_changes.entry(id.topic_id).or_default().push((id.partition, None));
             }
         }
-        self.execute(update, steps, replicas);
+        self.execute(update, steps, replica_changes);
     }
 
     /// Writes the high watermark checkpoint, fails the delayed requests, and flushes all logs. Only
@@ -127,10 +127,10 @@ impl Publisher {
     /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
     /// topics may use up to half of the memory for records.
     pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
-        let records = &self.logs.user_topic_resources.records;
+        let record_memory = &self.logs.user_topic_resources.record_memory;
         let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
-        let is_within_limit =
-            excess <= records.max() / 2 && excess.min(additional) <= records.available();
+        let is_within_limit = excess <= record_memory.max() / 2
+            && excess.min(additional) <= record_memory.available();
         let is_new_internal_topic = is_internal(name)
             && topics.by_name(name).is_none()
             && additional < MAX_INTERNAL_TOPIC_BYTES;
@@ -156,11 +156,11 @@ impl Publisher {
         &self,
         id: TopicIdPartition,
         log: UnopenedLog,
-        replicas: &mut ReplicaChanges,
+        replica_changes: &mut ReplicaChanges,
     ) -> io::Result<RecoveryStats> {
         let (log, recovered) = log.open(self.replicas.timestamp())?;
         let partition = Partition::new(id, log, &self.replicas);
-        replicas.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
+        replica_changes.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
         Ok(recovered)
     }
 
@@ -168,17 +168,17 @@ impl Publisher {
         &self,
         update: &ImageUpdate,
         steps: Vec<MetadataStep>,
-        mut replicas: ReplicaChanges,
+        mut replica_changes: ReplicaChanges,
     ) {
         let mut has_removals = false;
         for step in &steps {
             if let MetadataStep::Remove { id, .. } = step {
-                replicas.entry(id.topic_id).or_default().push((id.partition, None));
+                replica_changes.entry(id.topic_id).or_default().push((id.partition, None));
                 has_removals = true;
             }
         }
         let before = self.cache.topics();
-        let topics = Arc::new(self.next_topics(&before, update, replicas));
+        let topics = Arc::new(self.next_topics(&before, update, replica_changes));
         lock(&self.topic_memory).set(topics.memory.saturating_sub(self.topic_bytes_max));
         self.cache.publish(Arc::clone(&topics));
         for step in steps {
@@ -227,12 +227,12 @@ impl Publisher {
     }
 
     /// Builds the topics of the new image, with their configs, and with the added and removed
-    /// `replicas`.
+    /// replicas in `replica_changes`.
     fn next_topics(
         &self,
         before: &Topics,
         update: &ImageUpdate,
-        mut replicas: ReplicaChanges,
+        mut replica_changes: ReplicaChanges,
     ) -> Topics {
         let (image, changes, mut topics) = (update.image(), update.topics(), before.clone());
         topics.set_image(image);
@@ -240,7 +240,7 @@ impl Publisher {
             topics.remove(topic.id);
         }
         let changed_ids = changes.created().iter().chain(changes.changed()).map(|topic| topic.id);
-        let mut ids: BTreeSet<_> = changed_ids.chain(replicas.keys().copied()).collect();
+        let mut ids: BTreeSet<_> = changed_ids.chain(replica_changes.keys().copied()).collect();
         for (kind, name) in update.configs() {
             if kind == ConfigResourceType::TOPIC {
                 ids.extend(image.topic_by_name(name).map(TopicView::id));
@@ -255,7 +255,7 @@ impl Publisher {
                 partition.log().update_config(config.log.clone());
             }
             by_index.resize(usize::try_from(view.partition_count()).unwrap_or(0), None);
-            for (index, replica) in replicas.remove(&id).into_iter().flatten() {
+            for (index, replica) in replica_changes.remove(&id).into_iter().flatten() {
                 if let Some(entry) = usize::try_from(index).ok().and_then(|it| by_index.get_mut(it))
                 {
                     *entry = replica;

@@ -46,9 +46,9 @@ impl Quorum {
 
 async fn assign_directories(quorum: &Quorum, broker_id_and_epoch: (i32, i64)) {
     loop {
-        wait_until(&quorum.assignments, |pending| !pending.is_empty()).await;
+        wait_until(&quorum.dir_assignments, |pending| !pending.is_empty()).await;
         let sent: Vec<_> =
-            quorum.assignments.borrow().iter().take(MAX_ASSIGNMENTS).copied().collect();
+            quorum.dir_assignments.borrow().iter().take(MAX_ASSIGNMENTS).copied().collect();
         let mut failed =
             match quorum.controller.assign_directories(broker_id_and_epoch, &sent).await {
                 Ok(failed) => failed,
@@ -59,7 +59,7 @@ async fn assign_directories(quorum: &Quorum, broker_id_and_epoch: (i32, i64)) {
             let registration = topics.image().partition(partition.topic_id, partition.partition);
             registration.is_some_and(|it| it.replicas().contains(&broker_id_and_epoch.0))
         });
-        quorum.assignments.send_modify(|pending| {
+        quorum.dir_assignments.send_modify(|pending| {
             for assignment in &sent {
                 pending.remove(assignment);
             }

@@ -32,12 +32,12 @@ impl Partition {
         mut poll: impl FnMut(&mut PartitionLog, StoreBatch<'_>) -> Option<T>,
     ) -> Option<T> {
         let mut log = self.log_with_capacity(Some(priority));
-        self.replicas.sync(self.id, &mut log.state);
+        self.replicas.sync_replication(self.id, &mut log.state);
         loop {
             let end_offset = log.state.end_offset();
             let output = log.write(priority, self.replicas.timestamp(), &mut poll);
-            let has_changed =
-                log.state.end_offset() > end_offset && self.replicas.sync(self.id, &mut log.state);
+            let has_changed = log.state.end_offset() > end_offset
+                && self.replicas.sync_replication(self.id, &mut log.state);
             if output.is_some() || !has_changed {
                 return output;
             }
@@ -106,7 +106,7 @@ impl Partition {
         let records = records.iter().map(|(key, value)| (*key, Some(*value)));
         let batch = encode_records(header, records).map_err(|error| error.code())?;
         log.import(&batch, now)?;
-        self.replicas.sync(self.id, &mut log.state);
+        self.replicas.sync_replication(self.id, &mut log.state);
         Ok(())
     }
 }

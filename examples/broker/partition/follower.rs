@@ -10,6 +10,7 @@ impl Partition {
     /// Handles this partition's data in a fetch response: appends its batches, or truncates the
     /// log.
     pub(crate) fn handle_fetched(&self, fetch: &ReplicaFetch, records: &FetchedRecords<'_>) {
+        // Locks the log. A full log of an internal topic is compacted first, to free space.
         let mut log = self.log_with_capacity(Some(Priority::Normal));
         let update =
             self.replicas.update(|it, now| it.handle_fetched(fetch, &mut log.state, records, now));

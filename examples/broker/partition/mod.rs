@@ -118,7 +118,8 @@ impl Partition {
     /// Calls `call` with the log's current state. `call` must not append.
     pub(crate) fn with_log<T>(&self, call: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let mut log = self.log();
-        self.replicas.sync(self.id, &mut log.state);
+        // Brings the in-memory log state up to date with `Replicas`; nothing is flushed.
+        self.replicas.sync_replication(self.id, &mut log.state);
         log.write(Priority::Normal, self.replicas.timestamp(), |state, _| call(state))
     }
 

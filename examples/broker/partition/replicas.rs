@@ -136,7 +136,7 @@ impl Replicas {
 
     /// Reports a coordinator's appends, and brings its log up to date. Returns whether the caller
     /// must poll the coordinator again, since the coordinator's task is not woken.
-    pub(super) fn sync(&self, id: TopicIdPartition, log: &mut PartitionLog) -> bool {
+    pub(super) fn sync_replication(&self, id: TopicIdPartition, log: &mut PartitionLog) -> bool {
         self.call(Some(id), |state, now| state.replication.sync(log, now))
     }
 

@@ -22,12 +22,12 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     client_id: String,
-    session: Option<Session>,
+    open: Option<OpenConnection>,
 }
 
 /// An open connection that has completed the `ApiVersions` exchange.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct OpenConnection {
     address: (String, u16),
     stream: TcpStream,
     /// Encodes requests in the versions that the peer supports, also if the peer is a broker.
@@ -37,7 +37,7 @@ pub(super) struct Session {
 
 impl PeerConnection {
     pub(crate) fn new(client_id: &str) -> Self {
-        Self { client_id: client_id.to_owned(), session: None }
+        Self { client_id: client_id.to_owned(), open: None }
     }
 
     /// Picks the highest version in `versions` that the peer supports, and sends the request that
@@ -49,11 +49,11 @@ impl PeerConnection {
         time_limit: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> io::Result<(R::Response, i16)> {
-        let mut session = self.checkout(address, time_limit).await?;
-        let version = session.encoder.version::<R>(versions).map_err(wire_error)?;
-        let call = session.encoder.request(version, build(version));
-        let response = timeout(time_limit, session.send(call)).await??;
-        self.checkin(session);
+        let mut open = self.checkout(address, time_limit).await?;
+        let version = open.encoder.version::<R>(versions).map_err(wire_error)?;
+        let call = open.encoder.request(version, build(version));
+        let response = timeout(time_limit, open.send(call)).await??;
+        self.checkin(open);
         Ok((response, version))
     }
 
@@ -64,49 +64,49 @@ impl PeerConnection {
         versions: RangeInclusive<i16>,
         time_limit: Duration,
     ) -> io::Result<i16> {
-        let session = self.checkout(address, time_limit).await?;
-        let version = session.encoder.version::<R>(versions).map_err(wire_error);
-        self.checkin(session);
+        let open = self.checkout(address, time_limit).await?;
+        let version = open.encoder.version::<R>(versions).map_err(wire_error);
+        self.checkin(open);
         version
     }
 
-    /// Takes the open session to this address, or opens a new session. The session is closed on
+    /// Takes the open connection to this address, or opens a new one. The connection is closed on
     /// drop unless it is passed to `checkin`.
     pub(super) async fn checkout(
         &mut self,
         address: (&str, u16),
         time_limit: Duration,
-    ) -> io::Result<Session> {
-        match self.session.take().filter(|session| session.is_open_to(address)) {
-            Some(session) => Ok(session),
-            None => timeout(time_limit, Session::open(address, &self.client_id)).await?,
+    ) -> io::Result<OpenConnection> {
+        match self.open.take().filter(|open| open.is_open_to(address)) {
+            Some(open) => Ok(open),
+            None => timeout(time_limit, OpenConnection::open(address, &self.client_id)).await?,
         }
     }
 
-    /// Puts a session back for reuse. No response may be outstanding.
-    pub(super) fn checkin(&mut self, session: Session) {
-        self.session = Some(session);
+    /// Puts a connection back for reuse. No response may be outstanding.
+    pub(super) fn checkin(&mut self, open: OpenConnection) {
+        self.open = Some(open);
     }
 }
 
-impl Session {
+impl OpenConnection {
     async fn open((host, port): (&str, u16), client_id: &str) -> io::Result<Self> {
         let stream = TcpStream::connect((host, port)).await?;
         stream.set_nodelay(true)?;
-        let mut session = Self {
+        let mut open = Self {
             address: (host.to_owned(), port),
             stream,
             encoder: ControllerConnection::new(client_id),
             raft_versions: PeerVersions::default(),
         };
-        let call = session.encoder.api_versions();
-        let versions = session.send(call).await?;
-        session.raft_versions = PeerVersions::of(&versions);
-        session.encoder.set_versions(versions);
-        Ok(session)
+        let call = open.encoder.api_versions();
+        let versions = open.send(call).await?;
+        open.raft_versions = PeerVersions::of(&versions);
+        open.encoder.set_versions(versions);
+        Ok(open)
     }
 
-    /// Whether the session is still connected to this address. The peer closes an idle connection
+    /// Whether this is still connected to the given address. The peer closes an idle connection
     /// after some time, and when it restarts.
     fn is_open_to(&self, (host, port): (&str, u16)) -> bool {
         let is_idle = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;

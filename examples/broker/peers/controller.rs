@@ -129,20 +129,21 @@ impl Controller {
     /// Sends `AssignReplicasToDirs`, and returns the assignments that failed.
     pub(crate) async fn assign_directories(
         &self,
-        (id, epoch): (i32, i64),
+        (broker_id, epoch): (i32, i64),
         assignments: &[DirectoryAssignment],
     ) -> Result<Vec<(DirectoryAssignment, ErrorCode)>, ErrorCode> {
         let encode = |encoder: &mut ControllerConnection| {
-            encoder.assign_replicas_to_dirs(id, epoch, assignments)
+            encoder.assign_replicas_to_dirs(broker_id, epoch, assignments)
         };
         self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
     pub(crate) async fn allocate_producer_ids(
         &self,
-        (id, epoch): (i32, i64),
+        (broker_id, epoch): (i32, i64),
     ) -> Result<ProducerIdBlock, ErrorCode> {
-        let encode = |encoder: &mut ControllerConnection| encoder.allocate_producer_ids(id, epoch);
+        let encode =
+            |encoder: &mut ControllerConnection| encoder.allocate_producer_ids(broker_id, epoch);
         self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
@@ -220,11 +221,11 @@ impl Controller {
         to: &Node,
         encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
     ) -> io::Result<T> {
-        let mut session = connection.checkout((to.host.as_str(), to.port), REQUEST_TIMEOUT).await?;
-        let call = encode(&mut session.encoder);
-        let response = timeout(REQUEST_TIMEOUT, session.send(call)).await??;
-        *lock(&self.versions) = Some(session.encoder.clone());
-        connection.checkin(session);
+        let mut open = connection.checkout((to.host.as_str(), to.port), REQUEST_TIMEOUT).await?;
+        let call = encode(&mut open.encoder);
+        let response = timeout(REQUEST_TIMEOUT, open.send(call)).await??;
+        *lock(&self.versions) = Some(open.encoder.clone());
+        connection.checkin(open);
         Ok(response)
     }
 

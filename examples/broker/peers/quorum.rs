@@ -30,19 +30,19 @@ impl QuorumConnection {
         config: &ReplicaConfig,
     ) -> io::Result<Response> {
         let request_timeout = Duration::from_millis(config.request_timeout_ms.into());
-        let mut session =
+        let mut open =
             self.connection.checkout((to.host.as_str(), to.port), request_timeout).await?;
-        if session.encoder.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
+        if open.encoder.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
             return Err(io::Error::other("this is not the listener of a controller"));
         }
         let sender = RequestSender { cluster_id: &config.cluster_id, client_id: &self.client_id };
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let (sent, bytes) =
-            encode_request(request, &sender, &session.raft_versions, self.correlation_id)
+            encode_request(request, &sender, &open.raft_versions, self.correlation_id)
                 .map_err(wire_error)?;
-        let response = timeout(request_timeout, session.exchange(&bytes)).await??;
+        let response = timeout(request_timeout, open.exchange(&bytes)).await??;
         let response = decode_answer(sent, response, &config.listener).map_err(wire_error)?;
-        self.connection.checkin(session);
+        self.connection.checkin(open);
         Ok(response)
     }
 }

@@ -28,21 +28,21 @@ impl TransactionalProducer {
     /// Connects, and sends `InitProducerId`.
     pub(crate) async fn init(
         address: SocketAddr,
-        name: &'static str,
+        transactional_id: &'static str,
         timeout_ms: i32,
     ) -> Result<Self, Failure> {
         let mut client = Client::connect(address).await?;
-        let name = TransactionalId(StrBytes::from_static_str(name));
+        let transactional_id = TransactionalId(StrBytes::from_static_str(transactional_id));
         let find = FindCoordinatorRequest::default()
             .with_key_type(1)
-            .with_coordinator_keys(vec![name.0.clone()]);
+            .with_coordinator_keys(vec![transactional_id.0.clone()]);
         let found = client.call(4, &find).await?;
         let port = found.coordinators.first().map(|found| found.port);
         if port != Some(address.port().into()) {
             return Err("the broker does not coordinate transactions".into());
         }
         let request = InitProducerIdRequest::default()
-            .with_transactional_id(Some(name.clone()))
+            .with_transactional_id(Some(transactional_id.clone()))
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
@@ -55,7 +55,7 @@ impl TransactionalProducer {
                     let (id, epoch) = (*response.producer_id, response.producer_epoch);
                     return Ok(Self {
                         client,
-                        transactional_id: name,
+                        transactional_id,
                         id,
                         epoch,
                         sequence: 0,
@@ -83,8 +83,8 @@ impl TransactionalProducer {
     }
 
     /// Switches to another transactional id.
-    pub(crate) fn set_transactional_id(&mut self, name: &'static str) {
-        self.transactional_id = TransactionalId(StrBytes::from_static_str(name));
+    pub(crate) fn set_transactional_id(&mut self, transactional_id: &'static str) {
+        self.transactional_id = TransactionalId(StrBytes::from_static_str(transactional_id));
     }
 
     /// Sends `AddPartitionsToTxn`, and returns the partition's error code.

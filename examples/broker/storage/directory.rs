@@ -1,7 +1,7 @@
 //! The layout of the data directory, and its lock.
 
 use super::disk::{self, with_path};
-use super::{Journal, Reserve};
+use super::{DiskReserve, Journal};
 use kafka_coordination::TopicId;
 use serde_json::Value;
 use std::fmt::Display;
@@ -46,8 +46,8 @@ impl DataDir {
         disk::remove(&self.journal_path(name))
     }
 
-    pub(super) fn open_reserve(&self) -> io::Result<Reserve> {
-        Reserve::open(self.root.join("reserve"))
+    pub(super) fn open_disk_reserve(&self) -> io::Result<DiskReserve> {
+        DiskReserve::open(self.root.join("reserve"))
     }
 
     fn journal_path(&self, name: &str) -> PathBuf {

@@ -1,7 +1,7 @@
 //! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
 use super::disk::{DISK_BLOCK_BYTES, corrupt_file_error};
-use super::{Journal, Priority, Reserve, Store};
+use super::{DiskReserve, Journal, Priority, Store};
 use crate::config::ConfigOverrides;
 use kafka_coordination::TopicId;
 use serde_json::{Value, json};
@@ -93,7 +93,7 @@ impl Metadata {
     }
 
     /// Records the deletion of a topic. Call [`Self::finish_deletion`] next, to delete its logs.
-    pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
+    pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &DiskReserve) -> io::Result<()> {
         reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
             self.journal.append(&deleted_topic_record(id))
         })?;

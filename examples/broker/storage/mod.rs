@@ -35,7 +35,7 @@ use journal::Journal;
 use kafka_coordination::partition::checkpoint::{HIGH_WATERMARK_FILE, decode_offsets};
 use kafka_coordination::{TopicId, TopicIdPartition, TopicPartition};
 pub(crate) use metadata::{Metadata, StoredTopic};
-pub(crate) use reserve::{Priority, Reserve};
+pub(crate) use reserve::{DiskReserve, Priority};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
@@ -54,14 +54,14 @@ const STRAY_EXTENSION: &str = "stray";
 #[derive(Debug)]
 pub(crate) struct Store {
     directory: DataDir,
-    pub(crate) reserve: Arc<Reserve>,
+    pub(crate) reserve: Arc<DiskReserve>,
 }
 
 impl Store {
     /// Opens and locks the data directory.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         let directory = DataDir::open(root)?;
-        let reserve = Arc::new(directory.open_reserve()?);
+        let reserve = Arc::new(directory.open_disk_reserve()?);
         Ok(Self { directory, reserve })
     }
 

@@ -33,14 +33,14 @@ pub(crate) enum Priority {
 
 /// The disk reserve. The default has no file, for a broker without `--data-dir`.
 #[derive(Debug, Default)]
-pub(crate) struct Reserve {
+pub(crate) struct DiskReserve {
     path: Option<PathBuf>,
     log_shares: Arc<Budget>,
     /// The length of the file.
     len: Mutex<usize>,
 }
 
-impl Reserve {
+impl DiskReserve {
     /// Opens the reserve file at `path`. The file is created when the first records are appended.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;

@@ -26,17 +26,17 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let (test_broker, server) = start(&directory).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("kept", 1).await?;
-    let id = new_producer(&mut client).await?;
+    let producer_id = new_producer(&mut client).await?;
     for index in 0..BATCHES {
-        client.produce(&topic, 0, nth_batch(id, 0, index)?).await?;
+        client.produce(&topic, 0, nth_batch(producer_id, 0, index)?).await?;
     }
     let deleted = client.create("gone", 1).await?;
-    client.produce(&deleted, 0, nth_batch(id, 0, 0)?).await?;
+    client.produce(&deleted, 0, nth_batch(producer_id, 0, 0)?).await?;
     super::topics::delete(&mut client, &deleted).await?;
 
-    intact_files(checks, &directory, &topic, id).await?;
-    torn_write(checks, &directory, &topic, id).await?;
-    corrupt_snapshots(checks, &directory, &topic, id).await?;
+    intact_files(checks, &directory, &topic, producer_id).await?;
+    torn_write(checks, &directory, &topic, producer_id).await?;
+    corrupt_snapshots(checks, &directory, &topic, producer_id).await?;
     transactions(checks, &directory, &test_broker).await?;
     let second = TestBroker::start(args(&directory)).await;
     checks.that(second.is_err(), "two brokers do not use one directory");
@@ -58,7 +58,7 @@ async fn intact_files(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
-    id: i64,
+    producer_id: i64,
 ) -> Result<(), Failure> {
     let crash_copy = directory.copy_as_if_crashed("whole")?;
     let (test_broker, server) = start(&crash_copy).await?;
@@ -76,15 +76,18 @@ async fn intact_files(
     let ids: Vec<_> = response.topics.iter().map(|topic| topic.topic_id.into()).collect();
     checks.equal(ids, vec![topic.id], "topics keep their ids, and deleted ones are gone");
     for index in BATCHES - 5..BATCHES {
-        let response = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+        let response = client.produce(topic, 0, nth_batch(producer_id, 0, index)?).await?;
         let offset = i64::from(index) * RECORDS;
         checks.equal(response, (0, offset), "a batch from before the crash is not stored twice");
     }
-    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
+    let response = client.produce(topic, 0, nth_batch(producer_id, 0, BATCHES + 1)?).await?;
     checks.equal(response.0, OUT_OF_ORDER_SEQUENCE_NUMBER, "a sequence gap is still rejected");
-    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES)?).await?;
+    let response = client.produce(topic, 0, nth_batch(producer_id, 0, BATCHES)?).await?;
     checks.equal(response, (0, i64::from(BATCHES) * RECORDS), "the next batch is accepted");
-    checks.that(new_producer(&mut client).await? > id, "producer ids are not assigned twice");
+    checks.that(
+        new_producer(&mut client).await? > producer_id,
+        "producer ids are not assigned twice",
+    );
     server.abort();
     Ok(())
 }
@@ -94,7 +97,7 @@ async fn torn_write(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
-    id: i64,
+    producer_id: i64,
 ) -> Result<(), Failure> {
     for missing_bytes in [1, 30, 70] {
         let crash_copy = directory.copy_as_if_crashed("torn")?;
@@ -110,7 +113,7 @@ async fn torn_write(
         );
         let end = i64::from(BATCHES) * RECORDS;
         for (index, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
-            let response = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+            let response = client.produce(topic, 0, nth_batch(producer_id, 0, index)?).await?;
             checks.equal(response, (0, expected), "retries get the original offsets");
         }
         server.abort();
@@ -123,7 +126,7 @@ async fn corrupt_snapshots(
     checks: &mut Checks,
     directory: &Directory,
     topic: &TestTopic,
-    id: i64,
+    producer_id: i64,
 ) -> Result<(), Failure> {
     let crash_copy = directory.copy_as_if_crashed("damaged")?;
     for snapshot in crash_copy.files("snapshot")? {
@@ -135,7 +138,7 @@ async fn corrupt_snapshots(
     checks.equal(recovery.snapshots_loaded.value(), 0, "no corrupt snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
     checks.equal(replayed, BATCHES.unsigned_abs().into(), "the whole log is replayed instead");
-    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES - 5)?).await?;
+    let response = client.produce(topic, 0, nth_batch(producer_id, 0, BATCHES - 5)?).await?;
     checks.equal(response, (0, i64::from(BATCHES - 5) * RECORDS), "a retry is still deduplicated");
     server.abort();
     Ok(())
@@ -149,7 +152,7 @@ async fn transactions(
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("transactional", 1).await?;
     let mut producer = TransactionalProducer::init(test_broker.address, "kept", MINUTE_MS).await?;
-    let id = producer.id;
+    let producer_id = producer.id;
     producer.write(&topic, 0).await?;
     producer.end(false).await?;
     producer.write(&topic, 0).await?;
@@ -160,14 +163,14 @@ async fn transactions(
 
     let (test_broker, server) = start(&ongoing_copy).await?;
     let summary = read_committed_summary(&fetch_committed(&test_broker, &topic).await?);
-    let before_commit = Some((3, true, Some(vec![(id, 0)])));
+    let before_commit = Some((3, true, Some(vec![(producer_id, 0)])));
     checks.equal(summary, before_commit, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
     producer.sequence -= 2;
     let response = producer.produce(&topic, 0).await?;
     checks.equal(response, (0, 3), "the producer's retry is deduplicated");
     checks.equal(producer.end(true).await?, 0, "the producer commits");
-    let after_commit = Some((6, true, Some(vec![(id, 0)])));
+    let after_commit = Some((6, true, Some(vec![(producer_id, 0)])));
     checks.equal(
         read_committed_summary(&fetch_committed(&test_broker, &topic).await?),
         after_commit.clone(),

@@ -6,7 +6,7 @@
 //! __cluster_metadata-0/
 //!   quorum-state                                 the election state
 //!   00000000000000000000.log                     the log
-//!   00000000000000000000-0000000000.checkpoint   the first voters, as formatting wrote them
+//!   00000000000000000000-0000000000.checkpoint   the initial voters, as formatting wrote them
 //!   00000000000000001000-0000000003.checkpoint   a snapshot of what is before offset 1000
 //! ```
 //!

@@ -198,15 +198,15 @@ impl<'a> WishList<'a> {
     /// Adds the session's remaining partitions, unchanged. Skips the partitions that were already
     /// added, and the removed partitions, whose `seen_generation` is `removal_generation`.
     fn add_remaining(&mut self, removal_generation: u32) {
-        let order = mem::take(&mut self.session.order);
-        for &slot in &order {
+        let ordered_slots = mem::take(&mut self.session.ordered_slots);
+        for &slot in &ordered_slots {
             let &Entry { data, topic, seen_generation, .. } = self.session.entries.get(slot);
             if seen_generation != self.generation && seen_generation != removal_generation {
                 self.set_topic(data.id, topic);
                 self.add_to_topic(&data.request());
             }
         }
-        self.session.order = order;
+        self.session.ordered_slots = ordered_slots;
     }
 
     /// Makes `name` with `id` the topic that partitions are added to.
@@ -317,11 +317,11 @@ impl FetcherSession {
     pub(super) fn replace_partitions(&mut self, generation: u32, existing_count: usize) {
         self.changes.clear();
         let has_added = self.requested_slots.len() > existing_count;
-        let has_removed = self.order.len() > existing_count;
-        mem::swap(&mut self.order, &mut self.requested_slots);
-        self.is_order_sorted = self.order.is_sorted();
+        let has_removed = self.ordered_slots.len() > existing_count;
+        mem::swap(&mut self.ordered_slots, &mut self.requested_slots);
+        self.are_slots_sorted = self.ordered_slots.is_sorted();
         if has_added {
-            for &slot in &self.order {
+            for &slot in &self.ordered_slots {
                 self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
             }
         }
@@ -349,7 +349,7 @@ impl FetcherSession {
             self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
         }
         let mut can_forget_by_id = true;
-        let has_removed = existing_count < self.order.len();
+        let has_removed = existing_count < self.ordered_slots.len();
         let can_skip_diff =
             self.changes.slots().is_empty() || (!needs_full_diff && self.changes_are_in_order());
         if can_skip_diff && !has_removed {
@@ -364,8 +364,8 @@ impl FetcherSession {
             self.link_forgotten_by_topic();
         }
         for &slot in self.requested_slots.get(..added_count).unwrap_or_default() {
-            self.is_order_sorted &= self.order.last().is_none_or(|last| *last < slot);
-            self.order.push(slot);
+            self.are_slots_sorted &= self.ordered_slots.last().is_none_or(|last| *last < slot);
+            self.ordered_slots.push(slot);
         }
         can_forget_by_id
     }
@@ -373,17 +373,17 @@ impl FetcherSession {
     /// Whether the changes were recorded in the session's order, so that the session need not be
     /// scanned.
     fn changes_are_in_order(&self) -> bool {
-        self.is_order_sorted && self.changes.slots().is_sorted()
+        self.are_slots_sorted && self.changes.slots().is_sorted()
     }
 
     /// Removes the partitions that were not added to the builder, and lists the changed partitions,
     /// in the session's order.
     fn diff_all(&mut self, generation: u32, has_removed: bool) {
-        let mut order = mem::take(&mut self.order);
+        let mut ordered_slots = mem::take(&mut self.ordered_slots);
         if has_removed {
-            order.retain(|slot| self.retain_entry(*slot, generation));
+            ordered_slots.retain(|slot| self.retain_entry(*slot, generation));
         }
-        for &slot in &order {
+        for &slot in &ordered_slots {
             let entry = self.entries.get(slot);
             let Some(previous) = entry.previous_data(slot, &self.changes) else { continue };
             // A partition that was added twice may end up with its previous data.
@@ -395,7 +395,7 @@ impl FetcherSession {
                 self.replaced.push(ForgottenEntry::of(entry.topic, previous));
             }
         }
-        self.order = order;
+        self.ordered_slots = ordered_slots;
     }
 
     /// Whether the builder contains the entry. If not, the entry is removed.

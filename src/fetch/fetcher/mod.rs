@@ -124,9 +124,9 @@ pub struct FetcherSession {
     topics: Topics,
     topic_id_map: TopicIdMap,
     /// The session's partitions in session order, as slots of `entries`.
-    order: Vec<u32>,
-    /// Whether `order` is sorted by slot, so that comparing two slots compares their positions.
-    is_order_sorted: bool,
+    ordered_slots: Vec<u32>,
+    /// Whether `ordered_slots` is sorted, so that comparing two slots compares their positions.
+    are_slots_sorted: bool,
     /// A counter that increases with each builder and each response. Each entry that was in the
     /// last builder or response has this value in `seen_generation`.
     generation: u32,
@@ -172,8 +172,8 @@ impl FetcherSession {
             entries: Entries::new(hasher.clone()),
             topics: Topics::new(hash_seed),
             topic_id_map: TopicIdMap::new(hasher),
-            order: Vec::new(),
-            is_order_sorted: true,
+            ordered_slots: Vec::new(),
+            are_slots_sorted: true,
             generation: 0,
             has_open_builder: false,
             requested_slots: Vec::new(),
@@ -199,7 +199,7 @@ impl FetcherSession {
 
     /// The session's partitions in session order, as of the last built request.
     pub fn partitions(&self) -> PlannedPartitions<'_> {
-        PlannedPartitions::new(self, &self.order)
+        PlannedPartitions::new(self, &self.ordered_slots)
     }
 
     /// The fetch parameters of this partition as of the last built request. O(1).
@@ -339,7 +339,7 @@ impl FetcherSession {
         }
         let data = PartitionData::new(id, &PartitionRequest { partition, params });
         self.topics.entry_added(topic);
-        self.order.push(self.entries.insert(topic, data, PendingChange::UNCHANGED));
+        self.ordered_slots.push(self.entries.insert(topic, data, PendingChange::UNCHANGED));
         Ok(())
     }
 

@@ -85,7 +85,7 @@ impl<'a> FetchPlan<'a> {
     /// Whether the session is empty and the request forgets no partition. A follower does not send
     /// such a request.
     pub fn is_empty(&self) -> bool {
-        self.session.order.is_empty() && self.session.to_forget_count == 0
+        self.session.ordered_slots.is_empty() && self.session.to_forget_count == 0
     }
 
     /// The partitions that the request lists. A full request lists all partitions. An incremental
@@ -176,7 +176,7 @@ impl<'a> FetchPlan<'a> {
 
     fn slots_to_send(&self) -> &'a [u32] {
         if self.session.next_metadata.is_full() {
-            &self.session.order
+            &self.session.ordered_slots
         } else {
             &self.session.requested_slots
         }

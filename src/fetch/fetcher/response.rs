@@ -156,8 +156,10 @@ impl FetcherSession {
         if counts.partitions == 0 && head.throttle_time_ms > 0 {
             return (ResponseVerdict::Throttled, FetchMetadata::INITIAL);
         }
-        let mismatch =
-            Mismatch { missing_partitions: self.order.len() - counts.in_session, ..counts.extra };
+        let mismatch = Mismatch {
+            missing_partitions: self.ordered_slots.len() - counts.in_session,
+            ..counts.extra
+        };
         if !mismatch.is_none() {
             let next = match self.leaked_session {
                 LeakedSession::Leave => FetchMetadata::INITIAL,

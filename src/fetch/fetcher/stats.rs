@@ -43,6 +43,6 @@ impl FetcherStats {
 impl FetcherSession {
     /// The session's metrics. O(1).
     pub fn stats(&self) -> FetcherStats {
-        FetcherStats { partitions: self.order.len() as u64, ..self.counters }
+        FetcherStats { partitions: self.ordered_slots.len() as u64, ..self.counters }
     }
 }

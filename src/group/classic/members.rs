@@ -157,7 +157,7 @@ impl SlotList {
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Members {
     slots: NamedSlab<MemberSlot, MemberKey>,
-    order: SlotList,
+    join_order: SlotList,
     pending: SlotList,
     /// Static members by instance id. Invariant: one entry per static member, and no others.
     instances: HashMap<Arc<str>, MemberKey, FixedState>,
@@ -183,7 +183,7 @@ impl Members {
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: NamedSlab::new(seed),
-            order: SlotList::default(),
+            join_order: SlotList::default(),
             pending: SlotList::default(),
             instances: HashMap::with_hasher(FixedState::with_seed(seed)),
             protocols: ProtocolCounts::new(seed),
@@ -212,11 +212,11 @@ impl Members {
 
     /// The member count, without pending member ids.
     pub(in crate::group) const fn len(&self) -> usize {
-        self.order.length
+        self.join_order.length
     }
 
     pub(in crate::group) const fn is_empty(&self) -> bool {
-        self.order.length == 0
+        self.join_order.length == 0
     }
 
     pub(in crate::group) const fn pending_count(&self) -> usize {
@@ -235,7 +235,7 @@ impl Members {
 
     /// Whether the join phase is complete: each member has joined, and no id is pending.
     pub(in crate::group) const fn have_all_joined(&self) -> bool {
-        self.awaiting_join == self.order.length && self.pending.length == 0
+        self.awaiting_join == self.join_order.length && self.pending.length == 0
     }
 
     #[inline]
@@ -265,7 +265,7 @@ impl Members {
 
     /// The member that joined first.
     pub(in crate::group) fn first(&self) -> Option<MemberKey> {
-        self.order.first
+        self.join_order.first
     }
 
     /// The member that joined after the member `key`.
@@ -282,7 +282,7 @@ impl Members {
     pub(in crate::group) fn iter(
         &self,
     ) -> impl Iterator<Item = (MemberKey, &MemberSlot, &Member)> + Clone {
-        let mut next = self.order.first;
+        let mut next = self.join_order.first;
         iter::from_fn(move || {
             let (key, slot) = (next?, self.slot(next?)?);
             next = slot.next;
@@ -390,13 +390,14 @@ impl Members {
         if let Some(slot) = self.slots.existing_mut(key) {
             slot.member = Some(Box::new(member));
         }
-        self.order.push(&mut self.slots, key);
+        self.join_order.push(&mut self.slots, key);
         key
     }
 
     /// Removes a member id, and returns its member. Cancel the session timer first.
     pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
-        let list = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
+        let list =
+            if self.member(key).is_some() { &mut self.join_order } else { &mut self.pending };
         list.remove(&mut self.slots, key);
         let slot = self.slots.remove(key)?;
         self.bytes -= heap::allocation(slot.id.len());

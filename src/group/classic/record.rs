@@ -108,11 +108,11 @@ impl ClassicGroupMut<'_> {
 /// instance id, which Kafka never writes; the last one wins.
 pub(in crate::group) fn load_classic_group(
     record: &GroupMetadataValue<'_>,
-    seed: u64,
+    hash_seed: u64,
 ) -> ClassicGroup {
     let string = |string: Text<'_>| -> Arc<str> { string.to_str_lossy().into() };
     let protocol = record.protocol.map(string);
-    let mut group = ClassicGroup::new(seed, Timestamp::default());
+    let mut group = ClassicGroup::new(hash_seed, Timestamp::default());
     let members = &mut group.members;
     // Without a protocol the members are dropped: no client could ever join their group.
     for member in record.members.iter().filter(|_| protocol.is_some()) {

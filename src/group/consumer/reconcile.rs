@@ -261,7 +261,7 @@ impl AssignmentRecord for CurrentAssignment {
         self.former_epoch
     }
 
-    fn for_replacement(&self) -> Self {
+    fn for_static_rejoin(&self) -> Self {
         Self { epoch: 0, former_epoch: 0, ..self.clone() }
     }
 

@@ -147,20 +147,20 @@ impl<'a> Change<'a, Consumer> {
                     .map(|_| ConsumerGroupTargetAssignmentMemberValue { partitions });
                 GroupRecord::ConsumerGroupTargetAssignmentMember { group_id, member_id, value }
             }
-            Self::Assignment(id, ref member) => {
+            Self::Assignment(id, ref current) => {
                 let layout = |list: &[OwnedPartition]| {
                     PartitionColumns::new(list.iter().map(|it| (it.partition, Some(it.epoch))))
                 };
-                let (member_id, member) = (id.into(), member.as_ref());
-                owned = member
+                let (member_id, current) = (id.into(), current.as_ref());
+                owned = current
                     .map(|it| [layout(&it.assigned), layout(&it.pending)])
                     .unwrap_or_default();
                 lists = owned.each_ref().map(PartitionColumns::by_topic);
                 let [assigned, revoking] = lists.each_ref().map(|list| (&**list).into());
-                let value = member.map(|member| ConsumerGroupCurrentMemberAssignmentValue {
-                    epoch: member.epoch,
-                    former_epoch: member.former_epoch,
-                    state: member.state.number(),
+                let value = current.map(|current| ConsumerGroupCurrentMemberAssignmentValue {
+                    epoch: current.epoch,
+                    former_epoch: current.former_epoch,
+                    state: current.state.number(),
                     assigned,
                     revoking,
                 });

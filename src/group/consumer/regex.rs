@@ -138,7 +138,7 @@ impl ConsumerGroupMut<'_> {
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);
             let resolution = ResolvedRegex { topics, version, time };
-            if self.check_resolution_quota(regex, &resolution) {
+            if self.check_resolution_memory(regex, &resolution) {
                 resolutions.push((regex, resolution, is_changed));
             }
         }
@@ -149,8 +149,8 @@ impl ConsumerGroupMut<'_> {
         }
         let mut topics_changed = false;
         for (regex, resolution, is_changed) in resolutions {
-            // Check again: the previous resolutions may have used up the quota.
-            if self.check_resolution_quota(regex, &resolution) {
+            // Check again: the previous resolutions may have reached the memory limit.
+            if self.check_resolution_memory(regex, &resolution) {
                 topics_changed |= is_changed;
                 self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
                 self.journal.split_point();
@@ -170,7 +170,7 @@ impl ConsumerGroupMut<'_> {
 
     /// Whether a resolution fits into the memory limit. If not, the regex keeps its current topics,
     /// and the group backs off.
-    fn check_resolution_quota(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
+    fn check_resolution_memory(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
         let quota_check = self.quota().check(self.group.resolution_growth(regex, resolution));
         if let Err(limit) = quota_check {
             warn!(group = self.id, regex, %limit, "a regular expression was not resolved");

@@ -238,7 +238,7 @@ impl GroupCoordinator {
                 if group.state_time == Some(PLACEHOLDER_TIME) =>
             {
                 self.runtime.journal.store.mark_deleted(id.into());
-                self.runtime.journal.store.commit_all();
+                self.runtime.journal.store.clear_undo_log();
                 self.remove_group(key);
             }
             _ => {}

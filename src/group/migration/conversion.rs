@@ -172,16 +172,16 @@ fn convert_members(
     image: &dyn MetadataImage,
 ) -> Option<(Vec<UpgradedMember>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
-    let mut slots: Vec<_> = group.members.iter().collect();
-    sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
+    let mut entries: Vec<_> = group.members.iter().collect();
+    sort_by_key(&mut entries, |&(_, entry, _)| &entry.id);
     let mut claimed = Vec::new();
-    let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
-        // Only a corrupt log has a member id that does not fit into a key.
-        check_string_len(slot.id.as_bytes(), "member id").ok()?;
+    let members = entries.into_iter().enumerate().map(|(index, (_, entry, member))| {
+        // Only a corrupt log has a member id that does not fit into a record key.
+        check_string_len(entry.id.as_bytes(), "member id").ok()?;
         let fallback = member.protocols.first().map(|protocol| &protocol.metadata);
         let subscription = Subscription::decode(member.metadata(protocol).or(fallback)?).ok()?;
         let classic = ClassicMetadata {
-            session_timeout_ms: slot.session_timeout_ms,
+            session_timeout_ms: entry.session_timeout_ms,
             protocols: member.protocols.clone(),
         };
         let metadata = MemberMetadata {
@@ -194,7 +194,7 @@ fn convert_members(
         };
         let claims = partition_claims(member, &subscription, image)?;
         claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, index, claim)));
-        Some(UpgradedMember { id: (&*slot.id).into(), metadata, owned: Vec::new() })
+        Some(UpgradedMember { id: (&*entry.id).into(), metadata, owned: Vec::new() })
     });
     let mut members: Vec<UpgradedMember> = members.collect::<Option<_>>()?;
     sort(&mut claimed);
@@ -287,14 +287,14 @@ impl ConsumerGroupMut<'_> {
         removal: Removal,
     ) -> Option<ClassicGroup> {
         let group = &*self.group;
-        let consumers = leaving_members.iter().filter_map(|&key| group.member(key));
-        let consumers = consumers.filter(|member| member.metadata().classic.is_none());
-        if group.classic_members() + consumers.clone().count() != group.len()
+        let non_classic = leaving_members.iter().filter_map(|&key| group.member(key));
+        let non_classic = non_classic.filter(|member| member.metadata().classic.is_none());
+        if group.classic_members() + non_classic.clone().count() != group.len()
             || !self.may_downgrade(group.len() - leaving_members.len())
         {
             return None;
         }
-        let fenced = consumers.filter(|_| removal != Removal::Left);
+        let fenced = non_classic.filter(|_| removal != Removal::Left);
         let mut fenced: Vec<_> = fenced.map(|member| member.id().into()).collect();
         sort(&mut fenced);
         let mut classic = self.downgrade(leaving_members, None, group.epoch());

@@ -37,7 +37,7 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) stats: &'c mut GroupStats,
     /// Groups that may have lost their last member.
     pub(in crate::group) emptied_groups: &'c mut Vec<GroupKey>,
-    /// The coordinator's quota, excluding this group's members and memory.
+    /// The coordinator's resource limits and usage, excluding this group's members and memory.
     pub(in crate::group) quota_of_others: Quota,
     pub(in crate::group) image: &'c dyn MetadataImage,
     pub(in crate::group) now: Monotonic,

@@ -202,7 +202,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let old_id = Box::<str>::from(member.id());
         let metadata = member.metadata().clone();
         let target = member.target_record().cloned().unwrap_or_default();
-        let assignment = member.assignment().for_replacement();
+        let assignment = member.assignment().for_static_rejoin();
         info!(group = self.id, member = member_id, former = &*old_id, "static member replaced");
         let other = self.group.find(member_id).filter(|&other| other != old_key);
         if let Some(other) = other.and_then(|other| self.group.member(other)) {

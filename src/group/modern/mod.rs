@@ -134,7 +134,7 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
     fn previous_epoch(&self) -> i32;
 
     /// The assignment that a rejoining static member inherits: this assignment, at member epoch 0.
-    fn for_replacement(&self) -> Self;
+    fn for_static_rejoin(&self) -> Self;
 
     /// The assignment of a static member that has left temporarily: epoch -2, and nothing pending
     /// revocation.

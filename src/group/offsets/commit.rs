@@ -75,11 +75,11 @@ impl OffsetStore {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
-        let check_quota = |group| {
+        let check_limits = |group| {
             context.quota.check(self.added_usage(commit, group, producer_id.is_some()) + new_group)
         };
-        // Fast path: if the quota allows even counting all offsets as new, skip their lookups.
-        let checked = check_quota(None).or_else(|_| check_quota(existing_key));
+        // Fast path: if the limits allow even counting all offsets as new, skip their lookups.
+        let checked = check_limits(None).or_else(|_| check_limits(existing_key));
         checked.map_err(OffsetsError::Limit).inspect_err(log_error)?;
         // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
         // forever expires at once.
@@ -129,7 +129,7 @@ impl OffsetStore {
         Ok((rejected, renews_session))
     }
 
-    /// Returns the quota usage that a commit adds to the group with this key. O(partitions).
+    /// Returns the offsets and bytes that a commit adds to the group with this key. O(partitions).
     fn added_usage(
         &self,
         commit: &CommitOffsets<'_>,

@@ -75,7 +75,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
     ) {
         if self.is_replaying() {
             self.journal.store.end_transaction(producer_id, is_committed);
-            self.journal.store.commit_all();
+            self.journal.store.clear_undo_log();
         }
     }
 

@@ -232,9 +232,9 @@ impl OffsetStore {
         keys.retain(|key| {
             let pending = { self.pending_index.range((*key, i64::MIN)..=(*key, i64::MAX)) }
                 .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
-            let mut ids =
+            let mut topic_ids =
                 self.committed(*key).into_iter().chain(pending).map(|it| self.value(it).topic_id);
-            ids.all(|id| {
+            topic_ids.all(|id| {
                 match_zero_id && id.is_zero() || topics.binary_search(&(key.topic, id)).is_ok()
             })
         });

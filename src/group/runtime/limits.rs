@@ -120,7 +120,7 @@ impl Default for Limits {
     }
 }
 
-/// The limits and the current usage.
+/// The resource limits of a coordinator and its current usage. Unrelated to Kafka's client quotas.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Quota {
     pub(in crate::group) limits: Limits,

@@ -1,5 +1,5 @@
 //! The coordinator runtime of one partition of `__consumer_offsets`, for all group types: the load,
-//! uncommitted writes, timers, limits, and the queue of effects (actions for the broker to run).
+//! the journal of uncommitted writes, timers, limits, and queued effects (actions for the broker).
 
 mod journal;
 mod limits;

@@ -40,7 +40,7 @@ impl TimerKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     at: Monotonic,
-    order: u64,
+    sequence: u64,
 }
 
 impl Deadline {
@@ -79,7 +79,7 @@ impl<K: Copy> Timers<K> {
     /// Returns a deadline that is ordered with these timers, but is not queued here.
     pub(crate) const fn deadline(&mut self, at: Monotonic) -> Deadline {
         self.sequence += 1;
-        Deadline { at, order: self.sequence }
+        Deadline { at, sequence: self.sequence }
     }
 
     /// Sets or resets a timer. O(1) if a running timer is postponed, else O(log timers).

@@ -139,8 +139,8 @@ impl StreamsConfig {
     }
 
     /// Whether the broker has a plugin for [topology descriptions](super#topology-descriptions). If
-    /// so, no group is deleted, expired or converted while the plugin may hold its description. By
-    /// default `false`.
+    /// so, no group is deleted, expired or converted to another type while the plugin may hold its
+    /// description. By default `false`.
     #[must_use]
     pub const fn with_description_plugin(mut self, has_plugin: bool) -> Self {
         self.has_description_plugin = has_plugin;

@@ -133,8 +133,8 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> Vec<Subtopology> {
-        let configuration = self.typed.transient.configuration.as_ref();
-        let configured = configuration.and_then(|it| it.topology.as_ref().ok());
+        let cached = self.typed.transient.cached_topology.as_ref();
+        let configured = cached.and_then(|it| it.topology.as_ref().ok());
         let partition_counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
         let sorted_names = |names: &[String]| {

@@ -77,7 +77,7 @@ pub(in crate::group) struct StateSummary {
 
 /// The configured topology and metadata hash, derived from the topology and the metadata image.
 #[derive(Debug)]
-pub(super) struct Configuration {
+pub(super) struct CachedTopology {
     pub(super) metadata_hash: MetadataHash,
     pub(super) topology: Result<ConfiguredTopology, TopologyError>,
 }
@@ -85,7 +85,7 @@ pub(super) struct Configuration {
 /// State that is not persisted. It is empty after a load, and a rollback does not change it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TransientState {
-    pub(super) configuration: Option<Arc<Configuration>>,
+    pub(super) cached_topology: Option<Arc<CachedTopology>>,
     /// The latest task offsets that members have reported, by member id.
     task_offsets: BTreeMap<Box<str>, TaskOffsets>,
     task_offsets_bytes: usize,
@@ -167,8 +167,8 @@ impl Streams {
         self.target_bytes.max(self.held_bytes)
     }
 
-    /// Cancels the initial delay and any shutdown request when the group is deleted or converted.
-    /// As in Kafka, a rollback restores neither.
+    /// Cancels the initial delay and any shutdown request when the group is deleted or becomes a
+    /// group of another type. As in Kafka, a rollback restores neither.
     pub(in crate::group) fn on_delete(&mut self, timers: &mut Timers<TimerKey>) {
         timers.cancel(&mut self.initial_delay);
         self.transient.shutdown = None;
@@ -251,7 +251,7 @@ impl GroupType for Streams {
                 GroupRecord::Metadata(mem::replace(&mut group.typed.record, value))
             }
             GroupRecord::Topology(topology) => {
-                (group.typed.is_synced, group.typed.transient.configuration) = (false, None);
+                (group.typed.is_synced, group.typed.transient.cached_topology) = (false, None);
                 GroupRecord::Topology(mem::replace(&mut group.typed.topology, topology))
             }
         }

@@ -11,7 +11,7 @@ use tracing::{debug, info};
 use super::barrier::DescriptionEpochs;
 use super::configure::{ConfiguredTopology, Topology, TopologyError, check_unique_ids, configure};
 use super::describe::StreamsGroupState;
-use super::group::{Configuration, GroupRecord, Streams, StreamsGroupMut, TransientState};
+use super::group::{CachedTopology, GroupRecord, Streams, StreamsGroupMut, TransientState};
 use super::member::{MemberMetadata, MemberUpdate};
 use super::reconcile::{TaskTarget, reconcile};
 use super::request::{
@@ -54,15 +54,15 @@ impl StreamsGroupMut<'_> {
         if let Some(topology) = request.topology {
             self.store_or_validate_topology(topology, update.is_new)?;
         }
-        let configuration = self.configuration()?;
-        let configured = configuration.topology.as_ref().map_err(Clone::clone)?;
+        let cached = self.configure_topology()?;
+        let configured = cached.topology.as_ref().map_err(Clone::clone)?;
         if let Some(owned) = owned.filter(|_| configured.is_ready()) {
             validate_owned_tasks(owned, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
         let previous_offsets =
             offsets.map(|it| self.group.typed.transient.set_task_offsets(id, Some(it)));
-        let outcome = self.rebalance(update, state, configured, configuration.metadata_hash, owned);
+        let outcome = self.rebalance(update, state, configured, cached.metadata_hash, owned);
         if let Some(offsets) = previous_offsets.filter(|_| outcome.is_err()) {
             self.group.typed.transient.set_task_offsets(id, offsets);
         }
@@ -101,8 +101,8 @@ impl StreamsGroupMut<'_> {
 
     /// Returns the configured topology for the current metadata image. O(1), unless a required
     /// topic has changed.
-    fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
-        let cached = self.group.typed.transient.configuration.as_ref();
+    fn configure_topology(&mut self) -> Result<Arc<CachedTopology>, StreamsGroupError> {
+        let cached = self.group.typed.transient.cached_topology.as_ref();
         if let Some(cached) = cached.filter(|_| !self.group.metadata.has_expired(self.now)) {
             return Ok(Arc::clone(cached));
         }
@@ -110,12 +110,11 @@ impl StreamsGroupMut<'_> {
         let partitions =
             |topic: &str| self.image.topic_by_name(topic).map(TopicView::partition_count);
         let topology = configure(&topology.value, partitions);
-        let configuration =
-            Arc::new(Configuration { topology, metadata_hash: self.metadata_hash() });
+        let cached = Arc::new(CachedTopology { topology, metadata_hash: self.metadata_hash() });
         self.group.metadata.mark_refreshed(self.now);
         self.group.typed.transient.endpoints.invalidate();
-        self.group.typed.transient.configuration = Some(Arc::clone(&configuration));
-        Ok(configuration)
+        self.group.typed.transient.cached_topology = Some(Arc::clone(&cached));
+        Ok(cached)
     }
 
     /// Bumps the group epoch, computes a target assignment and reconciles the member, each if

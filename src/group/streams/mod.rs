@@ -100,11 +100,11 @@
 //!
 //! ## Topology descriptions
 //!
-//! The group's record stores the epochs that the [barrier](crate::topology) of KIP-1331 maintains.
-//! The [`broker`](crate::broker) layer connects the barrier to the coordinator. A host that does so
-//! itself declares its [plugin](StreamsConfig::with_description_plugin), and uses:
+//! The group's record stores the epochs that the [topology manager](crate::topology) maintains
+//! (KIP-1331). The [`broker`](crate::broker) layer connects it to the coordinator. A host that does
+//! so itself declares its [plugin](StreamsConfig::with_description_plugin), and uses:
 //!
-//! | the barrier | calls |
+//! | the topology manager | calls |
 //! | --- | --- |
 //! | reads a group | [`topology_epochs`](super::GroupCoordinator::topology_epochs), [`committed_topology_epochs`](super::GroupCoordinator::committed_topology_epochs), [`has_streams_member`](super::GroupCoordinator::has_streams_member), [`has_offsets`](super::GroupCoordinator::has_offsets) |
 //! | writes its epochs, or waits for a commit | [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) |
@@ -113,7 +113,7 @@
 //! # Limitations shared with Kafka
 //!
 //! - A group's topology cannot change, and has no source topics by regular expression. No target
-//!   has warm-up tasks, and the sticky assignor ignores racks.
+//!   assignment has warm-up tasks, and the sticky assignor ignores racks.
 //! - Adding partitions to a source topic stops a stateful application, until its internal topics
 //!   have the same partition count.
 //! - Task offsets, a shutdown request and the endpoint epoch are not persisted. A coordinator

@@ -31,7 +31,7 @@ pub enum Holder {
 }
 
 /// Moves a member one step towards its target. Returns its new current assignment, or `None` if
-/// that is unchanged. O(t log t), with t tasks in the member, its target and its report.
+/// that is unchanged. O(t log t), with t tasks in the member, its target and its request.
 ///
 /// A member first revokes the tasks that are not in its target, and keeps its old epoch meanwhile.
 /// It gets an active task only when no other member has that task as active. It gets a task in any

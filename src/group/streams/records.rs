@@ -222,7 +222,7 @@ impl AssignmentRecord for CurrentTasks {
         self.previous_epoch
     }
 
-    fn for_replacement(&self) -> Self {
+    fn for_static_rejoin(&self) -> Self {
         Self { epoch: 0, previous_epoch: 0, ..self.clone() }
     }
 

@@ -46,8 +46,8 @@ impl StreamsGroupMut<'_> {
     /// configured. If that is not possible now, the next heartbeat assigns them.
     pub(in crate::group) fn end_initial_delay(&mut self) {
         self.timers.cancel(&mut self.group.typed.initial_delay);
-        if let Some(configuration) = self.group.typed.transient.configuration.clone()
-            && let Ok(configured) = &configuration.topology
+        if let Some(cached) = self.group.typed.transient.cached_topology.clone()
+            && let Ok(configured) = &cached.topology
             && !self.group.is_empty()
         {
             // A failure is logged, and has written nothing.
@@ -111,12 +111,12 @@ impl StreamsGroupMut<'_> {
             let tasks = usize::try_from(subtopology.tasks).unwrap_or_default();
             let tasks = tasks.saturating_mul(if subtopology.is_stateful { replicas } else { 1 });
             let topology = self.group.typed.topology.as_ref();
-            let inputs = topology.map_or(0, |topology| topology.inputs(&subtopology.id).len());
+            let topics = topology.map_or(0, |topology| topology.inputs(&subtopology.id).len());
             let list_bytes =
-                2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_TOPIC_BYTES;
+                2 * heap::allocation(subtopology.id.len() + 1) + topics * INPUT_TOPIC_BYTES;
             let lists_total = tasks.min(2 * members).saturating_mul(list_bytes);
             tasks
-                .saturating_mul(TASK_BYTES + inputs * 2 * size_of::<i32>())
+                .saturating_mul(TASK_BYTES + topics * 2 * size_of::<i32>())
                 .saturating_add(lists_total)
         };
         let subtopologies = configured.subtopologies.iter().filter(|_| configured.is_ready());
@@ -174,7 +174,7 @@ struct MemberInput<'g> {
     tags: Vec<(&'g str, &'g str)>,
     /// The member's active, standby and warm-up tasks, without tasks pending revocation.
     tasks: [Vec<TaskId>; 3],
-    offsets_and_ends: [Vec<(TaskId, i64)>; 2],
+    task_offsets: [Vec<(TaskId, i64)>; 2],
 }
 
 impl<'g> MemberInput<'g> {
@@ -194,7 +194,7 @@ impl<'g> MemberInput<'g> {
             member,
             tags: tags.iter().map(|(key, value)| (&**key, &**value)).collect(),
             tasks: TaskRole::ALL.map(|role| assigned.of(role).iter().filter_map(id).collect()),
-            offsets_and_ends: [reported.offsets, reported.end_offsets]
+            task_offsets: [reported.offsets, reported.end_offsets]
                 .map(|list| list.iter().filter_map(|(task, it)| Some((id(task)?, *it))).collect()),
         }
     }
@@ -202,7 +202,7 @@ impl<'g> MemberInput<'g> {
     fn spec(&self) -> TaskMemberSpec<'_> {
         let metadata = self.member.metadata();
         let ([active, standby, warmup], [task_offsets, task_end_offsets]) =
-            (&self.tasks, &self.offsets_and_ends);
+            (&self.tasks, &self.task_offsets);
         TaskMemberSpec {
             id: self.member.id(),
             process_id: &metadata.process_id,

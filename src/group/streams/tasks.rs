@@ -137,9 +137,9 @@ impl OwnedTasks {
 
     /// The assignment epoch of an active task. O(log tasks).
     pub fn epoch_of(&self, subtopology: &str, partition: i32) -> Option<i32> {
-        let order =
+        let compare =
             |task: &Task| (&*task.subtopology, task.partition).cmp(&(subtopology, partition));
-        self.active_epochs.get(self.tasks.active.binary_search_by(order).ok()?).copied()
+        self.active_epochs.get(self.tasks.active.binary_search_by(compare).ok()?).copied()
     }
 }
 

@@ -97,9 +97,9 @@ impl NodeConfig {
             }
             ProcessRoles::Combined => self.check_listeners()?,
         }
-        let controller = self.advertised_controller_listeners();
-        let brokers = self.advertised_broker_listeners();
-        let mut advertised = controller.iter().chain(brokers);
+        let controller_listeners = self.advertised_controller_listeners();
+        let broker_listeners = self.advertised_broker_listeners();
+        let mut advertised = controller_listeners.iter().chain(broker_listeners);
         let non_routable = advertised.find(|endpoint| &*endpoint.host == NON_ROUTABLE);
         non_routable.map_or(Ok(()), |endpoint| {
             Err(NodeConfigError::NonRoutable { listener: endpoint.listener.clone() })

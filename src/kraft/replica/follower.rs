@@ -464,6 +464,6 @@ impl Replica {
             }
             self.log.set_high_watermark(high_watermark);
         }
-        self.update_listener()
+        self.notify_state_machine()
     }
 }

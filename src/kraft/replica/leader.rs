@@ -398,7 +398,7 @@ impl Replica {
         self.push_effect(ReplicaEffect::HighWatermark(high_watermark));
         self.update_voter_changes_on_commit(context.now);
         self.complete_delayed_fetches(context);
-        self.update_listener()
+        self.notify_state_machine()
     }
 
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {

@@ -199,7 +199,7 @@ impl Replica {
             // The generation changes with each state transition.
             let generation = replica.quorum.generation();
             let wait_ms = replica.poll_state(context)?;
-            replica.update_listener()?;
+            replica.notify_state_machine()?;
             // A state that was just entered must be polled too. With an election timeout of 0,
             // elections follow each other 1 ms apart.
             let has_zero_timeout = replica.config.quorum.election_timeout_ms == 0;

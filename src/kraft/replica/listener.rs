@@ -17,7 +17,7 @@ pub(super) struct ListenerContext {
     pending_delivery: Option<ReplicaEffect>,
     /// The leader id and epoch of the last `LeaderChanged` notification.
     last_notified: (Option<i32>, i32),
-    /// Whether notifications are enabled. The first `update_listener` call enables them.
+    /// Whether notifications are enabled. The first `notify_state_machine` call enables them.
     is_listening: bool,
 }
 
@@ -45,12 +45,12 @@ impl Replica {
             let listener = &mut replica.listener_context;
             listener.next_offset = listener.next_offset.max(Some(next_offset));
             listener.pending_delivery = None;
-            replica.update_listener()
+            replica.notify_state_machine()
         });
     }
 
     /// Delivers committed records to the state machine, and notifies it of leader changes.
-    pub(super) fn update_listener(&mut self) -> Result<(), Fatal> {
+    pub(super) fn notify_state_machine(&mut self) -> Result<(), Fatal> {
         self.listener_context.is_listening = true;
         // A leader that was just elected or has resigned reports no high watermark to others, but
         // committed records stay committed. `Deviation:` Kafka's state machine waits in that case,

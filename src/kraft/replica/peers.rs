@@ -222,7 +222,7 @@ impl Replica {
                 Err(EarlyExit::Fatal(fatal)) => return Err(fatal),
             };
             replica.connections.on_response(correlation, connection, now);
-            replica.update_listener()
+            replica.notify_state_machine()
         });
     }
 

@@ -57,12 +57,12 @@ fn authorize(request: &StreamsRequest, context: &Context<'_>) -> Result<(), Erro
 fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
     let (version, client) = (context.version(), OwnedClient::new(context));
     let member_id = request.member_id.clone();
-    let call =
-        GroupCall::deferred(context.group_partition(&request.group_id), move |shard, id, env| {
-            request.with_heartbeat(version, client.as_group_client(), |it| {
-                shard.streams_heartbeat(id, it, env);
-            });
+    let partition = context.group_partition(&request.group_id);
+    let call = GroupCall::deferred(partition, move |shard, request_id, env| {
+        request.with_heartbeat(version, client.as_group_client(), |it| {
+            shard.streams_heartbeat(request_id, it, env);
         });
+    });
     Exchange::from_calls([call], |mut replies, context| {
         let mut result = match replies.pop().unwrap_or_else(Reply::missing).0 {
             ReplyKind::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
@@ -112,8 +112,8 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     }
     groups.extend(empty_id.map(|id| DescribedGroup::failed(id, ErrorCode::InvalidGroupId)));
     let calls = accepted_ids.iter().cloned().map(|group_id: String| {
-        GroupCall::deferred(context.group_partition(&group_id), move |shard, id, _| {
-            shard.describe_streams_group(id, &group_id, include_description);
+        GroupCall::deferred(context.group_partition(&group_id), move |shard, request_id, _| {
+            shard.describe_streams_group(request_id, &group_id, include_description);
         })
     });
     Exchange::from_calls(calls.collect::<Vec<_>>(), move |replies, context| {
@@ -148,9 +148,10 @@ fn update_description(
     context: &Context<'_>,
 ) -> Exchange<StreamsResponse> {
     let DescriptionUpdateRequest { group_id, member_id, topology_epoch, description } = request;
-    let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
+    let partition = context.group_partition(&group_id);
+    let call = GroupCall::deferred(partition, move |shard, request_id, env| {
         shard.push_topology_description(
-            id,
+            request_id,
             &group_id,
             &member_id,
             topology_epoch,

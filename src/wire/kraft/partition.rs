@@ -52,6 +52,7 @@ pub(super) fn metadata_topic_name() -> TopicName {
     StrBytes::from_static_str(METADATA_TOPIC).into()
 }
 
+/// Whether this is the metadata partition, `__cluster_metadata-0`.
 pub(super) fn is_metadata(topic: &TopicName, partition: i32) -> bool {
     topic.as_str() == METADATA_TOPIC && partition == 0
 }

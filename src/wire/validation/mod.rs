@@ -38,7 +38,7 @@ pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
 #[doc(hidden)]
 #[deprecated(note = "use `request_versions`, and `encode_response` for the responses")]
 pub fn supported_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
-    find(REQUESTS, api_key).map(|message| message.first_version..=message.last_codec_version)
+    find(REQUESTS, api_key).map(|schema| schema.first_version..=schema.last_codec_version)
 }
 
 /// The response versions of an API that [`decode_response`](super::decode_response) supports.
@@ -95,8 +95,8 @@ pub(super) fn check_request(
     api_key: i16,
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
-    let message = find_schema(REQUESTS, api_key, version)?;
-    check_header_and_body(bytes, message.request_header(version), message.body(version))
+    let schema = find_schema(REQUESTS, api_key, version)?;
+    check_header_and_body(bytes, schema.request_header(version), schema.body(version))
 }
 
 /// Like [`check_request`], for streams groups. The body is always re-encoded before it is decoded,
@@ -106,9 +106,9 @@ pub(super) fn check_streams_request(
     api_key: i16,
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
-    let message = find_schema(messages::streams::REQUESTS, api_key, version)?;
+    let schema = find_schema(messages::streams::REQUESTS, api_key, version)?;
     let mut checked =
-        check_header_and_body(bytes, message.request_header(version), message.body(version))?;
+        check_header_and_body(bytes, schema.request_header(version), schema.body(version))?;
     checked.body.is_canonical = false;
     Ok(checked)
 }
@@ -119,8 +119,8 @@ pub(super) fn check_response(
     api_key: i16,
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
-    let message = find_schema(RESPONSES, api_key, version)?;
-    check_header_and_body(bytes, message.response_header(version), message.body(version))
+    let schema = find_schema(RESPONSES, api_key, version)?;
+    check_header_and_body(bytes, schema.response_header(version), schema.body(version))
 }
 
 /// Like [`check_response`], but also covers the APIs that only a broker sends to the controller.
@@ -133,8 +133,8 @@ pub(super) fn check_controller_response(
     if find(RESPONSES, api_key).is_some() {
         return check_response(bytes, api_key, version);
     }
-    let message = find_schema(messages::controller::RESPONSES, api_key, version)?;
-    check_header_and_body(bytes, message.response_header(version), message.body(version))
+    let schema = find_schema(messages::controller::RESPONSES, api_key, version)?;
+    check_header_and_body(bytes, schema.response_header(version), schema.body(version))
 }
 
 /// Appends the body of a request to `out`. `encode` appends the `kafka-protocol` encoding at the
@@ -160,43 +160,43 @@ pub(super) fn encode_response<E: Display>(
         Err(WireError::UnsupportedApi { .. }) => {
             encode(out, version).map_err(malformed(api_key, version))
         }
-        message => encode_body(message?, version, out, encode),
+        schema => encode_body(schema?, version, out, encode),
     }
 }
 
 fn encode_body<E: Display>(
-    message: &Message,
+    schema: &Message,
     version: i16,
     out: &mut BytesMut,
     encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
 ) -> Result<(), WireError> {
-    let layout = message.body(version);
+    let layout = schema.body(version);
     let start = out.len();
-    encode(out, layout.codec_version).map_err(malformed(message.api_key, version))?;
-    if message.has_private_tag_fields() {
+    encode(out, layout.codec_version).map_err(malformed(schema.api_key, version))?;
+    if schema.has_private_tag_fields() {
         let body = out.split_off(start);
         out.extend(translate::from_codec(&body, &layout)?);
     }
     Ok(())
 }
 
-/// Finds the schema of an API in `messages`, which must be sorted by API key.
-fn find(messages: &'static [Message], api_key: i16) -> Option<&'static Message> {
-    let index = messages.binary_search_by_key(&api_key, |message| message.api_key);
-    index.ok().and_then(|index| messages.get(index))
+/// Finds the schema of an API in `schemas`, which must be sorted by API key.
+fn find(schemas: &'static [Message], api_key: i16) -> Option<&'static Message> {
+    let index = schemas.binary_search_by_key(&api_key, |schema| schema.api_key);
+    index.ok().and_then(|index| schemas.get(index))
 }
 
 fn find_schema(
-    messages: &'static [Message],
+    schemas: &'static [Message],
     api_key: i16,
     version: i16,
 ) -> Result<&'static Message, WireError> {
-    let message = find(messages, api_key).ok_or(WireError::UnsupportedApi { api_key })?;
-    let &Message { first_version: first, last_version: last, .. } = message;
+    let schema = find(schemas, api_key).ok_or(WireError::UnsupportedApi { api_key })?;
+    let &Message { first_version: first, last_version: last, .. } = schema;
     if !(first..=last).contains(&version) {
         return Err(WireError::UnsupportedVersion { api_key, version, first, last });
     }
-    Ok(message)
+    Ok(schema)
 }
 
 /// Validates the header and the body. Trailing bytes after the body are ignored.

@@ -56,31 +56,31 @@ fn array_count_in(kind: &FieldKind) -> usize {
 impl MessageBuilder {
     fn message(
         direction: Direction,
-        message: &'static Message,
+        schema: &'static Message,
         version: i16,
         target: Option<(usize, ArrayContents)>,
     ) -> Vec<u8> {
         let mut builder = Self {
             version,
-            flexible: message.is_flexible(version),
+            flexible: schema.is_flexible(version),
             bytes: Vec::new(),
             next_array: 0,
             target,
         };
         if direction == Direction::Request {
-            builder.bytes.extend(message.api_key.to_be_bytes());
+            builder.bytes.extend(schema.api_key.to_be_bytes());
             builder.bytes.extend(version.to_be_bytes());
             builder.bytes.extend([0, 0, 0, 7, 0xff, 0xff]);
         } else {
             builder.bytes.extend([0, 0, 0, 7]);
         }
-        let key = ApiKey::try_from(message.api_key).unwrap();
+        let key = ApiKey::try_from(schema.api_key).unwrap();
         let has_tags = match direction {
             Direction::Request => key.request_header_version(version) == 2,
             Direction::Response => key.response_header_version(version) == 1,
         };
         builder.bytes.extend(has_tags.then_some(0));
-        builder.structure(message.fields);
+        builder.structure(schema.fields);
         builder.bytes
     }
 
@@ -187,13 +187,12 @@ impl MessageBuilder {
     }
 }
 
-/// Calls `call` with each message, at each version.
+/// Calls `call` with each schema, at each version.
 fn for_each_message(mut call: impl FnMut(Direction, &'static Message, i16)) {
-    for (direction, messages) in [(Direction::Request, REQUESTS), (Direction::Response, RESPONSES)]
-    {
-        for message in messages {
-            for version in message.versions() {
-                call(direction, message, version);
+    for (direction, schemas) in [(Direction::Request, REQUESTS), (Direction::Response, RESPONSES)] {
+        for schema in schemas {
+            for version in schema.versions() {
+                call(direction, schema, version);
             }
         }
     }
@@ -202,25 +201,25 @@ fn for_each_message(mut call: impl FnMut(Direction, &'static Message, i16)) {
 fn decode(
     direction: Direction,
     bytes: Vec<u8>,
-    message: &Message,
+    schema: &Message,
     version: i16,
 ) -> Result<(), WireError> {
     let bytes = Bytes::from(bytes);
     match direction {
         Direction::Request => decode_request(bytes).map(drop),
-        Direction::Response => decode_response(bytes, message.api_key, version).map(drop),
+        Direction::Response => decode_response(bytes, schema.api_key, version).map(drop),
     }
 }
 
 fn check(
     direction: Direction,
     bytes: &[u8],
-    message: &Message,
+    schema: &Message,
     version: i16,
 ) -> Result<(), WireError> {
     match direction {
-        Direction::Request => check_request(bytes, message.api_key, version).map(drop),
-        Direction::Response => check_response(bytes, message.api_key, version).map(drop),
+        Direction::Request => check_request(bytes, schema.api_key, version).map(drop),
+        Direction::Response => check_response(bytes, schema.api_key, version).map(drop),
     }
 }
 
@@ -234,19 +233,19 @@ fn schemas_are_sorted_by_api_key() {
 fn minimal_elements_decode_within_the_amplification_bound() {
     let mut arrays_filled = 0;
     let mut worst_amplification = 0;
-    for_each_message(|direction, message, version| {
-        for index in 0..array_count(message.fields) {
+    for_each_message(|direction, schema, version| {
+        for index in 0..array_count(schema.fields) {
             let contents = Some((index, ArrayContents::Elements(2_000)));
-            let bytes = MessageBuilder::message(direction, message, version, contents);
+            let bytes = MessageBuilder::message(direction, schema, version, contents);
             let length = u64::try_from(bytes.len()).unwrap();
             if length < 2_000 {
                 continue; // this version lacks the array
             }
             let mut decoded = Ok(());
             let memory = allocation_counter::measure(|| {
-                decoded = decode(direction, bytes, message, version);
+                decoded = decode(direction, bytes, schema, version);
             });
-            let context = format!("{} v{version} array {index}", message.api_key);
+            let context = format!("{} v{version} array {index}", schema.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
             let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + FIXED_ALLOWANCE;
             assert!(memory.bytes_max <= bound, "{context}: {memory:?} for {length} bytes");
@@ -263,17 +262,17 @@ fn minimal_elements_decode_within_the_amplification_bound() {
 
 #[test]
 fn oversized_counts_are_rejected_without_allocating() {
-    for_each_message(|direction, message, version| {
-        for index in 0..array_count(message.fields) {
+    for_each_message(|direction, schema, version| {
+        for index in 0..array_count(schema.fields) {
             let one_element = MessageBuilder::message(
                 direction,
-                message,
+                schema,
                 version,
                 Some((index, ArrayContents::Elements(1))),
             );
             let empty = MessageBuilder::message(
                 direction,
-                message,
+                schema,
                 version,
                 Some((index, ArrayContents::Elements(0))),
             );
@@ -286,22 +285,18 @@ fn oversized_counts_are_rejected_without_allocating() {
             for declared in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
                 let contents = Some((index, ArrayContents::DeclaredCount(declared)));
                 let bytes =
-                    Bytes::from(MessageBuilder::message(direction, message, version, contents));
+                    Bytes::from(MessageBuilder::message(direction, schema, version, contents));
                 let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
-                    result = check(direction, &bytes, message, version);
+                    result = check(direction, &bytes, schema, version);
                 });
-                let context = format!("{} v{version} array {index}", message.api_key);
+                let context = format!("{} v{version} array {index}", schema.api_key);
                 assert!(
                     matches!(result, Err(WireError::CountTooLarge { count, .. }) if count == declared),
                     "{context}: {result:?}"
                 );
                 assert_eq!(memory.count_total, 0, "{context}");
-                assert_eq!(
-                    decode(direction, bytes.to_vec(), message, version),
-                    result,
-                    "{context}"
-                );
+                assert_eq!(decode(direction, bytes.to_vec(), schema, version), result, "{context}");
             }
         }
     });
@@ -309,16 +304,16 @@ fn oversized_counts_are_rejected_without_allocating() {
 
 #[test]
 fn unknown_tagged_fields_decode_within_the_amplification_bound() {
-    for_each_message(|direction, message, version| {
-        for index in 0..array_count(message.fields) {
+    for_each_message(|direction, schema, version| {
+        for index in 0..array_count(schema.fields) {
             let contents = Some((index, ArrayContents::ElementsWithUnknownTag(2_000)));
-            let bytes = MessageBuilder::message(direction, message, version, contents);
+            let bytes = MessageBuilder::message(direction, schema, version, contents);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
             let memory = allocation_counter::measure(|| {
-                decoded = decode(direction, bytes, message, version);
+                decoded = decode(direction, bytes, schema, version);
             });
-            let context = format!("{} v{version} array {index}", message.api_key);
+            let context = format!("{} v{version} array {index}", schema.api_key);
             assert_eq!(decoded, Ok(()), "{context}");
             assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{context}: {memory:?}");
         }
@@ -327,13 +322,13 @@ fn unknown_tagged_fields_decode_within_the_amplification_bound() {
 
 #[test]
 fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
-    for_each_message(|direction, message, version| {
-        if !message.is_flexible(version) {
+    for_each_message(|direction, schema, version| {
+        if !schema.is_flexible(version) {
             return;
         }
         // The section of tagged fields of the body comes last.
         let with_unknown_tags = |count: u16| {
-            let mut bytes = MessageBuilder::message(direction, message, version, None);
+            let mut bytes = MessageBuilder::message(direction, schema, version, None);
             assert_eq!(bytes.pop(), Some(0));
             let varint =
                 |value: u16| [value & 0x7f | 0x80, value >> 7].map(|byte| byte.to_le_bytes()[0]);
@@ -348,10 +343,10 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
         let bound = at_limit.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
         let mut decoded = Ok(());
         let memory =
-            allocation_counter::measure(|| decoded = decode(direction, at_limit, message, version));
+            allocation_counter::measure(|| decoded = decode(direction, at_limit, schema, version));
         assert_eq!(decoded, Ok(()));
         assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{memory:?}");
-        let result = decode(direction, with_unknown_tags(10_001), message, version);
+        let result = decode(direction, with_unknown_tags(10_001), schema, version);
         assert!(
             matches!(result, Err(WireError::TooManyUnknownTags { limit: 10_000, .. })),
             "{result:?}"
@@ -361,15 +356,15 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
 
 #[test]
 fn validation_allocates_nothing() {
-    for_each_message(|direction, message, version| {
+    for_each_message(|direction, schema, version| {
         let bytes = MessageBuilder::message(
             direction,
-            message,
+            schema,
             version,
             Some((0, ArrayContents::Elements(100))),
         );
         let memory = allocation_counter::measure(|| {
-            check(direction, &bytes, message, version).unwrap();
+            check(direction, &bytes, schema, version).unwrap();
         });
         assert_eq!(memory.count_total, 0);
     });

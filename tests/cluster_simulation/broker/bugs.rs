@@ -374,7 +374,7 @@ impl Broker {
     }
 
     /// Completes ISR proposals before the controller has seen them.
-    pub(super) fn resolve_proposals_early(
+    pub(super) fn inject_early_isr_changes(
         &mut self,
         request: &AlterPartitionRequest,
         cx: &Context,
@@ -401,7 +401,7 @@ impl Broker {
         }
     }
 
-    pub(super) fn acknowledge_early(&mut self, cx: &mut Context) {
+    pub(super) fn inject_early_acks(&mut self, cx: &mut Context) {
         if cx.has_bug(Bug::WriteIsAcknowledgedOneOffsetEarly) {
             let almost_committed = self.delayed_writes.iter().find(|(_, write)| {
                 self.replica(write.id)

@@ -88,7 +88,7 @@ pub(super) const fn produce_version(cx: &Context) -> i16 {
     if cx.scenario.transaction_version.raises_epoch() { 12 } else { 10 }
 }
 
-const fn offset_commit_version(cx: &Context) -> i16 {
+const fn txn_offset_commit_version(cx: &Context) -> i16 {
     if cx.scenario.transaction_version.raises_epoch() { 5 } else { 3 }
 }
 
@@ -370,7 +370,7 @@ impl Broker {
                 let topic = self.loader.image().topic_by_name(&partition.topic).unwrap();
                 let target = TopicIdPartition::new(topic.id(), partition.partition);
                 let epoch = self.coordinators.shards[&id].leader_epoch;
-                let in_flight = InFlightRequest::Marker { from: id, epoch, mark, partition };
+                let in_flight = InFlightRequest::Marker { shard: id, epoch, mark, partition };
                 self.send(
                     self.leader_of(target),
                     Request::WriteMarker { id: target, marker },
@@ -454,7 +454,7 @@ impl Broker {
                 .validate(records, produce_version(cx), time, &mut |_, _| None)
                 .and_then(|batch| log.admission(&batch, time)),
             Write::Offset(commit) => {
-                log.offset_commit_admission(commit.producer, offset_commit_version(cx), time)
+                log.offset_commit_admission(commit.producer, txn_offset_commit_version(cx), time)
             }
         };
         let Some(admission) = admission.map_err(|error| error.code())? else {
@@ -512,7 +512,7 @@ impl Broker {
             }
             Write::Offset(commit) => commit,
         };
-        let version = offset_commit_version(cx);
+        let version = txn_offset_commit_version(cx);
         let caller =
             Caller { version, member_id: &member.id, instance_id: None, epoch: member.epoch };
         let offsets = &[OffsetToCommit {

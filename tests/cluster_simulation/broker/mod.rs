@@ -56,7 +56,7 @@ enum InFlightRequest {
     Fetch(ReplicaFetch),
     ListOffsets(ReplicaListOffsets),
     Verification(ReplyTo, Write, Admission),
-    Marker { from: TopicIdPartition, epoch: i32, mark: MarkId, partition: TopicPartition },
+    Marker { shard: TopicIdPartition, epoch: i32, mark: MarkId, partition: TopicPartition },
 }
 
 /// An `acks=all` write that waits for replication.
@@ -393,8 +393,8 @@ impl Broker {
                     self.respond(reply_to, Err(error), cx);
                 }
             }
-            InFlightRequest::Marker { from, epoch, mark, partition } => {
-                self.handle_marker_response(from, epoch, mark, &partition, &response, cx);
+            InFlightRequest::Marker { shard, epoch, mark, partition } => {
+                self.handle_marker_response(shard, epoch, mark, &partition, &response, cx);
             }
         }
     }
@@ -512,7 +512,7 @@ impl Broker {
                 break;
             }
         }
-        self.acknowledge_early(cx);
+        self.inject_early_acks(cx);
         self.check_local_replicas(cx);
         let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
         let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
@@ -556,7 +556,7 @@ impl Broker {
                 cx.coverage.reach_if(error == ErrorCode::None, RareState::DeleteRecordsCompleted);
             }
             ReplicationEffect::AlterPartition(request) => {
-                self.resolve_proposals_early(&request, cx);
+                self.inject_early_isr_changes(&request, cx);
                 let (message, in_flight) =
                     (request.clone(), InFlightRequest::AlterPartition(request));
                 let is_lost =

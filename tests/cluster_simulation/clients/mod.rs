@@ -15,14 +15,14 @@ use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::fetch::RequestBuilder;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use processor::Processor;
+use processor::TransactionalClient;
 use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use verifier::Verifier;
 
-/// The transaction outcomes that the consume-transform-produce clients ([`Processor`]) have seen,
-/// by transaction serial number.
+/// The transaction outcomes that the consume-transform-produce clients ([`TransactionalClient`])
+/// have seen, by transaction serial number.
 #[derive(Default)]
 struct TransactionHistory {
     commit_requested: BTreeSet<u64>,
@@ -34,7 +34,7 @@ struct TransactionHistory {
 /// All clients. Each is a [`Node::Client`], indexed in the order of the fields.
 pub(crate) struct Clients {
     producers: Vec<Producer>,
-    processors: Vec<Processor>,
+    transactional: Vec<TransactionalClient>,
     verifier: Option<Verifier>,
     history: TransactionHistory,
 }
@@ -49,7 +49,7 @@ impl Clients {
             cx.schedule(at, node, Event::Timer);
             Connection { node, leaders: BTreeMap::new() }
         };
-        let (mut producers, mut processors, mut verifier) = (Vec::new(), Vec::new(), None);
+        let (mut producers, mut transactional, mut verifier) = (Vec::new(), Vec::new(), None);
         for partition in 0..cx.scenario.event_partitions {
             producers.extend(
                 [-1, 1].map(|acks| Producer::for_events_topic(client(cx), partition, acks)),
@@ -58,10 +58,11 @@ impl Clients {
         if cx.scenario.workload == Workload::ExactlyOnce {
             producers
                 .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(client(cx), it)));
-            processors.extend(["a", "b", "c"].map(|id| Processor::new(client(cx), id)));
+            transactional
+                .extend(["a", "b", "c"].map(|id| TransactionalClient::new(client(cx), id)));
             verifier = Some(Verifier::new(client(cx).node));
         }
-        Self { producers, processors, verifier, history: TransactionHistory::default() }
+        Self { producers, transactional, verifier, history: TransactionHistory::default() }
     }
 
     pub(crate) fn handle(
@@ -73,24 +74,24 @@ impl Clients {
     ) {
         if let Some(producer) = self.producers.get_mut(index) {
             producer.handle(event, controller, cx);
-        } else if let Some(processor) = self.processors.get_mut(index - self.producers.len()) {
-            processor.handle(event, controller, &mut self.history, cx);
+        } else if let Some(txn_client) = self.transactional.get_mut(index - self.producers.len()) {
+            txn_client.handle(event, controller, &mut self.history, cx);
         } else {
             self.verifier.as_mut().unwrap().handle(event, controller, &self.history, cx);
         }
     }
 
-    pub(crate) fn crash_a_processor(&mut self, cx: &mut Context) {
-        if !self.processors.is_empty() {
-            let index = cx.rng.below(self.processors.len());
-            self.processors[index].restart(cx);
+    pub(crate) fn crash_transactional_client(&mut self, cx: &mut Context) {
+        if !self.transactional.is_empty() {
+            let index = cx.rng.below(self.transactional.len());
+            self.transactional[index].restart(cx);
         }
     }
 
-    pub(crate) fn pause_a_processor(&mut self, cx: &mut Context) {
-        if !self.processors.is_empty() {
-            let index = cx.rng.below(self.processors.len());
-            self.processors[index].paused_until = cx.random_time(1_200, 2_500);
+    pub(crate) fn pause_transactional_client(&mut self, cx: &mut Context) {
+        if !self.transactional.is_empty() {
+            let index = cx.rng.below(self.transactional.len());
+            self.transactional[index].paused_until = cx.random_time(1_200, 2_500);
         }
     }
 
@@ -105,9 +106,10 @@ impl Clients {
     /// Describes the work that is left, if any.
     pub(crate) fn remaining_work(&self) -> Option<String> {
         let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
-        let processor = self.processors.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
+        let txn_client =
+            self.transactional.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let verifier = self.verifier.as_ref().and_then(Verifier::remaining_work);
-        producer.or(processor).or(verifier)
+        producer.or(txn_client).or(verifier)
     }
 
     /// Checks, once all work is finished, that each acknowledged transaction is in the output.

@@ -21,7 +21,7 @@ use std::mem;
 
 const HEARTBEAT_INTERVAL_MS: i64 = 250;
 
-/// The next request of the processor.
+/// The next request of the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     InitProducerId,
@@ -40,7 +40,7 @@ enum Step {
 }
 
 #[derive(Debug)]
-pub(super) struct Processor {
+pub(super) struct TransactionalClient {
     pub(super) paused_until: Monotonic,
     connection: Connection,
     transactional_id: &'static str,
@@ -57,7 +57,7 @@ pub(super) struct Processor {
     /// The input partitions that are copied completely.
     finished: Vec<TopicIdPartition>,
 
-    /// The member id is empty until the processor joins.
+    /// The member id is empty until the client joins.
     member: Member,
     assigned: Vec<TopicIdPartition>,
     /// The partitions in use. A revoked partition stays here until the open transaction has ended.
@@ -66,7 +66,7 @@ pub(super) struct Processor {
     next_heartbeat_at: Monotonic,
 }
 
-impl Processor {
+impl TransactionalClient {
     pub(super) fn new(connection: Connection, transactional_id: &'static str) -> Self {
         Self {
             paused_until: Monotonic::from_millis(0),
@@ -89,7 +89,7 @@ impl Processor {
         }
     }
 
-    /// Whether the processor has seen each of its partitions committed up to the end of the input.
+    /// Whether the client has seen each of its partitions committed up to the end of the input.
     pub(super) fn is_done(&self) -> bool {
         self.step == Step::Idle && self.owned.iter().all(|id| self.finished.contains(id))
     }

@@ -122,7 +122,7 @@ impl<'a> Step<'a> {
         let tries_upgrade = self.is_op("consumer_heartbeat")
             && self.step()["member_epoch"] == 0
             && is_non_empty(&group["order"]);
-        let converts = tries_upgrade && self.writes(GROUP_METADATA_KEY_PREFIX);
+        let upgrades = tries_upgrade && self.writes(GROUP_METADATA_KEY_PREFIX);
         match label {
             "downgrade_without_leader"
             | "downgrade_answers_generation_0"
@@ -134,15 +134,15 @@ impl<'a> Step<'a> {
             "upgrade_fails_in_first_rebalance"
             | "upgrade_fails_for_new_protocol"
             | "upgrade_fails_for_shared_partition" => {
-                tries_upgrade && !converts && self.has_error("UNKNOWN_SERVER_ERROR")
+                tries_upgrade && !upgrades && self.has_error("UNKNOWN_SERVER_ERROR")
             }
             "refused_upgrade_ends_rebalance" => {
-                tries_upgrade && !converts && has_waiting_member(group)
+                tries_upgrade && !upgrades && has_waiting_member(group)
             }
             "upgrade_frees_partitions_in_use" => {
-                converts && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
+                upgrades && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
             }
-            "upgrade_keeps_unfinished_assignment" => converts && !self.adds_member(),
+            "upgrade_keeps_unfinished_assignment" => upgrades && !self.adds_member(),
             "nobody_makes_the_target" => {
                 let sends_no_consumer_heartbeat =
                     |member: &Value| member["classic"].is_object() || member["epoch"] == -2;

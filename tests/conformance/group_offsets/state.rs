@@ -24,11 +24,11 @@ impl<'a> Replay<'a> {
             }
         }
         let offsets = self.state_machine.inspect();
-        let mut order = BTreeMap::new();
+        let mut log_offsets_by_sequence = BTreeMap::new();
         let mut to_entry =
             |key: String, offset: &InspectedOffset, expected_offsets: &BTreeMap<String, &Value>| {
                 let log_offset = expected_offsets.get(&key).map_or(&Value::Null, |value| &value[6]);
-                order.insert(offset.sequence, log_offset.as_i64());
+                log_offsets_by_sequence.insert(offset.sequence, log_offset.as_i64());
                 (key, offset_value(offset, log_offset))
             };
         let key =
@@ -52,7 +52,7 @@ impl<'a> Replay<'a> {
             &values(&self.pending_offsets),
             &pending_offsets,
         )?;
-        check_eq("order of records", &true, &order.values().is_sorted())
+        check_eq("order of records", &true, &log_offsets_by_sequence.values().is_sorted())
     }
 }
 

@@ -75,7 +75,7 @@ fn partition<'a>(data: &Fields<'a>, list: &str) -> Result<Option<Fields<'a>>, St
     Ok(Some(partition).filter(|_| !is_other_topic && !is_other_partition))
 }
 
-/// Delivers a request to the replica, as the second part of a step.
+/// Delivers a request to the replica, after the poll that begins the step.
 pub(super) fn request(
     step: &Fields<'_>,
     host: &mut Host,
@@ -269,7 +269,7 @@ fn response_of<T>(
     Ok(Answer { error, partition, nodes: nodes(data)? })
 }
 
-/// Delivers a response to the replica, as the second part of a step.
+/// Delivers a response to the replica, after the poll that begins the step.
 pub(super) fn response(
     step: &Fields<'_>,
     host: &mut Host,

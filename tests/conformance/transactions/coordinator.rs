@@ -217,7 +217,7 @@ impl Replay {
                 Ok(())
             }
             "elected" => {
-                let (partition, epoch) = log_partition(step)?;
+                let (partition, epoch) = partition_and_epoch(step)?;
                 let coordinator = TransactionCoordinator::new(self.config.clone(), epoch);
                 let mut previous = self.coordinators.elected(partition, epoch, coordinator.clone());
                 if self.coordinators.at(partition, epoch).is_none() {
@@ -323,7 +323,7 @@ impl Replay {
     }
 
     /// Returns the partition and coordinator epoch for a transactional id, or the routing error.
-    pub(super) fn find(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
+    pub(super) fn route(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
         self.coordinators.find(id).map_err(|error| error.code())?;
         let partition = partition_of(id, self.partitions);
         let found = self.coordinators.ready().find(|(ready, _, _)| *ready == partition);
@@ -342,7 +342,7 @@ impl Replay {
     }
 
     fn loaded(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let (partition, epoch) = log_partition(step)?;
+        let (partition, epoch) = partition_and_epoch(step)?;
         let records = step.list("records")?;
         if !self.coordinators.loaded(partition, epoch) {
             return Ok(());
@@ -420,7 +420,7 @@ impl Replay {
 }
 
 /// Reads a step's `__transaction_state` partition and coordinator epoch.
-fn log_partition(step: &Fields<'_>) -> Result<(u32, i32), String> {
+fn partition_and_epoch(step: &Fields<'_>) -> Result<(u32, i32), String> {
     Ok((step.integer("partition")?, step.integer("coordinator_epoch")?))
 }
 

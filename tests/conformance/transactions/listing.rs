@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 impl Replay {
     pub(super) fn describe(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let id = step.string("transactional_id")?;
-        let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
+        let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.route(id) };
         let entry = found.and_then(|(partition, epoch)| {
             let coordinator = self.coordinators.at(partition, epoch);
             let coordinator = coordinator.ok_or(ErrorCode::NotCoordinator)?;

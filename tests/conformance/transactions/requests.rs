@@ -35,7 +35,7 @@ impl Replay {
             }
             Some(id) => { self.config.check(&init) }
                 .map_err(|error| error.code())
-                .and_then(|()| self.find(id)),
+                .and_then(|()| self.route(id)),
         };
         match shard {
             Ok((partition, epoch)) => {
@@ -69,7 +69,7 @@ impl Replay {
             partitions: &topics,
             client_version: TransactionVersion::new(client_version),
         };
-        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
+        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.route(id) };
         if is_verify {
             let codes = shard.and_then(|(partition, epoch)| {
                 let coordinator = self.coordinators.at(partition, epoch);
@@ -109,7 +109,7 @@ impl Replay {
             commit: step.boolean("commit")?,
             client_version: TransactionVersion::new(step.integer("client_version")?),
         };
-        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
+        let shard = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.route(id) };
         match shard {
             Ok((partition, epoch)) => {
                 self.with_coordinator(partition, epoch, |coordinator, env| {

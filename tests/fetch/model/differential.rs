@@ -1,6 +1,6 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{CacheSnapshot, FinishCall, Step, StepOutcome, VisitedPartition, run};
+use crate::model::driver::{CacheSnapshot, FinishCall, PartitionToRead, Step, StepOutcome, run};
 use crate::model::operation::TimedOperation;
 use crate::model::reference::{CacheParams, Context, EventCounters, Model, Response, SessionEntry};
 use crate::model::request::PartitionKey;
@@ -34,12 +34,12 @@ impl ModelChecker {
                 prop_assert_eq!(context.session_id(), begun.session_id);
                 let entries = Model::partitions_to_read(&context);
                 prop_assert_eq!(entries.len(), begun.partition_count);
-                prop_assert_eq!(to_visited(&entries), begun.visited.clone());
+                prop_assert_eq!(as_partitions_to_read(&entries), begun.partitions.clone());
                 self.contexts.insert(begun.context_id, context);
             }
-            StepOutcome::Visited(context, visited) => {
+            StepOutcome::Visited(context, partitions) => {
                 let entries = Model::partitions_to_read(&self.contexts[context]);
-                prop_assert_eq!(&to_visited(&entries), visited);
+                prop_assert_eq!(&as_partitions_to_read(&entries), partitions);
             }
             StepOutcome::Finished(finished) => self.finish(finished, now)?,
             StepOutcome::Throttled(context, response) => {
@@ -133,13 +133,13 @@ fn to_cached_partition(entry: &SessionEntry) -> CachedPartition {
     }
 }
 
-fn to_visited(entries: &[SessionEntry]) -> Vec<VisitedPartition> {
-    let to_visited = entries.iter().map(|entry| VisitedPartition {
+fn as_partitions_to_read(entries: &[SessionEntry]) -> Vec<PartitionToRead> {
+    let partitions = entries.iter().map(|entry| PartitionToRead {
         key: entry.key.clone(),
         is_resolved: entry.is_resolved,
         params: entry.params,
     });
-    to_visited.collect()
+    partitions.collect()
 }
 
 fn response_of(response: &FetchAnswer, included: Vec<bool>) -> Response {

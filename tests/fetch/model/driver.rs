@@ -21,9 +21,9 @@ use rand_pcg::Pcg64Mcg;
 /// The maximum number of open contexts.
 const MAX_OPEN_CONTEXTS: usize = 5;
 
-/// A partition as `FetchCache::visit` yields it.
+/// A partition that the broker has to read, as `FetchCache::visit` yields it.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct VisitedPartition {
+pub(crate) struct PartitionToRead {
     pub(crate) key: PartitionKey,
     pub(crate) is_resolved: bool,
     pub(crate) params: FetchParams,
@@ -56,7 +56,8 @@ pub(crate) struct BeginCall {
     pub(crate) error: ErrorCode,
     pub(crate) session_id: i32,
     pub(crate) partition_count: usize,
-    pub(crate) visited: Vec<VisitedPartition>,
+    /// The partitions that the broker has to read.
+    pub(crate) partitions: Vec<PartitionToRead>,
 }
 
 /// The inputs and the results of a `FetchCache::finish`.
@@ -80,7 +81,8 @@ pub(crate) struct FinishCall {
 #[derive(Clone, Debug)]
 pub(crate) enum StepOutcome {
     Begun(BeginCall),
-    Visited(usize, Vec<VisitedPartition>),
+    /// The context with this id was asked again for its partitions to read.
+    Visited(usize, Vec<PartitionToRead>),
     Finished(FinishCall),
     Throttled(usize, FetchAnswer),
     Dropped(usize),
@@ -101,7 +103,7 @@ struct OpenContext {
     context_id: usize,
     context: FetchContext,
     uses_topic_ids: bool,
-    visited: Vec<VisitedPartition>,
+    partitions: Vec<PartitionToRead>,
 }
 
 /// A cache and its clients.
@@ -111,7 +113,7 @@ pub(crate) struct Driver {
     now: i64,
     open_contexts: Vec<OpenContext>,
     next_context_id: usize,
-    issued_ids: Vec<i32>,
+    issued_session_ids: Vec<i32>,
     /// The snapshot after the last step.
     last_snapshot: CacheSnapshot,
 }
@@ -145,7 +147,7 @@ pub(crate) fn run(
         now: 1000,
         open_contexts: Vec::new(),
         next_context_id: 0,
-        issued_ids: Vec::new(),
+        issued_session_ids: Vec::new(),
     };
     for (ms, operation) in operations {
         driver.now = driver.now.saturating_add(*ms);
@@ -233,8 +235,8 @@ impl Driver {
             SessionIdSpec::Zero => 0,
             SessionIdSpec::Live(_) => session.as_ref().map_or(0, |session| session.id),
             SessionIdSpec::Issued(index) => usize::from(index)
-                .checked_rem(self.issued_ids.len())
-                .map_or(0, |index| self.issued_ids[index]),
+                .checked_rem(self.issued_session_ids.len())
+                .map_or(0, |index| self.issued_session_ids[index]),
             SessionIdSpec::Arbitrary(id) => id,
         };
         let expected = session.as_ref().map_or(0, |session| session.epoch);
@@ -274,7 +276,7 @@ impl Driver {
         let request = self.request(spec);
         let now = self.now();
         let context = request.begin(&mut self.cache, now);
-        let visited = visit(&mut self.cache, &context);
+        let partitions = visit(&mut self.cache, &context);
         let context_id = self.next_context_id;
         self.next_context_id += 1;
         let begun = BeginCall {
@@ -283,14 +285,14 @@ impl Driver {
             error: context.error(),
             session_id: context.session_id(),
             partition_count: context.partition_count(),
-            visited: visited.clone(),
+            partitions: partitions.clone(),
             request,
         };
         self.open_contexts.push(OpenContext {
             context_id,
             uses_topic_ids: begun.request.uses_topic_ids(),
             context,
-            visited,
+            partitions,
         });
         StepOutcome::Begun(begun)
     }
@@ -298,14 +300,14 @@ impl Driver {
     fn visit_again(&mut self, index: u8) -> Option<StepOutcome> {
         let index = self.context_index(index)?;
         let open = &mut self.open_contexts[index];
-        open.visited = visit(&mut self.cache, &open.context);
-        Some(StepOutcome::Visited(open.context_id, open.visited.clone()))
+        open.partitions = visit(&mut self.cache, &open.context);
+        Some(StepOutcome::Visited(open.context_id, open.partitions.clone()))
     }
 
     fn finish(&mut self, index: usize, spec: &ReadsSpec) -> StepOutcome {
         let open = self.open_contexts.remove(index);
         let (context_id, context) = (open.context_id, open.context);
-        let mut read_results = spec.read_results_of(&open.visited);
+        let mut read_results = spec.read_results_of(&open.partitions);
         if spec.duplicates_first_read && !read_results.is_empty() {
             read_results.push(read_results[0].clone());
         }
@@ -327,7 +329,7 @@ impl Driver {
         let now = self.now();
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         if kind == ContextKind::Full && response.session_id != 0 {
-            self.issued_ids.push(response.session_id);
+            self.issued_session_ids.push(response.session_id);
         }
         let reads_unchanged = passed_in.len() == reads.len()
             && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
@@ -368,8 +370,8 @@ impl Driver {
 }
 
 /// Returns the partitions that a context has to read.
-pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<VisitedPartition> {
-    let visited = cache.visit(context).map(|it| VisitedPartition {
+pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<PartitionToRead> {
+    let partitions = cache.visit(context).map(|it| PartitionToRead {
         key: PartitionKey {
             id: it.topic_id,
             name: it.topic.map(|name| name.as_str().to_owned()).unwrap_or_default(),
@@ -378,22 +380,22 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
         is_resolved: it.topic.is_some(),
         params: it.params,
     });
-    visited.collect()
+    partitions.collect()
 }
 
 impl ReadsSpec {
-    /// Returns the read results for the visited partitions.
+    /// Returns the read results for these partitions.
     pub(crate) fn read_results_of(
         &self,
-        visited: &[VisitedPartition],
+        partitions: &[PartitionToRead],
     ) -> Vec<(PartitionKey, ReadResult)> {
-        let mut read_results: Vec<_> = visited
+        let mut read_results: Vec<_> = partitions
             .iter()
             .enumerate()
             .filter(|(index, _)| self.omitted >> (index % 16) & 1 == 0)
-            .map(|(index, visited)| {
+            .map(|(index, partition)| {
                 let read_result = self.read_results[index % self.read_results.len()];
-                (visited.key.clone(), read_result)
+                (partition.key.clone(), read_result)
             })
             .collect();
         if self.errors_last {

@@ -56,6 +56,7 @@ pub(crate) struct RequestSpec {
     pub(crate) version: VersionSpec,
     pub(crate) is_follower: bool,
     pub(crate) read_committed: bool,
+    /// `Profile::host`: the broker's fingerprint of everything else that affects reads.
     pub(crate) host_profile: u64,
     pub(crate) principal: u64,
     pub(crate) requested: Vec<(KeySpec, FetchParams)>,

@@ -79,8 +79,8 @@ impl Checker {
             .collect();
         instances.sort();
         assert_eq!(instances, group.instances, "GC-3");
-        let names: BTreeSet<_> = instances.iter().map(|(name, _)| name).collect();
-        assert_eq!(names.len(), instances.len(), "GC-3: {group:?}");
+        let instance_ids: BTreeSet<_> = instances.iter().map(|(id, _)| id).collect();
+        assert_eq!(instance_ids.len(), instances.len(), "GC-3: {group:?}");
         let ids = members.iter().map(|member| &member.id);
         let ids: BTreeSet<_> = ids.chain(group.pending_members.iter().map(|(id, _)| id)).collect();
         assert_eq!(ids.len(), members.len() + group.pending_members.len(), "GC-4: {group:?}");

@@ -83,7 +83,7 @@ fn send(host: &mut Host, step: &Step) {
         heartbeat.member_epoch += sender.map_or(2, |member| member.assignment.epoch.max(2)) - 2;
         heartbeat.owned = step.reports_owned.then_some(&owned);
     }
-    let records = host.log.len();
+    let log_len = host.log.len();
     host.log_max_batch_bytes = if step.write_succeeds { usize::MAX } else { 0 };
     let responses = host.consumer_heartbeat(&heartbeat);
     host.log_max_batch_bytes = usize::MAX;
@@ -92,7 +92,7 @@ fn send(host: &mut Host, step: &Step) {
     if !step.write_succeeds {
         assert_eq!(without_timers(after), without_timers(before), "GN-4");
     } else if response.is_err() {
-        assert_eq!((after, host.log.len()), (before, records), "GN-5");
+        assert_eq!((after, host.log.len()), (before, log_len), "GN-5");
     } else {
         let deadline = now(host).saturating_add(SESSION_TIMEOUT_MS.into());
         for member in &after {

@@ -16,12 +16,12 @@ fn assert_linear(bytes: impl Fn(usize) -> u64) {
 /// share a topic.
 fn bytes_to_remove(members: usize, log_max_batch_bytes: usize) -> u64 {
     let mut host = Host::new(GroupConfig::default());
-    let ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
-    for id in &ids {
+    let member_ids: Vec<_> = (0..members).map(|member| member.to_string()).collect();
+    for id in &member_ids {
         let topics = ["p", "q", "r", "s", "t", "u"].map(|topic| format!("{topic}{id}"));
         host.consumer_heartbeat(&join_heartbeat(id, &topics.each_ref().map(String::as_str)));
     }
-    let leaving = ids.iter().map(|member_id| LeavingMember { member_id, instance_id: None });
+    let leaving = member_ids.iter().map(|member_id| LeavingMember { member_id, instance_id: None });
     let leave = LeaveGroup { group_id: GROUP, members: &leaving.collect::<Vec<_>>() };
     host.log_max_batch_bytes = log_max_batch_bytes;
     let leave = || _ = host.call(|it, env| it.leave(REQUEST, &leave, env));

@@ -37,7 +37,7 @@ pub(super) struct Host {
     pub(super) writes_until_failure: usize,
     /// How many writes and regex resolutions the coordinator has requested.
     pub(super) writes: usize,
-    pub(super) resolutions: usize,
+    pub(super) regex_resolutions: usize,
     /// The rebalance timeout that classic members send.
     pub(super) rebalance_timeout_ms: i32,
 }
@@ -60,7 +60,7 @@ impl Host {
             advances_high_watermark: true,
             writes_until_failure: usize::MAX,
             writes: 0,
-            resolutions: 0,
+            regex_resolutions: 0,
             rebalance_timeout_ms: 60_000,
         };
         host.image.apply(&delta).unwrap();
@@ -101,7 +101,7 @@ impl Host {
                     }
                 }
                 GroupEffect::Answer { answer: response, .. } => responses.push(response),
-                GroupEffect::Resolve { .. } => self.resolutions += 1,
+                GroupEffect::Resolve { .. } => self.regex_resolutions += 1,
             }
         }
         responses

@@ -156,7 +156,7 @@ fn a_failed_resolution_is_retried_after_ten_seconds() {
         for second in 1..=10 {
             host.advance(1_000);
             assert_eq!(error_code(&host.consumer_heartbeat(&heartbeat)), ErrorCode::None);
-            assert_eq!(host.resolutions, if second < 10 { 1 } else { 2 });
+            assert_eq!(host.regex_resolutions, if second < 10 { 1 } else { 2 });
         }
     }
 }
@@ -286,11 +286,11 @@ fn leave(host: &mut Host, instance_ids: &[String]) -> bool {
 
 #[test]
 fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
-    let ids = names("i", 100);
+    let instance_ids = names("i", 100);
     for successful_writes in 0.. {
         assert!(successful_writes < 20, "the members never leave");
         let mut host = host();
-        for id in &ids {
+        for id in &instance_ids {
             host.consumer_heartbeat(&ConsumerHeartbeat {
                 instance_id: Some(id),
                 ..join_heartbeat(id, &["a"])
@@ -298,7 +298,7 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
         }
         host.join("classic", &["a"], &[]);
         host.writes_until_failure = successful_writes;
-        let has_left = leave(&mut host, &ids);
+        let has_left = leave(&mut host, &instance_ids);
         host.writes_until_failure = usize::MAX;
         let before_reload = host.group();
         host.reload();

@@ -1,4 +1,5 @@
 //! Resource limits: new state is rejected at a limit, and existing groups keep working.
+//! The memory reserve is the headroom above the memory limit, which only existing groups may use.
 
 use super::classic_client::Client;
 use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
@@ -348,8 +349,8 @@ fn a_config_that_contradicts_itself_is_invalid() {
     assert_eq!(without_assignors.validate(), Err(GroupConfigError::Assignors));
 }
 
-/// Each record key repeats the group id, and a deletion or a conversion builds all of a group's
-/// records at once.
+/// Each record key repeats the group id, and deleting a group or converting it to another type
+/// builds all of its records at once.
 #[test]
 fn the_keys_of_a_group_with_a_long_id_count_against_the_memory_limit() {
     const MAX: usize = 4 << 20;

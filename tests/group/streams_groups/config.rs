@@ -3,7 +3,7 @@
 use super::{config, host};
 use crate::events::events;
 use crate::streams_host::{
-    GROUP, Host, Thread, config_without_delays, join, minimal_heartbeat, topology,
+    GROUP, Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
@@ -25,7 +25,7 @@ fn list_groups(host: &Host, states: &[&str]) -> Vec<(String, &'static str, &'sta
 #[test]
 fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
     let mut host = host();
-    let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology(1)));
     let (enabled_config, batches) = (std::mem::take(&mut host.config), host.log.len());
     host.reload();
     let error = host.heartbeat(&minimal_heartbeat("a", thread.epoch)).unwrap_err();
@@ -118,7 +118,7 @@ fn a_custom_assignor_gets_all_inputs_and_cannot_assign_nonexistent_tasks() {
         task_end_offsets: Some(&offsets),
         ..join("a", &topology)
     };
-    let tasks = Thread::join(&mut host, &request).tasks;
+    let tasks = StreamThread::join(&mut host, &request).tasks;
     assert_eq!(
         (&*tasks.active, &*tasks.standby),
         (&[Task::new("0", 0)][..], &[Task::new("0", 1)][..])
@@ -174,7 +174,7 @@ fn offsets_are_retained_from_when_the_group_became_empty() {
     let streams = config_without_delays().with_session_timeout_ms(i32::MAX, (1, i32::MAX));
     let config = GroupConfig::default().with_retention_check_interval_ms(day);
     let mut host = Host::new(config.with_streams_groups(streams), &topology(1), 4);
-    let thread = Thread::join(&mut host, &join("a", &topology(1)));
+    let thread = StreamThread::join(&mut host, &join("a", &topology(1)));
     host.commit("a", thread.epoch);
     host.advance(10 * day);
     host.heartbeat(&minimal_heartbeat("a", -1)).unwrap();

@@ -1,7 +1,9 @@
 //! Resource limits of streams groups, and splitting a large group's records into batches.
 
 use super::{config, host};
-use crate::streams_host::{Host, Thread, config_without_delays, join, minimal_heartbeat, topology};
+use crate::streams_host::{
+    Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
+};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupLimit;
 use kafka_coordination::group::streams::{
@@ -31,7 +33,7 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
         &topology,
         4,
     );
-    let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
+    let mut threads = ["a", "b"].map(|id| StreamThread::join(&mut host, &join(id, &topology)));
     assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let join_other_group = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
     assert_rejected(&mut host, &join_other_group, GroupLimit::Groups { max: 1 }.into());
@@ -73,7 +75,7 @@ fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
     let mut topology = topology(1);
     topology.subtopologies[0].state_changelog_topics.clear();
     let mut host = Host::new(config(config_without_delays()).with_bytes_max(200_000), &topology, 4);
-    let mut thread = Thread::join(&mut host, &join("a", &topology));
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology));
     let source = kafka_coordination::TopicId::from_u128(1);
     host.change_image(|delta| (4..5_000).for_each(|it| _ = delta.add_partition(source, it, &[1])));
     assert_eq!(thread.heartbeat(&mut host).status[0].code, StatusCode::AssignmentDelayed);
@@ -195,7 +197,7 @@ fn a_target_assignment_that_exceeds_a_batch_is_split_and_any_prefix_of_it_loads(
     let mut host = Host::new(config, &topology, 24);
     let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
     let mut threads: Vec<_> =
-        ids.iter().map(|id| Thread::join(&mut host, &join(id, &topology))).collect();
+        ids.iter().map(|id| StreamThread::join(&mut host, &join(id, &topology))).collect();
     host.stabilize(&mut threads);
     host.heartbeat(&minimal_heartbeat(&threads.remove(0).id, -1)).unwrap();
     let start = host.log.len();
@@ -209,7 +211,7 @@ fn a_target_assignment_that_exceeds_a_batch_is_split_and_any_prefix_of_it_loads(
         let mut active = BTreeSet::new();
         let members = host.describe().members;
         assert!(members.iter().flat_map(|it| &it.target.active).all(|task| active.insert(task)));
-        threads[0] = Thread::join(&mut host, &join(&ids[1], &topology));
+        threads[0] = StreamThread::join(&mut host, &join(&ids[1], &topology));
         host.stabilize(&mut threads);
         assert_eq!(threads.iter().map(|thread| thread.tasks.active.len()).sum::<usize>(), 48);
     }

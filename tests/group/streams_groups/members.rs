@@ -2,7 +2,7 @@
 
 use super::{config, host};
 use crate::streams_host::{
-    GROUP, Host, Thread, config_without_delays, join, minimal_heartbeat, topology,
+    GROUP, Host, StreamThread, config_without_delays, join, minimal_heartbeat, topology,
 };
 use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::assignor::AssignorError;
@@ -49,7 +49,7 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
     let mut threads = Vec::new();
     for id in ["a", "b", "c"] {
         host.heartbeat(&join(id, &topology)).unwrap();
-        threads.push(Thread::join(&mut host, &join(id, &topology)));
+        threads.push(StreamThread::join(&mut host, &join(id, &topology)));
         for round in 0..4 * threads.len() {
             let count = threads.len();
             let thread = &mut threads[round % count];
@@ -63,7 +63,7 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
                 // The client still runs a standby task that was promoted, so it is fenced and
                 // rejoins.
                 Err(StreamsGroupError::FencedEpoch { .. }) => {
-                    *thread = Thread::join(&mut host, &join(&thread.id, &topology));
+                    *thread = StreamThread::join(&mut host, &join(&thread.id, &topology));
                 }
                 Err(error) => panic!("{error}"),
             }
@@ -78,10 +78,10 @@ fn every_response_of_a_rebalance_may_be_lost_twice() {
 fn a_member_that_takes_over_a_released_instance_id_gets_all_tasks() {
     let (mut host, topology) = (host(), topology(1));
     let requests = [static_join("a", &topology), join("b", &topology)];
-    let mut threads = requests.map(|request| Thread::join(&mut host, &request));
+    let mut threads = requests.map(|request| StreamThread::join(&mut host, &request));
     host.stabilize(&mut threads);
     host.heartbeat(&static_leave("a")).unwrap();
-    let mut threads = [Thread::join(&mut host, &static_join("b", &topology))];
+    let mut threads = [StreamThread::join(&mut host, &static_join("b", &topology))];
     host.stabilize(&mut threads);
     assert_eq!((threads[0].tasks.active.len(), host.describe().members.len()), (4, 1));
 }
@@ -145,7 +145,7 @@ fn a_rejected_heartbeat_stores_neither_task_offsets_nor_a_shutdown_request() {
 #[test]
 fn a_new_rack_of_a_broker_rebalances_the_group() {
     let mut host = host();
-    let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology(1)));
     assert_eq!(thread.heartbeat(&mut host).member_epoch, 2);
     host.change_image(|delta| _ = delta.register_broker(1, Some("rack")));
     assert_eq!(thread.heartbeat(&mut host).member_epoch, 3);
@@ -204,7 +204,7 @@ fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
 #[test]
 fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
     let mut host = host();
-    let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
+    let mut thread = StreamThread::join(&mut host, &join("a", &topology(1)));
     host.log[0].retain(|(key, value)| {
         let record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
         !matches!(record.value, StreamsRecordValue::Topology(_))
@@ -216,7 +216,7 @@ fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
         host.heartbeat(&minimal_heartbeat("a", thread.epoch)),
         Err(StreamsGroupError::Failed)
     );
-    thread = Thread::join(&mut host, &join("a", &topology(1)));
+    thread = StreamThread::join(&mut host, &join("a", &topology(1)));
     assert_eq!((thread.tasks.active.len(), host.describe().state), (4, StreamsGroupState::Stable));
 }
 

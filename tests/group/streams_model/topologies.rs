@@ -31,9 +31,14 @@ fn internal_topic(partitions: &'static [i32]) -> impl Strategy<Value = InternalT
 
 fn topology() -> impl Strategy<Value = StreamsTopology> {
     let indexes = || vec(select(&[0, 0, 0, 1, -1, i16::MAX][..]), 0..2);
-    let group = (indexes(), indexes()).prop_map(|(source_topics, repartition_source_topics)| {
-        CopartitionGroup { source_topics, repartition_source_topics, ..CopartitionGroup::default() }
-    });
+    let copartitions =
+        (indexes(), indexes()).prop_map(|(source_topics, repartition_source_topics)| {
+            CopartitionGroup {
+                source_topics,
+                repartition_source_topics,
+                ..CopartitionGroup::default()
+            }
+        });
     let repartitions = vec(internal_topic(&[0, 2, i32::MAX, i32::MAX, -1, i32::MIN]), 0..2);
     let changelogs = vec(internal_topic(&[0, 0, 0, 0, 0, i32::MAX]), 0..2);
     let fields = (
@@ -42,7 +47,7 @@ fn topology() -> impl Strategy<Value = StreamsTopology> {
         vec(name(), 0..2),
         repartitions,
         changelogs,
-        vec(group, 0..2),
+        vec(copartitions, 0..2),
     );
     let subtopology =
         fields.prop_map(|(id, sources, sinks, repartitions, changelogs, groups)| Subtopology {

@@ -56,7 +56,7 @@ impl Input<'_> {
     }
 
     /// Returns a node id, usually 1 to 4.
-    pub(super) fn id(&mut self) -> i32 {
+    pub(super) fn node_id(&mut self) -> i32 {
         if self.one_in_17() { self.i32_near(-1) } else { 1 + i32::from(self.byte() % 4) }
     }
 
@@ -66,8 +66,8 @@ impl Input<'_> {
         directory.filter(|_| !self.one_in_17())
     }
 
-    pub(super) fn key(&mut self) -> ReplicaKey {
-        let id = self.id();
+    pub(super) fn replica_key(&mut self) -> ReplicaKey {
+        let id = self.node_id();
         ReplicaKey { id, directory_id: self.directory_id(id) }
     }
 

@@ -21,7 +21,7 @@ impl Host<'_> {
             listener: ListenerName::new(if self.input.one_in_17() { "X" } else { LISTENER }),
         };
         let (sender, receiver, epoch) =
-            (self.input.key(), self.input.key(), self.arbitrary_epoch());
+            (self.input.replica_key(), self.input.replica_key(), self.arbitrary_epoch());
         let voter = self.input.one_in_17().then_some(receiver);
         let leader_endpoints = self.input.endpoints(sender.id);
         match self.input.below(6) {
@@ -38,7 +38,7 @@ impl Host<'_> {
             }
             3 => {
                 let preferred_candidates =
-                    (0..self.input.byte()).map(|_| self.input.key()).collect();
+                    (0..self.input.byte()).map(|_| self.input.replica_key()).collect();
                 let leader_id = sender.id;
                 let request = EndQuorumEpochRequest {
                     leader_id,
@@ -94,7 +94,7 @@ impl Host<'_> {
         let leader_id = match self.input.byte() {
             0..150 => known_leader,
             150..200 => None,
-            _ => Some(self.input.id()),
+            _ => Some(self.input.node_id()),
         };
         let node = |id| Node { id, host: "n".into(), port: 1 };
         let nodes = leader_id.filter(|_| self.input.boolean()).map(node).into_iter().collect();

@@ -257,7 +257,7 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn change_voters(&mut self) {
-        let (id, voter) = (self.new_request_id(), self.input.key());
+        let (id, voter) = (self.new_request_id(), self.input.replica_key());
         let cluster_id = (!self.input.one_in_17()).then_some("cluster");
         let endpoints = self.input.endpoints(voter.id);
         let (leader_epoch, listener) = (self.arbitrary_epoch(), ListenerName::new(LISTENER));

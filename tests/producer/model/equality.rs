@@ -39,8 +39,8 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
         StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Other => {}
     }
     let (model, state) = (&driver.model, &step.after);
-    let ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
-    prop_assert_eq!(ids, model.producers());
+    let producer_ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
+    prop_assert_eq!(producer_ids, model.producers());
     for producer in &state.producers {
         let expected_state = model.producer_state(producer.producer_id).unwrap();
         let entry = &producer.entry;

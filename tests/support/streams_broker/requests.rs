@@ -69,6 +69,7 @@ impl Broker {
             }
             (Some(_), _) => (ErrorCode::None, None),
         };
+        // The epochs that decide whether the response requests the topology description.
         let gate = updated
             .as_ref()
             .or(existing)

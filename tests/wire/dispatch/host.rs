@@ -26,6 +26,7 @@ const REQUEST: RequestId = RequestId(0);
 type Authorizer = fn(Operation, Resource<'_>) -> bool;
 
 pub(super) struct Host {
+    /// The group and transaction coordinators, each with its log, by partition index.
     pub(super) groups: HashMap<u32, (GroupShard, PartitionLog)>,
     pub(super) transactions: HashMap<u32, (TransactionShard, PartitionLog)>,
     pub(super) authorizer: Authorizer,

@@ -131,7 +131,7 @@ fn internal_topics_are_created_only_with_the_create_permission() {
 }
 
 #[test]
-fn a_failure_of_the_plugin_reaches_each_version_of_delete_groups() {
+fn a_description_plugin_failure_reaches_each_version_of_delete_groups() {
     let mut host = host_with_group();
     heartbeat(&mut host, 1, |it| it.member_epoch = -1).unwrap();
     let plugin = host.plugin.take();

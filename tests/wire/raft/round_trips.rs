@@ -182,14 +182,13 @@ fn response_with<T: core::fmt::Debug>(
 /// Generates an API key, a response to encode (`Reply`), and the `Response` that it decodes to at
 /// the latest version.
 fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
-    let optional_position = || {
+    let optional_offset = || {
         option::of(
             (0..=i64::MAX, 0..=i32::MAX)
                 .prop_map(|(offset, epoch)| OffsetAndEpoch::new(offset, epoch)),
         )
     };
-    let fetched =
-        (option::of(0..=i64::MAX), any::<i64>(), optional_position(), optional_position());
+    let fetched = (option::of(0..=i64::MAX), any::<i64>(), optional_offset(), optional_offset());
     let chunk = (offset_and_epoch(), any::<i64>(), any::<i64>());
     prop_oneof![
         response_with(any::<bool>()).prop_map(|it| (

@@ -99,9 +99,9 @@ fn an_altered_request_is_rejected_or_decoded_as_in_kafka() {
             for value in REPLACEMENT_BYTES {
                 let mut altered = bytes.to_vec();
                 altered[offset] = value;
-                let read = decode(&altered).map(|(header, request)| encode(&header, &request));
+                let reencoded = decode(&altered).map(|(header, request)| encode(&header, &request));
                 let checksum =
-                    read.as_ref().map_or(0, |read| crc32c::crc32c(&read[HEADER_LENGTH..]));
+                    reencoded.as_ref().map_or(0, |it| crc32c::crc32c(&it[HEADER_LENGTH..]));
                 assert_eq!(Some(checksum), expected.next(), "{key} v{version} {offset}:{value}");
             }
         }
@@ -149,7 +149,7 @@ fn the_fields_of_a_heartbeat_reach_the_coordinator() {
         client_tags: Some(&[("zone", "a")]),
         ..member
     };
-    let report = StreamsHeartbeat {
+    let task_report = StreamsHeartbeat {
         member_epoch: 2,
         endpoint_epoch: 3,
         active_tasks: Some(&[("0", &[0, 1])]),
@@ -160,7 +160,7 @@ fn the_fields_of_a_heartbeat_reach_the_coordinator() {
         shutdown_application: true,
         ..member
     };
-    for (index, expected) in [join, report].iter().enumerate() {
+    for (index, expected) in [join, task_report].iter().enumerate() {
         let StreamsRequest::Heartbeat(request) = request(StreamsApi::Heartbeat, 1, index) else {
             panic!()
         };

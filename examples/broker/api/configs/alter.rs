@@ -19,7 +19,7 @@ use std::collections::HashMap;
 const MAX_ERROR_MESSAGE_CHARS: usize = 200;
 
 pub(in crate::api) fn incremental(
-    local: &LocalController,
+    controller: &LocalController,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
@@ -35,12 +35,12 @@ pub(in crate::api) fn incremental(
             .with_error_code(code)
             .with_error_message(message)
     };
-    let responses = alter_all(local, resources.collect(), request.validate_only, respond);
+    let responses = alter_all(controller, resources.collect(), request.validate_only, respond);
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
 pub(in crate::api) fn legacy(
-    local: &LocalController,
+    controller: &LocalController,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let resources = request.resources.into_iter().map(|resource| {
@@ -55,7 +55,7 @@ pub(in crate::api) fn legacy(
             .with_error_code(code)
             .with_error_message(message)
     };
-    let responses = alter_all(local, resources.collect(), request.validate_only, respond);
+    let responses = alter_all(controller, resources.collect(), request.validate_only, respond);
     AlterConfigsResponse::default().with_responses(responses)
 }
 
@@ -108,7 +108,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
 }
 
 fn alter_all<T>(
-    local: &LocalController,
+    controller: &LocalController,
     resources: Vec<ResourceConfigChanges>,
     validate_only: bool,
     respond: impl Fn(ResourceConfigChanges, (i16, Option<StrBytes>)) -> T,
@@ -120,7 +120,7 @@ fn alter_all<T>(
     let alter = |resource: ResourceConfigChanges| {
         let count = counts.get(&(resource.kind, resource.name.clone())).copied();
         let result = if count == Some(1) {
-            alter(local, &resource, validate_only)
+            alter(controller, &resource, validate_only)
         } else {
             let message = "Each resource must appear at most once.";
             Err(ApiError::new(ErrorCode::InvalidRequest, message))

@@ -120,17 +120,17 @@ fn resource_configs(
     override_source: ConfigSource,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let config = |definition: &ConfigDefinition| {
+    let describe_one = |definition: &ConfigDefinition| {
         let (value, source) = defaults.resolve(overrides, override_source, definition);
         let mut synonyms = Vec::new();
         if source == override_source {
             synonyms.push(synonym(definition.name, value.clone(), source));
         }
         synonyms.extend(broker_synonyms(defaults, definition));
-        config(definition, definition.name, value, source, options)
+        config_entry(definition, definition.name, value, source, options)
             .with_synonyms(if options.include_synonyms { synonyms } else { Vec::new() })
     };
-    definitions.iter().map(config).collect()
+    definitions.iter().map(describe_one).collect()
 }
 
 /// Describes the broker configs that supply the defaults of topic and group configs.
@@ -139,13 +139,13 @@ fn broker_configs(
     is_clustered: bool,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let config = |definition: &'static ConfigDefinition| {
+    let describe_one = |definition: &'static ConfigDefinition| {
         let (value, source) = defaults.value(definition);
         let synonyms = broker_synonyms(defaults, definition).filter(|_| options.include_synonyms);
-        let config = config(definition, definition.broker_synonym?, value, source, options);
+        let config = config_entry(definition, definition.broker_synonym?, value, source, options);
         Some(config.with_read_only(!is_clustered).with_synonyms(synonyms.collect()))
     };
-    DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(config).collect()
+    DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(describe_one).collect()
 }
 
 /// Describes a dynamic broker config. As in Kafka, a config of unknown type counts as sensitive, so
@@ -174,7 +174,7 @@ fn describe_dynamic_config(
         .with_documentation(None)
 }
 
-fn config(
+fn config_entry(
     definition: &ConfigDefinition,
     name: &'static str,
     value: String,

@@ -27,6 +27,7 @@ pub(super) struct Cleaner {
     /// removes them.
     pub(super) delete_retention_ms: Option<i64>,
     pub(super) now: i64,
+    /// The memory limit for decompressing a batch.
     pub(super) decompression_bytes: usize,
 }
 

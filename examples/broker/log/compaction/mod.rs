@@ -61,9 +61,9 @@ struct CompactionPass {
     files: Option<Files>,
 }
 
-/// The replacement of a group of segments.
+/// The compacted segment that replaces a group of consecutive segments.
 #[derive(Debug)]
-struct RewrittenGroup {
+struct RewrittenSegment {
     group: SegmentGroup,
     batches: Batches,
     aborted: Vec<AbortedTransaction>,
@@ -124,7 +124,7 @@ impl CompactionPass {
     }
 
     /// Rewrites the next segment group that compaction changes, and replaces its files.
-    fn rewrite_next(&mut self) -> io::Result<Option<RewrittenGroup>> {
+    fn rewrite_next(&mut self) -> io::Result<Option<RewrittenSegment>> {
         while let Some(group) = self.groups.pop_front() {
             // The new batches count against the memory budget only once they are swapped in.
             let mut batches = Batches::new(group.base(), &Arc::default());
@@ -150,7 +150,7 @@ impl CompactionPass {
                 let contents = batches.read(group.base(), group.end, usize::MAX, true);
                 replacement::replace(files, &group.segments, &contents.chunks, &aborted)?;
             }
-            return Ok(Some(RewrittenGroup { group, batches, aborted }));
+            return Ok(Some(RewrittenSegment { group, batches, aborted }));
         }
         Ok(None)
     }
@@ -160,7 +160,7 @@ impl CompactionPass {
     fn finish(
         mut self,
         log: &Mutex<Log>,
-        first_group: io::Result<Option<RewrittenGroup>>,
+        first_group: io::Result<Option<RewrittenSegment>>,
     ) -> io::Result<i64> {
         let mut next = first_group.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked_log = lock(log);
@@ -187,15 +187,16 @@ impl CompactionPass {
 
 /// Returns the last record of each producer that has batches in the plan.
 fn last_records_of_producers(log: &Mutex<Log>, plan: &CompactionPlan) -> HashMap<i64, LastRecord> {
-    let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
+    let mut producer_ids =
+        plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last_records = HashMap::new();
     loop {
-        let ids: HashSet<_> = ids.by_ref().take(PRODUCERS_PER_LOCK).collect();
-        if ids.is_empty() {
+        let producer_ids: HashSet<_> = producer_ids.by_ref().take(PRODUCERS_PER_LOCK).collect();
+        if producer_ids.is_empty() {
             return last_records;
         }
         let log = lock(log);
-        last_records.extend(ids.into_iter().filter_map(|id| {
+        last_records.extend(producer_ids.into_iter().filter_map(|id| {
             let entry = log.state.producers().producer(id)?;
             let data_offset = entry.window().newest().map(|batch| batch.last_offset);
             Some((id, LastRecord { data_offset, epoch: entry.epoch() }))
@@ -216,9 +217,9 @@ impl Log {
         Ok(())
     }
 
-    /// Replaces the batches of a group with the compacted batches. O(batches after the group).
-    fn replace(&mut self, rewritten: RewrittenGroup) {
-        let RewrittenGroup { group, batches, aborted } = rewritten;
+    /// Replaces the batches of a segment group with the compacted batches. O(later batches).
+    fn replace(&mut self, rewritten: RewrittenSegment) {
+        let RewrittenSegment { group, batches, aborted } = rewritten;
         let (local, offsets) = (&mut self.local, group.base()..group.end);
         local.segments.merge(offsets.clone(), batches.size());
         local.batches.splice(offsets.clone(), batches);

@@ -1,7 +1,7 @@
 //! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
 //! the file's name.
 
-use super::crash::{NOW, config, observed_state, random_producers};
+use super::crash::{NOW, log_context, observed_state, random_producers};
 use crate::log::{Log, LogContext, RecoveryStats, index};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -13,15 +13,15 @@ use std::path::{Path, PathBuf};
 /// A log with several segments, snapshots and aborted transactions, and its files.
 struct Fixture {
     directory: Directory,
-    config: LogContext,
+    context: LogContext,
     log: Log,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Fixture {
     fn new(name: &str, log_start_offset: i64) -> Self {
-        let (directory, config) = (Directory::new(name).unwrap(), config(None));
-        let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
+        let (directory, context) = (Directory::new(name).unwrap(), log_context(None));
+        let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
         let mut random_producers = random_producers(1);
         while log.local.segments.base_offsets().len() < 3
             || log.local.segments.active_bytes() < 250
@@ -30,11 +30,11 @@ impl Fixture {
             random_producers.step(&mut log);
         }
         log.delete_records(log_start_offset, NOW).unwrap();
-        Self { files: directory.contents(), directory, config, log }
+        Self { files: directory.contents(), directory, context, log }
     }
 
     fn open(&self) -> io::Result<(Log, RecoveryStats)> {
-        Log::open(&self.config, self.directory.path(), NOW)
+        Log::open(&self.context, self.directory.path(), NOW)
     }
 
     fn restore(&self) {
@@ -220,18 +220,19 @@ fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
 #[test]
 fn a_corrupt_cleaned_file_deletes_no_segment() {
     let fixture = Fixture::new("list", 0);
-    let bases = fixture.log.local.segments.base_offsets();
-    let (list, first) = (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
-    for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
-        fs::write(&list, &content).unwrap();
-        let lists_active_segment = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
+    let offsets = fixture.log.local.segments.base_offsets();
+    let (cleaned_file, first_segment) =
+        (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
+    for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", offsets[1], offsets[2])] {
+        fs::write(&cleaned_file, &content).unwrap();
+        let lists_active_segment = content.ends_with(&format!(" {}\n", offsets[offsets.len() - 1]));
         let reported_path = if lists_active_segment || content.len() < 3 {
-            &list
+            &cleaned_file
         } else {
             fixture.directory.path()
         };
         fixture.assert_open_fails(reported_path, &content);
     }
-    fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
-    fixture.assert_open_fails(first.unwrap(), "a replacement without its new segment");
+    fs::write(&cleaned_file, format!("0 {}\n", offsets[1])).unwrap();
+    fixture.assert_open_fails(first_segment.unwrap(), "a replacement without its new segment");
 }

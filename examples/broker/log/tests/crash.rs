@@ -17,8 +17,8 @@ const PRODUCERS: u32 = 3;
 const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
-/// A config with segments of a few batches each.
-pub(super) fn config(retention_bytes: Option<usize>) -> LogContext {
+/// A log context with segments of a few batches each.
+pub(super) fn log_context(retention_bytes: Option<usize>) -> LogContext {
     let log_config = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
     LogContext { config: log_config, ..LogContext::default() }
 }
@@ -92,8 +92,8 @@ fn assert_cached_batches(reopened: &Log, original: &Log) {
     }
 }
 
-fn open(directory: &Directory, config: &LogContext) -> (Log, RecoveryStats) {
-    Log::open(config, directory.path(), NOW).unwrap()
+fn open(directory: &Directory, context: &LogContext) -> (Log, RecoveryStats) {
+    Log::open(context, directory.path(), NOW).unwrap()
 }
 
 pub(super) fn random_producers(seed: u64) -> RandomProducers {
@@ -115,13 +115,13 @@ fn recovery_restores_the_log_after_every_append() {
     let mut snapshot_checks = 0;
     for seed in super::seed::seeds(4) {
         let directory = Directory::new(&format!("appends-{seed}")).unwrap();
-        let config = config(None);
-        let (mut log, _) = open(&directory, &config);
+        let context = log_context(None);
+        let (mut log, _) = open(&directory, &context);
         let mut random_producers = random_producers(seed);
         for step in 0..STEPS {
             random_producers.step(&mut log);
             let crashed_copy = directory.copy_as_if_crashed(&format!("image-{seed}")).unwrap();
-            let (reopened, stats) = open(&crashed_copy, &config);
+            let (reopened, stats) = open(&crashed_copy, &context);
             assert_eq!(observed_state(&reopened), observed_state(&log), "seed {seed}, step {step}");
             assert_cached_batches(&reopened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
@@ -139,10 +139,10 @@ fn recovery_restores_the_log_after_every_append() {
 /// However small the segments are, a client may retry all five batches that it has in flight.
 #[test]
 fn the_last_five_batches_of_recent_producers_are_recovered() {
-    let mut config = config(None);
-    config.config.segment_bytes = 1;
+    let mut context = log_context(None);
+    context.config.segment_bytes = 1;
     let directory = Directory::new("windows").unwrap();
-    let (mut log, _) = open(&directory, &config);
+    let (mut log, _) = open(&directory, &context);
     let mut append = |id: i64, sequence: i32| {
         let writer = BatchProducer { id, epoch: 0, sequence, transactional: false };
         log.produce(&batch_from(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
@@ -155,7 +155,7 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
     }
     append(1, 9);
     append(3, 0);
-    let (reopened, stats) = open(&directory, &config);
+    let (reopened, stats) = open(&directory, &context);
     let batches = |log: &Log, id| log.state.producers().producer(id).unwrap().window().len();
     assert_eq!([0, 1, 2, 3].map(|id| batches(&reopened, id)), [1, 5, 5, 1]);
     assert_eq!((stats.snapshots_loaded, stats.batches_replayed), (1, 4 * 5 + 2));
@@ -163,9 +163,9 @@ fn the_last_five_batches_of_recent_producers_are_recovered() {
 
 #[test]
 fn a_truncated_last_segment_keeps_its_complete_batches() {
-    let config = config(None);
+    let context = log_context(None);
     let directory = Directory::new("cut").unwrap();
-    let (mut log, _) = open(&directory, &config);
+    let (mut log, _) = open(&directory, &context);
     let mut random_producers = random_producers(1);
     // The observed state of the log, by the size of its last segment.
     let mut state_by_len = BTreeMap::new();
@@ -182,7 +182,7 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
         let crashed_copy = directory.copy_as_if_crashed("cut-image").unwrap();
         let last = crashed_copy.files("log").unwrap().pop().unwrap();
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
-        let (reopened, stats) = open(&crashed_copy, &config);
+        let (reopened, stats) = open(&crashed_copy, &context);
         let (bytes, expected) = state_by_len.range(..=len).next_back().unwrap();
         assert_eq!(observed_state(&reopened), *expected, "{len} bytes");
         assert_eq!(stats.truncated_bytes as u64, len - bytes);
@@ -204,14 +204,14 @@ fn aborted_batches(log: &Log) -> Vec<i64> {
 
 #[test]
 fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
-    let config = config(Some(1_500));
+    let context = log_context(Some(1_500));
     let directory = Directory::new("retention").unwrap();
-    let (mut log, _) = open(&directory, &config);
+    let (mut log, _) = open(&directory, &context);
     let mut random_producers = random_producers(2);
     for step in 0..STEPS {
         random_producers.step(&mut log);
         let crashed_copy = directory.copy_as_if_crashed("retention-image").unwrap();
-        let (reopened, _) = open(&crashed_copy, &config);
+        let (reopened, _) = open(&crashed_copy, &context);
         assert_eq!(aborted_batches(&reopened), aborted_batches(&log), "step {step}");
         let (reopened, original) = (observed_state(&reopened), observed_state(&log));
         assert_eq!((reopened.start, reopened.end), (original.start, original.end), "step {step}");

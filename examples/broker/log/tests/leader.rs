@@ -69,7 +69,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Appended, ErrorCode> {
         let appended = self.append_uncommitted(validator, records, now);
-        self.commit(appended, now)
+        self.finish_append(appended, now)
     }
 
     /// Appends a batch as if transaction verification succeeded. The high watermark is unchanged.
@@ -100,10 +100,10 @@ impl Log {
     ) -> Result<Appended, ErrorCode> {
         let appended =
             self.write(Priority::Normal, now, |it, store| it.append_marker(marker, now, store));
-        self.commit(appended, now)
+        self.finish_append(appended, now)
     }
 
-    fn commit(
+    fn finish_append(
         &mut self,
         appended: Result<Appended, LogError>,
         now: Timestamp,

@@ -1,7 +1,7 @@
 //! The log of a replica in a cluster: truncation, leader epochs, a lost tail, and the high
 //! watermark.
 
-use super::crash::{NOW, config, observed_state, random_producers};
+use super::crash::{NOW, log_context, observed_state, random_producers};
 use super::leader::partition;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{CompactionConfig, Log, LogContext, LogResources, compact};
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 fn replica_context() -> LogContext {
     LogContext {
         resources: Arc::new(LogResources { is_replicated: true, ..LogResources::default() }),
-        ..config(None)
+        ..log_context(None)
     }
 }
 
@@ -84,18 +84,18 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
     let directory = Directory::new("truncation-crash").unwrap();
     let whole = write_log(&directory, 1, 40);
     let end = whole.local.batches.end_below(whole.end() / 3);
-    for operations in 0.. {
+    for disk_ops in 0.. {
         let crashed_copy = directory.copy_as_if_crashed("truncation-crash-image").unwrap();
         let mut log = open(&crashed_copy);
-        injection::crash_after(operations);
+        injection::crash_after(disk_ops);
         let truncated = truncate(&mut log, end);
         let has_crashed = injection::is_failing();
         injection::clear();
         let opened = open(&crashed_copy);
-        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{operations}");
+        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{disk_ops}");
         assert!(truncated.is_err() || opened.end() == end);
         if !has_crashed {
-            assert!(operations > 5);
+            assert!(disk_ops > 5);
             break;
         }
     }

@@ -95,7 +95,7 @@ async fn group_configs_survive_a_restart_and_deletion_of_the_offsets_topic() {
     let altered = ("7000".to_owned(), 8, 7_000);
     let first = Directory::new("group-configs").unwrap();
     set_heartbeat_interval(&mut start_with(args(&first)).await.1, Some("7000")).await;
-    // The second startup rewrites the journal, and the third startup reads the rewritten journal.
+    // The second startup rewrites the metadata journal, and the third reads the rewritten journal.
     let second = first.copy_as_if_crashed("group-configs-2").unwrap();
     start_with(args(&second)).await;
     let third = second.copy_as_if_crashed("group-configs-3").unwrap();

@@ -111,20 +111,20 @@ impl Cluster {
     }
 
     /// Applies these records on every broker, as if the metadata log had committed them.
-    pub(super) fn commit(&mut self, records: &[MetadataRecord<'_>]) {
+    pub(super) fn commit_metadata(&mut self, records: &[MetadataRecord<'_>]) {
         self.nodes.iter_mut().for_each(|node| node.apply(records));
     }
 
     /// Creates the topic `orders_topic` with one partition, which the first replica leads.
     pub(super) fn create(&mut self, replicas: &[i32], configs: &[(&str, &str)]) -> TestTopic {
         let topic = orders_topic(7);
-        self.commit(&topic_records(&topic, replicas, configs));
+        self.commit_metadata(&topic_records(&topic, replicas, configs));
         topic
     }
 
     /// Waits until these brokers have the same batches, all of them committed.
-    pub(super) async fn await_convergence(&self, ids: [usize; 2], end_offset: i64) {
-        let replicas = ids.map(|id| self.nodes[id].replica());
+    pub(super) async fn await_convergence(&self, broker_ids: [usize; 2], end_offset: i64) {
+        let replicas = broker_ids.map(|id| self.nodes[id].replica());
         let is_committed = |it: &Arc<Partition>| {
             it.with_log(|log| (log.end_offset(), log.high_watermark())) == (end_offset, end_offset)
         };

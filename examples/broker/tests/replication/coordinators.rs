@@ -54,7 +54,7 @@ async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
 async fn offset_fetch_returns_no_unreplicated_offset() {
     let mut cluster = Cluster::start(TWO_BROKERS).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
+    cluster.commit_metadata(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
     let (mut client, mut reader) =
         (cluster.nodes[0].client().await, cluster.nodes[0].client().await);
     let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(5)];
@@ -67,7 +67,7 @@ async fn offset_fetch_returns_no_unreplicated_offset() {
         let topics = cluster.nodes[0].broker.topics();
         let partition = topics.partition(OFFSETS_TOPIC, 0).unwrap();
         wait_until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
-        cluster.commit(&partition_change(&OFFSETS, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
+        cluster.commit_metadata(&partition_change(&OFFSETS, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
     };
     let response = tokio::join!(client.call(8, &request), reelect).0.unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NotCoordinator.code());
@@ -86,8 +86,8 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
     for is_commit in [true, false] {
         let mut cluster = Cluster::start(TWO_BROKERS).await;
         let topic = cluster.create(BOTH_REPLICAS, &[]);
-        cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
-        cluster.commit(&topic_records(&TRANSACTION_STATE, &[1, 0], &[]));
+        cluster.commit_metadata(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
+        cluster.commit_metadata(&topic_records(&TRANSACTION_STATE, &[1, 0], &[]));
         for (node, first_id) in cluster.nodes.iter_mut().zip([0, 1_000]) {
             let block = ProducerIdBlock::new(first_id, ProducerIdBlock::LENGTH).ok();
             node.quorum().producer_ids.handle_allocation_response(block);
@@ -106,7 +106,12 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 
         // The brokers swap their roles, so the markers go from broker 0 to broker 1.
         for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&TRANSACTION_STATE, 0)] {
-            cluster.commit(&partition_change(moved, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS));
+            cluster.commit_metadata(&partition_change(
+                moved,
+                Some(leader),
+                BOTH_REPLICAS,
+                BOTH_REPLICAS,
+            ));
         }
         let mut client = cluster.nodes[0].client().await;
         let describe = DescribeTransactionsRequest::default()
@@ -136,7 +141,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit() {
     let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
-    cluster.commit(&topic_records(&TRANSACTION_STATE, &[1], &[]));
+    cluster.commit_metadata(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
     assert_eq!(broker.limits.decompression_permits(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
@@ -146,7 +151,7 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit(
     let mut producer = producer.with_transaction_v2();
 
     // The coordinator's partition gets an in-sync follower that does not fetch yet.
-    cluster.commit(&partition_change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
+    cluster.commit_metadata(&partition_change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
     let concurrent_produce = async {
         let topics = broker.topics();
         let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
@@ -167,15 +172,15 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit(
 async fn prepare_commit(is_transaction_v2: bool) -> (Cluster, TransactionalProducer) {
     let mut cluster = Cluster::start(TWO_BROKERS).await;
     let topic = cluster.create(&[0], &[]);
-    cluster.commit(&topic_records(&PAYMENTS, &[0], &[]));
-    cluster.commit(&topic_records(&TRANSACTION_STATE, &[0], &[]));
+    cluster.commit_metadata(&topic_records(&PAYMENTS, &[0], &[]));
+    cluster.commit_metadata(&topic_records(&TRANSACTION_STATE, &[0], &[]));
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
     cluster.nodes[0].quorum().producer_ids.handle_allocation_response(block);
     let producer =
         TransactionalProducer::init(cluster.nodes[0].address, "t", 10 * MINUTE_MS).await.unwrap();
     let mut producer = if is_transaction_v2 { producer.with_transaction_v2() } else { producer };
     assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
-    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, BOTH_REPLICAS));
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, BOTH_REPLICAS));
     assert_eq!(producer.end(true).await.unwrap(), 0);
     producer.sequence = 0;
     (cluster, producer)

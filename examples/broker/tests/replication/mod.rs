@@ -92,7 +92,7 @@ async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
     assert_eq!(cluster.nodes[1].replica().log().end(), 2);
     cluster.await_convergence([0, 1], 2).await;
 
-    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let rejected = send(&mut client, &topic, nth_batch(2), Some(MINUTE_MS)).await;
     assert_eq!(rejected, (ErrorCode::NotEnoughReplicas.code(), -1));
 }
@@ -121,7 +121,7 @@ async fn a_former_leader_fails_its_writes_and_truncates_them() {
     cluster.await_convergence([0, 1], 2).await;
 
     // When the old leader is re-elected, retries of the truncated batches are not duplicates.
-    cluster.commit(&partition_change(&topic, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
+    cluster.commit_metadata(&partition_change(&topic, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
     assert_eq!(send(&mut old_leader, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
     assert_eq!(send(&mut old_leader, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));
     cluster.await_convergence([0, 1], 3).await;
@@ -193,7 +193,7 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
     let rejected = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
     assert_eq!(rejected, (ErrorCode::NotLeaderOrFollower.code(), -1));
 
-    cluster.commit(&partition_change(&topic, None, &[0, 1, 2], BOTH_REPLICAS));
+    cluster.commit_metadata(&partition_change(&topic, None, &[0, 1, 2], BOTH_REPLICAS));
     cluster.await_convergence([0, 2], 6).await;
     assert_eq!(cluster.nodes[2].replica().log().start(), 3);
 }
@@ -202,7 +202,7 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
 async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
     let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "100000"]]).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
     for offset in 0..15 {
         let records = batch(&[1], 10_000).unwrap();
@@ -234,8 +234,8 @@ async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
         let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
         let followed_topic = cluster.create(BOTH_REPLICAS, &[]);
         let led_topic = TestTopic { name: StrBytes::from_static_str("led"), ..orders_topic(8) };
-        cluster.commit(&topic_records(&led_topic, &[1], &[]));
-        cluster.commit(&partition_change(&followed_topic, None, BOTH_REPLICAS, isr));
+        cluster.commit_metadata(&topic_records(&led_topic, &[1], &[]));
+        cluster.commit_metadata(&partition_change(&followed_topic, None, BOTH_REPLICAS, isr));
         produce_batches(&mut cluster.nodes[0].client().await, &followed_topic, 150).await;
         cluster.nodes[1].start_fetching();
         let fetches = &cluster.nodes[0].broker.stats.fetches;
@@ -252,7 +252,7 @@ async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
 async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
     let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     produce_batches(&mut cluster.nodes[0].client().await, &topic, 88).await;
     cluster.nodes[1].start_fetching();
     cluster.await_convergence([0, 1], 88).await;
@@ -262,7 +262,7 @@ async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
 async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
     let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
     produce_batches(&mut client, &topic, 110).await;
     cluster.nodes[1].start_fetching();
@@ -313,7 +313,7 @@ async fn a_reassigned_replica_is_deleted_or_renamed_as_stray() {
     let (reopened, directory) = cluster.reopen(1, &reassignment);
     assert!(reopened.topics().replicas().next().is_none());
     assert!(directory.files("log").unwrap()[0].parent().unwrap().ends_with("0.stray"));
-    cluster.commit(&reassignment);
+    cluster.commit_metadata(&reassignment);
     assert!(cluster.nodes[1].directory.files("log").unwrap().is_empty());
 }
 

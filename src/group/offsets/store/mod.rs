@@ -216,7 +216,7 @@ impl OffsetStore {
             }
             _ => return,
         }
-        self.commit_all();
+        self.clear_undo_log();
     }
 
     /// Applies a transaction marker: commits or discards the producer's pending offsets. O(s log
@@ -546,7 +546,7 @@ impl OffsetStore {
         if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
             self.schedule_expiration(key.group, NEXT_EXPIRATION);
         }
-        self.release(key);
+        self.release_topic_and_group(key);
         before
     }
 
@@ -560,7 +560,7 @@ impl OffsetStore {
         }
     }
 
-    fn release(&mut self, key: Key) {
+    fn release_topic_and_group(&mut self, key: Key) {
         self.release_topic(key);
         self.release_group(key.group);
     }

@@ -15,7 +15,7 @@ pub(super) enum ChangeKind {
     Removed,
     /// The pending offset of this producer.
     Pending(i64),
-    /// The previous value of the group's `is_created`.
+    /// The previous value of the group's `is_created`: whether it exists even without offsets.
     Created(bool),
 }
 
@@ -41,7 +41,7 @@ impl UndoLog for OffsetStore {
             match kind {
                 ChangeKind::Stored => {}
                 ChangeKind::Removed => self.remove_deleted_slot(key, self.undo_start),
-                ChangeKind::Pending(_) => self.release(key),
+                ChangeKind::Pending(_) => self.release_topic_and_group(key),
                 ChangeKind::Created(_) => self.release_group(key.group),
             }
             self.undo_start = self.undo_start.wrapping_add(1);
@@ -59,7 +59,7 @@ impl UndoLog for OffsetStore {
                 ChangeKind::Pending(producer_id) => {
                     let after = self.put_pending(producer_id, key, before);
                     self.offset_metadata.release(after.metadata);
-                    self.release(key);
+                    self.release_topic_and_group(key);
                 }
                 ChangeKind::Created(was_created) => {
                     if let Some(group) = self.groups.existing_mut(key.group) {
@@ -144,7 +144,7 @@ impl OffsetStore {
     }
 
     /// Drops all undo entries: every change is in the log, and cannot be rolled back any more.
-    pub(in crate::group) fn commit_all(&mut self) {
+    pub(in crate::group) fn clear_undo_log(&mut self) {
         self.commit_to(self.position());
     }
 }

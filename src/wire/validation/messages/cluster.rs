@@ -1,4 +1,6 @@
 //! The schemas of the APIs for cluster metadata, topics, ACLs, features and log directories.
+//!
+//! `private_tag` marks a field that the `kafka-protocol` type lacks and keeps as a tagged field.
 
 use crate::wire::fields::{CLUSTER_ID, IS_CORDONED, NODE_ID};
 use crate::wire::validation::schema::FieldKind::{self, Array, String, Struct};

@@ -1,4 +1,6 @@
 //! The schemas of the APIs for committed offsets.
+//!
+//! `private_tag` marks a field that the `kafka-protocol` type lacks and keeps as a tagged field.
 
 use crate::wire::fields::TOPIC_ID;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};

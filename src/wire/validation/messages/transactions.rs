@@ -1,4 +1,6 @@
 //! The schemas of the APIs for producer ids and transactions.
+//!
+//! `private_tag` marks a field that the `kafka-protocol` type lacks and keeps as a tagged field.
 
 use crate::wire::fields::TRANSACTION_VERSION;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};

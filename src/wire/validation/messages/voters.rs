@@ -1,4 +1,6 @@
 //! The schemas of `DescribeQuorum`, and of the APIs that change the voters of the metadata quorum.
+//!
+//! `private_tag` marks a field that the `kafka-protocol` type lacks and keeps as a tagged field.
 
 use crate::wire::fields::ACK_WHEN_COMMITTED;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};

@@ -3,7 +3,7 @@
 
 use super::broker_state::{BrokerState, PARTITIONS_PER_TOPIC};
 use super::log::{Log, ReplicationThrottle};
-use crate::model::driver::VisitedPartition;
+use crate::model::driver::PartitionToRead;
 use crate::model::read_result::ReadResult;
 use kafka_coordination::ErrorCode;
 
@@ -28,7 +28,7 @@ pub(crate) struct RevisitReasons {
 /// The result for one partition, which was read or rejected before the read.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct PartitionOutcome {
-    pub(crate) visited: VisitedPartition,
+    pub(crate) visited: PartitionToRead,
     pub(crate) read_result: ReadResult,
     pub(crate) revisit: RevisitReasons,
     /// The number of records that the read returns.
@@ -55,7 +55,7 @@ impl ReadPass {
     pub(crate) fn new(
         broker_state: &BrokerState,
         origin: FetchOrigin,
-        visited: Vec<VisitedPartition>,
+        visited: Vec<PartitionToRead>,
         max_bytes: i64,
     ) -> Self {
         let mut pass = Self::default();
@@ -87,7 +87,7 @@ impl ReadPass {
         &mut self,
         broker_state: &BrokerState,
         origin: FetchOrigin,
-        visited: VisitedPartition,
+        visited: PartitionToRead,
         budget: &mut ResponseBudget,
     ) -> PartitionOutcome {
         let mut outcome = PartitionOutcome {
@@ -221,7 +221,7 @@ impl ResponseBudget {
 fn precheck_error(
     broker_state: &BrokerState,
     origin: FetchOrigin,
-    visited: &VisitedPartition,
+    visited: &PartitionToRead,
 ) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match origin {
@@ -245,7 +245,7 @@ fn precheck_error(
 fn leader_log<'a>(
     broker_state: &'a BrokerState,
     origin: FetchOrigin,
-    visited: &VisitedPartition,
+    visited: &PartitionToRead,
 ) -> Result<&'a Log, ErrorCode> {
     let key = &visited.key;
     let log = broker_state.logs.get(&(key.name.clone(), key.partition));

@@ -58,6 +58,7 @@ impl Broker {
         let names = |id| broker_state.name_of(id);
         let context = request.begin_with(&mut self.cache, &names, now);
         let kind = context.kind();
+        // A fetch visits the partitions that the broker has to read.
         let visited = visit(&mut self.cache, &context);
         let mut slots = self.cache.slots(&context);
         let (partitions, mut reads): (Vec<_>, Vec<_>) = visited

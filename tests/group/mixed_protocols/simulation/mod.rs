@@ -134,7 +134,7 @@ pub(crate) struct Simulation {
     clients: Vec<Client>,
     /// The groups that have clients.
     active_groups: &'static [&'static str],
-    /// The image offset of each group's last assignment, unless a partition was withheld.
+    /// The metadata image offset of each group's last assignment, unless a partition was withheld.
     assignment_offset: BTreeMap<&'static str, Option<i64>>,
     sent_requests: BTreeMap<u64, usize>,
     request_count: u64,

@@ -106,6 +106,7 @@ impl Simulation {
             if is_complete {
                 self.clients[client_index].sync_image_offset = Some(self.image.offset());
             } else {
+                // A partition was withheld, so the assignment matches no metadata image offset.
                 self.assignment_offset.insert(group_of(client_index), None);
             }
             assignments

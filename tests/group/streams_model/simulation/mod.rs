@@ -88,7 +88,7 @@ pub(super) enum Op {
     /// that compaction has removed.
     Failover(u64),
     DeleteGroup(u8),
-    /// A classic member joins, which converts an empty group.
+    /// A classic member joins, which converts an empty streams group to a classic group.
     ClassicJoin(u8),
     ExpireOffsets,
     /// All clients send heartbeats, without faults, until the groups are stable.

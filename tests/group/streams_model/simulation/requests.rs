@@ -273,6 +273,6 @@ impl Simulation {
             && group.members.iter().map(|it| (&*it.member_id, &it.target)).eq(running)
             && self
                 .task_count_if_ready(id)
-                .is_some_and(|tasks| is_valid_target_assignment(group, tasks, standbys))
+                .is_some_and(|count| is_valid_target_assignment(group, count, standbys))
     }
 }

@@ -82,7 +82,7 @@ pub(super) enum Append {
 /// A log under test, and the model of the records that it has acknowledged.
 pub(super) struct Fixture {
     pub(super) directory: Option<Directory>,
-    config: LogContext,
+    context: LogContext,
     topic_config: TopicConfig,
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
@@ -120,7 +120,7 @@ pub(super) fn config(has_delete_policy: bool) -> LogContext {
 }
 
 impl Fixture {
-    pub(super) fn new(config: LogContext, has_files: bool, compression: &str) -> Self {
+    pub(super) fn new(context: LogContext, has_files: bool, compression: &str) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("compaction-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let directory = has_files.then(|| Directory::new(&name).unwrap());
@@ -128,10 +128,10 @@ impl Fixture {
             ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
         let topic_config =
             TopicConfig::new(&BrokerDefaults::of(&Args::default()), overrides).unwrap();
-        let log = Mutex::new(Log::in_memory(&config));
+        let log = Mutex::new(Log::in_memory(&context));
         let mut fixture = Self {
             directory,
-            config,
+            context,
             topic_config,
             log,
             open_count: 0,
@@ -229,7 +229,7 @@ impl Fixture {
     fn restart(&mut self) {
         let Some(directory) = &self.directory else { return };
         self.open_count += 1;
-        let open = || Log::open(&self.config, directory.path(), self.time());
+        let open = || Log::open(&self.context, directory.path(), self.time());
         let mut opened = open();
         if injection::is_failing() || self.may_fail && opened.is_err() {
             injection::clear();
@@ -351,7 +351,7 @@ impl Fixture {
             assert_eq!(log.start(), new_start);
             self.deleted_until = new_start;
         } else {
-            assert!(self.may_have_failed() || !self.config.config.may_delete_records);
+            assert!(self.may_have_failed() || !self.context.config.may_delete_records);
             assert_eq!(log.start(), start);
         }
     }
