@@ -67,7 +67,7 @@ impl DataDir {
 
     /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
     /// least `first_partition`.
-    pub(super) fn find_log_from(
+    pub(super) fn find_log_of_partition_at_least(
         &self,
         topic: TopicId,
         first_partition: usize,

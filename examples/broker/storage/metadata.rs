@@ -59,7 +59,7 @@ impl Metadata {
         for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted_topics.contains(id))
         {
             let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
-            if let Some(log) = directory.find_log_from(id, partitions)? {
+            if let Some(log) = directory.find_log_of_partition_at_least(id, partitions)? {
                 let reason = format!("lines are missing: none has the log in {}", log.display());
                 return Err(corrupt_file_error(&path, reason));
             }

@@ -118,7 +118,7 @@ fn a_new_directory_is_formatted_once() {
 
 #[test]
 fn a_log_truncated_at_any_byte_keeps_its_complete_batches() {
-    let dir = TempDir::new("cut");
+    let dir = TempDir::new("truncated-anywhere");
     let mut disk = dir.open().unwrap().disk;
     let log = dir.file("00000000000000000000.log");
     let mut batch_ends = Vec::new();
@@ -186,7 +186,7 @@ fn the_voter_set_is_recovered_from_the_log() {
 
 #[test]
 fn the_election_state_survives_a_restart() {
-    let dir = TempDir::new("promise");
+    let dir = TempDir::new("election-state");
     let Recovered { disk, meta, .. } = dir.open().unwrap();
     let key = kafka_coordination::kraft::voters::ReplicaKey::new(2, meta.directory_id);
     let election = ElectionState::with_voted_candidate(7, key, []).unwrap();
@@ -234,7 +234,7 @@ fn the_log_before_a_snapshot_is_deleted() {
 
 #[test]
 fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
-    let dir = TempDir::new("between");
+    let dir = TempDir::new("prefix-deletion");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 3);
     let id = OffsetAndEpoch::new(6, 1);

@@ -59,7 +59,7 @@ pub(in crate::group) struct InitialDelay {
     /// By how much the delay may still be extended, in milliseconds.
     pub(super) remaining_ms: i32,
     /// Whether a new member has joined during the current delay, so that another delay follows.
-    pub(super) is_extended: bool,
+    pub(super) should_extend: bool,
 }
 
 /// A classic group.

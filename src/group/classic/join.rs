@@ -69,7 +69,7 @@ impl ClassicConfig {
 }
 
 /// Validates a first member's protocols: the protocol type and the list must not be empty.
-pub(in crate::group) const fn check_first_protocols(
+pub(in crate::group) const fn check_first_member(
     join: &JoinGroup<'_>,
 ) -> Result<(), ClassicGroupError> {
     let has_protocols = !join.protocol_type.is_empty() && !join.protocols.is_empty();
@@ -90,7 +90,7 @@ impl ClassicGroupMut<'_> {
             self.enforce_max_size(key, join)?;
         }
         if self.group.state == ClassicGroupState::Empty {
-            check_first_protocols(join)?;
+            check_first_member(join)?;
         } else if !self.group.has_protocol_type(join.protocol_type)
             || !join.protocols.iter().any(|it| self.group.members.all_support(it.name))
         {
@@ -181,7 +181,7 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> ClassicEvent {
         if let Some(initial_delay) = &mut self.group.initial_delay {
-            initial_delay.is_extended = true;
+            initial_delay.should_extend = true;
         }
         if self.group.members.is_empty() {
             self.group.protocol_type = Some(join.protocol_type.into());

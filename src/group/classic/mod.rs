@@ -72,7 +72,7 @@ pub use request::{
 pub(super) use group::{
     ClassicConfig, ClassicGroup, ClassicGroupMut, ClassicResponse, ClassicRuntime, Downgrade,
 };
-pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, SKIP_ASSIGNMENT_VERSION, check_first_protocols};
+pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, SKIP_ASSIGNMENT_VERSION, check_first_member};
 pub(super) use members::{Awaiting, Member};
 pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
 pub(super) use record::load_classic_group;

@@ -109,7 +109,7 @@ impl ClassicGroupMut<'_> {
             let remaining_ms = timeout_ms.saturating_sub(delay_ms).max(0);
             // Deviation: in Kafka a member that joined during an earlier delay may extend this one.
             self.group.initial_delay =
-                Some(InitialDelay { delay_ms, remaining_ms, is_extended: false });
+                Some(InitialDelay { delay_ms, remaining_ms, should_extend: false });
             self.set_phase_timer(delay_ms);
         } else if self.group.members.have_all_joined() {
             self.complete_join_phase();
@@ -158,13 +158,13 @@ impl ClassicGroupMut<'_> {
     fn join_timed_out(&mut self) {
         let max_ms = self.config.initial_rebalance_delay_ms;
         let extended =
-            self.group.initial_delay.as_mut().filter(|it| it.is_extended && it.remaining_ms != 0);
+            self.group.initial_delay.as_mut().filter(|it| it.should_extend && it.remaining_ms != 0);
         let Some(initial) = extended else { return self.complete_join_phase() };
         let delay_ms = max_ms.min(initial.remaining_ms);
         *initial = InitialDelay {
             delay_ms,
             remaining_ms: initial.remaining_ms.saturating_sub(initial.delay_ms).max(0),
-            is_extended: false,
+            should_extend: false,
         };
         self.set_phase_timer(delay_ms);
     }

@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::group::classic::{
     Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
     ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    SyncGroup, check_first_protocols,
+    SyncGroup, check_first_member,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
 use crate::group::migration::{ClassicMemberResponse, JoinOutcome, Upgrade};
@@ -129,7 +129,7 @@ impl GroupCoordinator {
         // Deviation: Kafka creates the group, and writes its record, before it validates the
         // protocols.
         if found.is_some() || join.member_id.is_empty() {
-            check_first_protocols(join)?;
+            check_first_member(join)?;
         }
         // Deviation: Kafka drops an empty group of another type here, in memory only.
         if !join.member_id.is_empty() {

@@ -30,7 +30,7 @@ fn a_corrupt_batch_fails_recovery_and_the_log_is_unchanged() {
 
 #[test]
 fn a_directory_that_lacks_a_file_is_rejected() {
-    let dir = TempDir::new("lacking");
+    let dir = TempDir::new("missing-file");
     let Recovered { mut disk, meta, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
     let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
@@ -61,7 +61,7 @@ fn a_directory_that_an_older_kafka_formatted_is_accepted() {
 
 #[test]
 fn a_corrupt_snapshot_does_not_replace_the_log() {
-    let dir = TempDir::new("unsound");
+    let dir = TempDir::new("corrupt-snapshot");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
     let log = fs::read(dir.file("00000000000000000000.log")).unwrap();
@@ -96,7 +96,7 @@ fn footer_length() -> usize {
 
 #[test]
 fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
-    let dir = TempDir::new("refused");
+    let dir = TempDir::new("invalid-format");
     let try_format = |cluster_id: Option<&str>, quorum| {
         let identity = Identity {
             node_id: 1,
