@@ -288,7 +288,13 @@ impl<K: GroupType> ModernGroup<K> {
         key: MemberKey,
         timeout: TimeoutKind,
     ) -> Option<&mut Option<Timer>> {
-        self.member_mut(key).map(|member| member.timers.slot(timeout))
+        let is_member = self.is_member(key);
+        let slot = self.member_mut(key)?.timers.slot(timeout);
+        if !is_member {
+            // In a corrupt log, a target assignment can outlive its member. Its timers do not.
+            *slot = None;
+        }
+        Some(slot)
     }
 }
 

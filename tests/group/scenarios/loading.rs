@@ -8,8 +8,34 @@ use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The key prefix of a `ConsumerGroupMetadata` record, which has the group epoch.
 const CONSUMER_GROUP_METADATA_KEY: [u8; 2] = [0, 3];
+/// The key prefix of a member's target assignment.
+const TARGET_ASSIGNMENT_KEY: [u8; 2] = [0, 7];
 /// The key prefix of a member's current assignment.
 const CURRENT_ASSIGNMENT_KEY: [u8; 2] = [0, 8];
+
+/// The log lacks the tombstone of a former member's target assignment.
+#[test]
+fn a_rolled_back_join_of_an_id_with_only_a_target_leaves_no_session() {
+    let mut host = Host::new(GroupConfig::default());
+    host.join_consumer(GROUP, "former", &["a"]);
+    host.consumer_heartbeat(&ConsumerHeartbeat {
+        member_epoch: -1,
+        ..join_heartbeat("former", &[])
+    });
+    host.log.retain(|(key, value)| value.is_some() || !key.starts_with(&TARGET_ASSIGNMENT_KEY));
+    host.reload();
+
+    host.writes_until_failure = 0;
+    assert_eq!(host.join_consumer(GROUP, "former", &["a"]), ErrorCode::CoordinatorNotAvailable);
+    host.writes_until_failure = usize::MAX;
+    let writes = host.writes;
+    host.advance(60_000);
+    assert_eq!(host.writes, writes, "no member is left to fence");
+
+    assert_eq!(host.join_consumer(GROUP, "former", &["a"]), ErrorCode::None);
+    host.advance(60_000);
+    assert_eq!(host.group().members, [], "the new member has a session");
+}
 
 #[test]
 fn a_corrupt_record_changes_nothing() {
