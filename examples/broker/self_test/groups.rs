@@ -1,17 +1,14 @@
 //! Members of a classic group join, rebalance and leave.
 
+use super::error_codes::{
+    FENCED_INSTANCE_ID, GROUP_ID_NOT_FOUND, ILLEGAL_GENERATION, MEMBER_ID_REQUIRED,
+    REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID,
+};
 use super::member::Member;
 use crate::self_test::client::Failure;
 use crate::self_test::{Checks, TestBroker};
 use kafka_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
-
-const ILLEGAL_GENERATION: i16 = 22;
-const UNKNOWN_MEMBER_ID: i16 = 25;
-const REBALANCE_IN_PROGRESS: i16 = 27;
-const GROUP_ID_NOT_FOUND: i16 = 69;
-const MEMBER_ID_REQUIRED: i16 = 79;
-const FENCED_INSTANCE_ID: i16 = 82;
 
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut first = Member::connect(test_broker.address, "shared").await?;

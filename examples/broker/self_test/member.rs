@@ -1,5 +1,6 @@
 //! A member of a classic group.
 
+use super::error_codes::MEMBER_ID_REQUIRED;
 use crate::self_test::client::{Client, Failure};
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -11,8 +12,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
-
-const MEMBER_ID_REQUIRED: i16 = 79;
 
 /// The session and rebalance timeouts: longer than any pause of a busy machine.
 pub(crate) const TIMEOUT_MS: i32 = 300_000;

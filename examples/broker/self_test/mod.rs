@@ -2,6 +2,7 @@
 //! tests use the same client for all other scenarios.
 
 pub(crate) mod client;
+pub(crate) mod error_codes;
 pub(crate) mod fetcher;
 mod groups;
 pub(crate) mod member;

@@ -1,6 +1,7 @@
 //! Idempotent producers: duplicates are stored once, and sequence gaps are rejected.
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from, encode, produce};
+use super::error_codes::{INVALID_PRODUCER_EPOCH, OUT_OF_ORDER_SEQUENCE_NUMBER};
 use super::{Checks, TestBroker};
 use crate::api::Probability;
 use crate::args::Args;
@@ -10,9 +11,6 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The record count of each batch.
 const RECORDS_PER_BATCH: i32 = 3;
-
-const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
-const INVALID_PRODUCER_EPOCH: i16 = 47;
 
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;

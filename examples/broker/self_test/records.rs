@@ -1,6 +1,11 @@
 //! `Produce`, `ListOffsets` and `Fetch`: batch validation, offsets, and fetch size limits.
 
 use super::client::{Client, Failure, TestTopic, batch, produce};
+use super::error_codes::{
+    CORRUPT_MESSAGE, INVALID_RECORD, MESSAGE_TOO_LARGE, NOT_LEADER_OR_FOLLOWER,
+    OFFSET_OUT_OF_RANGE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
+    UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use bytes::{Bytes, BytesMut};
@@ -8,15 +13,6 @@ use kafka_coordination::TopicId;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::protocol::StrBytes;
-
-const OFFSET_OUT_OF_RANGE: i16 = 1;
-const CORRUPT_MESSAGE: i16 = 2;
-const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-const MESSAGE_TOO_LARGE: i16 = 10;
-const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
-const INVALID_RECORD: i16 = 87;
-const UNKNOWN_TOPIC_ID: i16 = 100;
 
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;

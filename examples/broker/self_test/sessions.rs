@@ -1,15 +1,14 @@
 //! Fetch sessions, with topic ids and with topic names.
 
 use super::client::{Client, Failure, TestTopic, batch};
+use super::error_codes::{
+    FETCH_SESSION_ID_NOT_FOUND, FETCH_SESSION_TOPIC_ID_ERROR, INVALID_FETCH_SESSION_EPOCH,
+};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use kafka_coordination::fetch::FetchMetadata;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
-
-const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
-const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
-const FETCH_SESSION_TOPIC_ID_ERROR: i16 = 106;
 
 /// The `max_wait_ms` of a fetch that should expire, and of a fetch that should complete early.
 const SHORT_WAIT: Duration = Duration::from_millis(200);

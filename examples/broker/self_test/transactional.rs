@@ -1,6 +1,7 @@
 //! A transactional producer.
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from};
+use super::error_codes::CONCURRENT_TRANSACTIONS;
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{
@@ -8,8 +9,6 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
-
-const CONCURRENT_TRANSACTIONS: i16 = 51;
 
 /// A transactional producer of one partition.
 #[derive(Debug)]

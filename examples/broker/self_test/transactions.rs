@@ -1,6 +1,10 @@
 //! Transactions: what `read_committed` consumers see, and which producer may end a transaction.
 
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_from};
+use super::error_codes::{
+    INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TXN_STATE, PRODUCER_FENCED,
+    TRANSACTION_ABORTABLE,
+};
 use super::fetcher::{Fetched, Fetcher};
 use super::transactional::TransactionalProducer;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
@@ -8,12 +12,6 @@ use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-
-const PRODUCER_FENCED: i16 = 90;
-const INVALID_PRODUCER_EPOCH: i16 = 47;
-const INVALID_TXN_STATE: i16 = 48;
-const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
-const TRANSACTION_ABORTABLE: i16 = 120;
 
 /// Longer than any step of these tests takes, and shorter than the `max_wait_ms` of their fetches.
 const TIMEOUT: Duration = Duration::from_secs(10);
