@@ -24,7 +24,7 @@ use crate::group::modern::{
 };
 use crate::group::name_order::compare_names;
 use crate::group::regex::GroupRegexes;
-use crate::group::runtime::{MemberKey, Records, TimeoutKind, Usage};
+use crate::group::runtime::{ListedState, MemberKey, Records, TimeoutKind, Usage};
 use crate::group::shared_list::SharedList;
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
@@ -249,6 +249,10 @@ impl GroupType for Consumer {
         } else {
             ConsumerGroupState::Reconciling
         }
+    }
+
+    fn listed(state: ConsumerGroupState) -> ListedState {
+        ("consumer", state.name())
     }
 
     fn has_no_records(group: &ConsumerGroup) -> bool {

@@ -11,9 +11,11 @@ use super::rollback::CommittedGroup;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
+use crate::group::consumer::Consumer;
 use crate::group::heap;
+use crate::group::modern::GroupType;
 use crate::group::runtime::{GroupEnv, GroupKey, GroupStats};
-use crate::group::streams::{StreamsGroup, StreamsGroupState};
+use crate::group::streams::{Streams, StreamsGroup, StreamsGroupState};
 use crate::request_id::RequestId;
 
 /// A group in a `ListGroups` response.
@@ -93,10 +95,9 @@ impl<'a> CommittedGroup<'a> {
     fn listed(&self) -> ListedGroup<'a> {
         let (group_type, state) = match self.kind {
             Kind::Classic(group) => ("classic", group.state.name()),
-            Kind::Consumer(group) => ("consumer", self.state(group).name()),
-            Kind::Streams(group) => ("streams", self.state(group).state.name()),
-            Kind::Unsupported(group) if group.is_share() => ("share", group.state()),
-            Kind::Unsupported(group) => ("streams", group.state()),
+            Kind::Consumer(group) => Consumer::listed(self.state(group)),
+            Kind::Streams(group) => Streams::listed(self.state(group)),
+            Kind::Unsupported(group) => group.state(),
         };
         let protocol_type = match self.kind {
             Kind::Classic(group) => group.protocol_type.as_deref().unwrap_or_default(),
@@ -195,7 +196,8 @@ impl GroupCoordinator {
     /// Returns the coordinator's gauges and counters. O(1).
     pub fn stats(&self) -> GroupStats {
         let (totals, offsets) = (self.groups.totals(), self.runtime.journal.stats());
-        let bytes = self.bytes_without_offsets(totals.usage)
+        let bytes = totals.usage.bytes
+            + self.index_bytes()
             + heap::spare(&self.runtime.effects)
             + self.groups.spare_bytes()
             + self.subscriptions.spare_bytes();
@@ -208,6 +210,7 @@ impl GroupCoordinator {
             pending_offsets: offsets.pending_offsets,
             bytes: bytes as u64 + offsets.bytes,
             pending_bytes: offsets.pending_bytes,
+            by_state: totals.by_state,
             ..self.stats
         }
     }

@@ -7,7 +7,7 @@ use tracing::debug;
 use super::modern::SupportedType;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
-use super::table::{Group, GroupTable, Kind};
+use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -74,7 +74,9 @@ impl GroupCoordinator {
         };
         let joined = group.and_then(|key| {
             let mut handle = self.classic(key, env)?;
-            Ok(Some(handle.identity).zip(handle.join(request, join, env.random)?))
+            let (identity, event) = (handle.identity, handle.join(request, join, env.random));
+            self.groups.recount(key);
+            Ok(Some(identity).zip(event?))
         });
         let event = joined.unwrap_or_else(|error| {
             let omits_member_id = matches!(
@@ -156,9 +158,10 @@ impl GroupCoordinator {
         let outcome = self.look_up(sync.group_id).and_then(|lookup| match lookup {
             GroupLookup::Classic(key) => {
                 let quota = self.quota();
-                let mut handle = self.classic(key, env)?;
-                handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
-                let event = Some(handle.identity).zip(handle.sync(request, sync)?);
+                let event = self.update_classic(key, env, |mut handle| {
+                    handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
+                    handle.sync(request, sync).map(|event| Some(handle.identity).zip(event))
+                })??;
                 self.finish_classic_operation(event, env);
                 Ok(())
             }
@@ -187,9 +190,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
-            GroupLookup::Classic(key) => self
-                .classic_with(GroupTable::get_mut_for_timers, key, None, env)?
-                .heartbeat(heartbeat),
+            GroupLookup::Classic(key) => self.classic(key, env)?.heartbeat(heartbeat),
             GroupLookup::Consumer(key) => self.handle_classic_heartbeat(key, heartbeat, env),
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
@@ -212,7 +213,7 @@ impl GroupCoordinator {
         let result = match self.look_up(leave.group_id) {
             Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),
             Ok(GroupLookup::Classic(key)) => {
-                self.classic(key, env).map(|mut handle| handle.leave(leave))
+                self.update_classic(key, env, |mut handle| handle.leave(leave))
             }
             Ok(GroupLookup::Consumer(key)) => self.leave_consumer_group(key, leave, env),
             Ok(GroupLookup::Other(_)) => {
@@ -254,25 +255,37 @@ impl GroupCoordinator {
         })
     }
 
-    /// Borrows the group with this key, if it is a classic group.
+    /// Borrows the group with this key, if it is a classic group. A caller that changes more than
+    /// timers must recount the group.
     pub(super) fn classic(
         &mut self,
         key: GroupKey,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
-        self.classic_with(GroupTable::get_mut, key, None, env)
+        self.classic_with(key, None, env)
+    }
+
+    /// Changes the group with this key, if it is a classic group, and recounts it.
+    pub(super) fn update_classic<R>(
+        &mut self,
+        key: GroupKey,
+        env: &GroupEnv<'_>,
+        update: impl FnOnce(ClassicGroupMut<'_>) -> R,
+    ) -> Result<R, ClassicGroupError> {
+        let result = update(self.classic(key, env)?);
+        self.groups.recount(key);
+        Ok(result)
     }
 
     /// With a `GroupIdentity::serial`, borrows only that group, even if its creation rolled back.
     fn classic_with(
         &mut self,
-        get_mut: fn(&mut GroupTable, GroupKey) -> Option<&mut Group>,
         key: GroupKey,
         serial: Option<u64>,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
-        let live = get_mut(&mut self.groups, key)
-            .filter(|group| serial.is_none_or(|it| it == group.serial));
+        let live =
+            self.groups.get_mut(key).filter(|group| serial.is_none_or(|it| it == group.serial));
         // Rollbacks go newest first, so `rolled_back_groups` is sorted by descending serial.
         let group = live.or_else(|| {
             let serial = serial?;
@@ -317,29 +330,26 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let handle = self.classic_with(GroupTable::get_mut, group.key, Some(group.serial), env);
+        let handle = self.classic_with(group.key, Some(group.serial), env);
         let Ok(mut handle) = handle else { return };
         let is_stable = handle.complete_event(event, result);
+        self.groups.recount(group.key);
         self.stats.generations += u64::from(is_stable);
         self.defer_operation(None, env);
     }
 
     pub(super) fn classic_timed_out(&mut self, timer: TimerKey, env: &GroupEnv<'_>) {
-        if let Ok(mut handle) = self.classic(timer.group(), env) {
-            match timer {
-                TimerKey::Member(_, key, _) => handle.session_timed_out(key),
-                TimerKey::Group(_) => handle.phase_timed_out(),
-            }
-        }
+        _ = self.update_classic(timer.group(), env, |mut handle| match timer {
+            TimerKey::Member(_, key, _) => handle.session_timed_out(key),
+            TimerKey::Group(_) => handle.phase_timed_out(),
+        });
         self.defer_operation(None, env);
     }
 
     pub(super) fn each_classic_group(&mut self, env: &GroupEnv<'_>, each: fn(ClassicGroupMut<'_>)) {
         let keys: Vec<_> = self.groups.iter().map(|(key, _)| key).collect();
         for key in keys {
-            if let Ok(handle) = self.classic(key, env) {
-                each(handle);
-            }
+            _ = self.update_classic(key, env, each);
         }
     }
 
@@ -522,6 +532,8 @@ impl GroupCoordinator {
         handle.group.members.set_awaiting_join(leader, Some(Awaiting::new(request)));
         handle.rebalance("the group was downgraded");
         let event = ClassicEvent::Awaiting { key: leader, request };
-        Some(DeferredEvent::Classic(handle.identity, event))
+        let event = DeferredEvent::Classic(handle.identity, event);
+        self.groups.recount(key);
+        Some(event)
     }
 }

@@ -188,6 +188,7 @@ impl GroupCoordinator {
         if let Some(mut classic) = self.finish_downgrade(key, classic, env) {
             classic.rebalance("the group was downgraded");
         }
+        self.groups.recount(key);
         Ok(())
     }
 

@@ -55,6 +55,11 @@ impl InspectGroups<'_> {
         group.is_some_and(|(_, group)| group.backoff.clear_rebalance(env.now))
     }
 
+    /// How often the memory of a group was computed, apart from the checks of debug builds.
+    pub const fn recounts(&self) -> u64 {
+        self.0.groups.totals().recounts
+    }
+
     /// All stored offsets.
     pub fn offsets(&self) -> InspectOffsets {
         self.0.runtime.journal.store.inspect()

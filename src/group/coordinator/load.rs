@@ -158,9 +158,8 @@ impl GroupCoordinator {
         self.start_after_load::<Streams>(env);
         self.per_type.streams.queue_changed(self.groups.iter().map(|(_, group)| group));
         for id in core::mem::take(&mut self.load_state).downgraded {
-            let key = self.groups.key(&id);
-            if let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok()) {
-                handle.resume_downgrade();
+            if let Some(key) = self.groups.key(&id) {
+                _ = self.update_classic(key, env, |mut handle| handle.resume_downgrade());
             }
         }
         self.runtime.quota.loaded_bytes = self.quota().used.bytes;
@@ -208,7 +207,8 @@ impl GroupCoordinator {
         if is_present {
             self.replay_unsupported(id, kind, true);
         }
-        if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported_mut(key, kind))
+        if let Some(key) = self.groups.key(id)
+            && let Some(group) = self.unsupported_mut(key, kind)
             && let Some(member) = member.filter(|_| scope == RecordScope::Member)
         {
             let member = member.as_bytes();
@@ -217,6 +217,7 @@ impl GroupCoordinator {
             } else if !is_present && group.members.remove(member) {
                 group.id_bytes -= heap::allocation(member.len());
             }
+            self.groups.recount(key);
         }
         Ok(())
     }

@@ -24,7 +24,6 @@ pub use output::{GroupAnswer, GroupEffect, GroupOutput, GroupResponse};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::mem;
 
 use crate::error_code::ErrorCode;
 use crate::group::classic::{ClassicEvent, ClassicGroupError};
@@ -33,8 +32,8 @@ use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Deadline, GroupEnv, GroupIdentity, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Quota,
-    Runtime, TimerKey, Usage, WriteFailure,
+    Charge, Deadline, GroupEnv, GroupIdentity, GroupKey, GroupStats, GroupWriteId, GroupWriteKind,
+    Quota, Runtime, TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
@@ -335,16 +334,15 @@ impl GroupCoordinator {
         }
     }
 
-    fn bytes_without_offsets(&self, groups: Usage) -> usize {
-        groups.bytes + self.runtime.timers.heap_size() + self.subscriptions.used_bytes()
+    /// The memory of the timer queue and of the subscriptions.
+    fn index_bytes(&self) -> usize {
+        self.runtime.timers.heap_size() + self.subscriptions.used_bytes()
     }
 
     /// The limits and the current usage. O(1).
     pub(super) fn quota(&self) -> Quota {
-        let groups = self.groups.totals().usage;
-        let offsets = self.runtime.journal.store.usage();
-        let bytes = self.bytes_without_offsets(groups) + offsets.bytes;
-        self.runtime.quota(Usage { offsets: offsets.offsets, bytes, ..groups })
+        let (groups, store) = (self.groups.totals().usage, self.runtime.journal.store.usage());
+        self.runtime.quota(Usage::total(groups, store, self.index_bytes()))
     }
 
     /// Responds to a request at once.
@@ -363,12 +361,12 @@ impl GroupCoordinator {
     /// entry.
     fn put_group(&mut self, found: Option<GroupKey>, id: &str, kind: Kind) -> (GroupKey, Undo) {
         self.created_groups += 1;
-        let group =
-            Group { id: id.into(), serial: self.created_groups, kind, backoff: Backoff::default() };
-        let (key, before) = match found.and_then(|key| Some((key, self.groups.get_mut(key)?))) {
-            Some((key, old)) => {
+        let (backoff, charge) = (Backoff::default(), Charge::default());
+        let group = Group { id: id.into(), serial: self.created_groups, kind, backoff, charge };
+        let (key, before) = match found {
+            Some(key) => {
                 group.subscribe(&mut self.subscriptions);
-                (key, Some(Box::new(mem::replace(old, group))))
+                (key, self.groups.replace(key, group).map(Box::new))
             }
             None => (self.groups.insert(id, group), None),
         };

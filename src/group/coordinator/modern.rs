@@ -14,7 +14,6 @@ use super::streams::StreamsState;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::group::consumer::{Consumer, ConsumerContext, GroupSettings, RegexResolutions};
-use crate::group::heap::HeapSize;
 use crate::group::modern::{
     Change, FiredTimer, GroupType, ModernGroup, ModernGroupMut, ModernSettings, ModernUndo, Removal,
 };
@@ -139,11 +138,9 @@ impl GroupCoordinator {
         key: GroupKey,
         env: &GroupEnv<'e>,
     ) -> Option<ModernGroupMut<'c, K>> {
-        let mut quota_of_others = self.quota();
-        let Group { id, serial, kind, backoff } = self.groups.get_mut(key)?;
+        let (Group { id, serial, kind, backoff, charge }, totals) =
+            self.groups.get_with_totals(key)?;
         let group = K::downcast_mut(kind)?;
-        quota_of_others.used.members -= group.len();
-        quota_of_others.used.bytes -= group.heap_size();
         let (settings, context) =
             K::context(id, &self.config, &mut self.per_type, &mut self.runtime.effects);
         Some(ModernGroupMut {
@@ -159,7 +156,9 @@ impl GroupCoordinator {
             subscriptions: &mut self.subscriptions,
             stats: &mut self.stats,
             emptied_groups: &mut self.emptied_groups,
-            quota_of_others,
+            charge,
+            totals,
+            limits: &self.runtime.quota,
             image: env.image,
             now: env.now,
             time: env.time,
@@ -208,6 +207,7 @@ impl GroupCoordinator {
                 group.typed.sync_subscription(id, &mut self.subscriptions, HashRetention::Dropped);
             }
         }
+        self.groups.recount(key);
     }
 
     /// Starts the timers of all members after a load. Each group compares its topics with the

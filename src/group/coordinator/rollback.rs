@@ -213,6 +213,7 @@ impl GroupCoordinator {
                 Kind::Streams(group) => group.typed.sync_subscription(id, subscriptions, kept),
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
+            self.groups.recount(key);
         }
         dropped
     }

@@ -3,13 +3,15 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use core::mem;
 
 use crate::group::classic::ClassicGroup;
 use crate::group::consumer::ConsumerGroup;
+use crate::group::counts::DEBUG_CHECK_MAX_LEN;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
 use crate::group::modern::{Backoff, GroupType};
-use crate::group::runtime::{GroupKey, Timer, TimerKey, Usage};
+use crate::group::runtime::{Charge, GroupKey, ListedState, Timer, TimerKey, Totals, Usage};
 use crate::group::streams::StreamsGroup;
 use crate::group::subscriptions::Subscriptions;
 use crate::slab::{Named, NamedSlab};
@@ -22,6 +24,8 @@ pub(super) struct Group {
     pub(super) serial: u64,
     pub(super) kind: Kind,
     pub(super) backoff: Backoff,
+    /// What the totals of the [`GroupTable`] include for this group.
+    pub(super) charge: Charge,
 }
 
 impl Named for Group {
@@ -38,38 +42,33 @@ pub(super) enum Kind {
     Unsupported(UnsupportedGroup),
 }
 
-/// The usage and counts of groups, summed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Totals {
-    pub(super) usage: Usage,
-    pub(super) non_empty_groups: usize,
-    /// The part of `usage.members` that are pending member ids.
-    pub(super) pending_members: usize,
-}
-
-impl Totals {
-    /// Adds a group to the totals or subtracts it, depending on `apply`.
-    fn update(&mut self, group: &Group, apply: impl Fn(&mut usize, usize)) {
-        let (members, pending) = match &group.kind {
-            Kind::Classic(group) => (group.members.len(), group.members.pending_count()),
-            Kind::Consumer(group) => (group.len(), 0),
-            Kind::Streams(group) => (group.len(), 0),
-            Kind::Unsupported(_) => (0, 0),
-        };
-        apply(&mut self.usage.groups, 1);
-        apply(&mut self.usage.members, members + pending);
-        // A member has up to three records, and each key repeats the group id.
-        let keys = 3 * members * heap::long_key_bytes(group.id.as_bytes());
-        apply(&mut self.usage.bytes, group.heap_size() + keys);
-        apply(&mut self.non_empty_groups, usize::from(members > 0));
-        apply(&mut self.pending_members, pending);
-    }
-}
-
 impl Group {
     /// The estimated quota usage of a group without members or offsets.
     pub(super) const fn new_usage(id: &str) -> Usage {
         Usage { groups: 1, bytes: size_of::<Self>() + heap::allocation(id.len()), ..Usage::NONE }
+    }
+
+    /// The memory that does not change with the group's state: its id, and its slot in the table.
+    fn slot_bytes(&self) -> usize {
+        size_of::<Option<Self>>() + self.id.heap_size()
+    }
+
+    fn recount(&mut self, totals: &mut Totals) {
+        let current = self.current_charge();
+        totals.recount(&mut self.charge, current);
+    }
+
+    /// O(1).
+    fn current_charge(&self) -> Charge {
+        match &self.kind {
+            Kind::Classic(group) => {
+                let members = (group.members.len(), group.members.pending_count());
+                Charge::new(&self.id, ("classic", group.state.name()), members, group.heap_size())
+            }
+            Kind::Consumer(group) => group.current_charge(&self.id),
+            Kind::Streams(group) => group.current_charge(&self.id),
+            Kind::Unsupported(it) => Charge::new(&self.id, it.state(), (0, 0), it.heap_size()),
+        }
     }
 
     /// Registers the group's topics in `subscriptions`, replacing those of an earlier group with
@@ -84,71 +83,63 @@ impl Group {
 }
 
 impl HeapSize for Group {
-    /// O(1).
+    /// The size when the group was last charged. O(1).
     fn heap_size(&self) -> usize {
-        let state = match &self.kind {
-            Kind::Classic(group) => group.heap_size(),
-            // `Subscriptions` has a copy of the id.
-            Kind::Consumer(group) => group.heap_size() + heap::allocation(self.id.len()),
-            Kind::Streams(group) => group.heap_size() + heap::allocation(self.id.len()),
-            Kind::Unsupported(group) => group.heap_size(),
-        };
-        self.id.heap_size() + state
+        self.id.heap_size() + self.charge.bytes
     }
 }
 
 /// All groups, by id and by key.
 ///
-/// A mutably borrowed group is subtracted from the totals, and added back when another group is
-/// borrowed. So the totals stay correct whatever a caller does to a group.
-#[derive(Clone, Debug)]
+/// Whoever changes the members, the memory or the state of a group must [recount](Self::recount)
+/// it. A [`ModernGroupMut`](crate::group::modern::ModernGroupMut) does so itself.
+#[derive(Debug)]
 pub(super) struct GroupTable {
     groups: NamedSlab<Group, GroupKey>,
-    /// The totals of all groups except `borrowed`.
     totals: Totals,
-    borrowed: Option<GroupKey>,
+}
+
+impl Clone for GroupTable {
+    /// Recounts the groups, since their clones have less spare capacity.
+    fn clone(&self) -> Self {
+        let (mut groups, mut totals) = (self.groups.clone(), self.totals.clone());
+        for (_, group) in groups.iter_mut() {
+            group.recount(&mut totals);
+        }
+        Self { groups, totals }
+    }
 }
 
 impl GroupTable {
     pub(super) fn new(hash_seed: u64) -> Self {
-        Self { groups: NamedSlab::new(hash_seed), totals: Totals::default(), borrowed: None }
+        Self { groups: NamedSlab::new(hash_seed), totals: Totals::default() }
     }
 
-    /// O(1).
-    pub(super) fn totals(&self) -> Totals {
-        let mut totals = self.totals_with_borrowed();
-        totals.usage.bytes += self.groups.used_bytes();
-        totals
+    pub(super) const fn totals(&self) -> &Totals {
+        &self.totals
     }
 
-    fn totals_with_borrowed(&self) -> Totals {
-        let mut totals = self.totals;
-        if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key)) {
-            totals.update(group, |sum, amount| *sum += amount);
-        }
-        totals
-    }
-
-    /// Marks `key`, which may have no group, as borrowed, and subtracts its group from the totals.
-    fn borrow(&mut self, key: Option<GroupKey>) {
-        if self.borrowed != key {
-            debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
-            self.totals = self.totals_with_borrowed();
-            self.borrowed = key;
-            if let Some(group) = key.and_then(|key| self.groups.get(key)) {
-                self.totals.update(group, |sum, amount| *sum -= amount);
-            }
+    /// Updates the totals after a change of the group with this key, if there is one. O(1).
+    pub(super) fn recount(&mut self, key: GroupKey) {
+        if let Some(group) = self.groups.get_mut(key) {
+            group.recount(&mut self.totals);
         }
     }
 
-    /// Whether the counts and indexes of the last borrowed group match recomputed values.
+    /// Whether the charges, counts and indexes of the groups match recomputed values. Debug builds
+    /// check after each call, so this skips a large table.
     pub(super) fn is_consistent(&self) -> bool {
-        self.borrowed.and_then(|key| self.get(key)).is_none_or(|group| match &group.kind {
+        let has_current_indexes = |group: &Group| match &group.kind {
             Kind::Classic(group) => group.members.is_consistent(),
             Kind::Consumer(group) => group.is_consistent(),
             Kind::Streams(group) => group.is_consistent(),
             Kind::Unsupported(_) => true,
-        })
+        };
+        self.groups.slot_count() > DEBUG_CHECK_MAX_LEN
+            || self
+                .groups
+                .iter()
+                .all(|it| it.charge == it.current_charge() && has_current_indexes(it))
     }
 
     pub(super) fn spare_bytes(&self) -> usize {
@@ -164,14 +155,12 @@ impl GroupTable {
     }
 
     pub(super) fn get_mut(&mut self, key: GroupKey) -> Option<&mut Group> {
-        self.borrow(Some(key));
         self.groups.get_mut(key)
     }
 
-    /// Like `get_mut`, for a caller that changes only timers. The totals do not include timers, so
-    /// this skips updating the totals.
-    pub(super) fn get_mut_for_timers(&mut self, key: GroupKey) -> Option<&mut Group> {
-        self.groups.get_mut(key)
+    /// Borrows a group together with the totals, for a handle that recounts the group.
+    pub(super) fn get_with_totals(&mut self, key: GroupKey) -> Option<(&mut Group, &mut Totals)> {
+        Some((self.groups.get_mut(key)?, &mut self.totals))
     }
 
     pub(super) fn kind(&self, key: GroupKey) -> Option<&Kind> {
@@ -191,22 +180,39 @@ impl GroupTable {
     }
 
     /// Adds a group whose id is not taken. Returns its key.
-    pub(super) fn insert(&mut self, id: &str, group: Group) -> GroupKey {
-        self.borrow(None);
-        let key = self.groups.find_or_insert(id, || group);
-        self.borrowed = Some(key);
-        key
+    pub(super) fn insert(&mut self, id: &str, mut group: Group) -> GroupKey {
+        self.count_added(&mut group);
+        self.groups.find_or_insert(id, || group)
+    }
+
+    /// Replaces a group with another one of the same id. Returns the former.
+    pub(super) fn replace(&mut self, key: GroupKey, group: Group) -> Option<Group> {
+        let slot = self.groups.get_mut(key)?;
+        let charge = slot.charge;
+        let before = mem::replace(slot, Group { charge, ..group });
+        self.recount(key);
+        Some(before)
     }
 
     pub(super) fn remove(&mut self, key: GroupKey) -> Option<Group> {
-        self.borrow(Some(key));
-        self.groups.remove(key)
+        let group = self.groups.remove(key)?;
+        self.totals.usage.groups -= 1;
+        self.totals.usage.bytes -= group.slot_bytes();
+        self.totals.recount(&mut { group.charge }, Charge::default());
+        Some(group)
     }
 
     /// Restores a removed group under the key that it had.
-    pub(super) fn restore(&mut self, key: GroupKey, group: Group) {
-        self.borrow(Some(key));
+    pub(super) fn restore(&mut self, key: GroupKey, mut group: Group) {
+        self.count_added(&mut group);
         self.groups.restore(key, group);
+    }
+
+    fn count_added(&mut self, group: &mut Group) {
+        self.totals.usage.groups += 1;
+        self.totals.usage.bytes += group.slot_bytes();
+        group.charge = Charge::default();
+        group.recount(&mut self.totals);
     }
 
     /// Returns the field that stores a timer. `None` if the timer's group or member was removed.
@@ -285,13 +291,13 @@ impl UnsupportedGroup {
         self.members.is_empty()
     }
 
-    /// The name of the group's state, approximated from its members. A streams group with members
-    /// is `NotReady`, since they get no assignment.
-    pub(super) fn state(&self) -> &'static str {
-        match self.kind {
-            _ if self.is_empty() => "Empty",
-            UnsupportedType::Share => "Stable",
-            UnsupportedType::Streams => "NotReady",
-        }
+    /// The group's type and state, approximated from its members. A streams group with members is
+    /// `NotReady`, since they get no assignment.
+    pub(super) fn state(&self) -> ListedState {
+        let (group_type, with_members) = match self.kind {
+            UnsupportedType::Share => ("share", "Stable"),
+            UnsupportedType::Streams => ("streams", "NotReady"),
+        };
+        (group_type, if self.is_empty() { "Empty" } else { with_members })
     }
 }

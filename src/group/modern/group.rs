@@ -12,7 +12,7 @@ use crate::group::counts::{Counts, DEBUG_CHECK_MAX_LEN};
 use crate::group::group_metadata::GroupMetadata;
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
-use crate::group::runtime::{MemberKey, Records};
+use crate::group::runtime::{Charge, MemberKey, Records};
 use crate::group::topic_hash::MetadataHash;
 use crate::slab::{Named, NamedSlab};
 use crate::time::Timestamp;
@@ -214,6 +214,13 @@ impl<K: GroupType> ModernGroup<K> {
             temporarily_left_count: 0,
             member_bytes: 0,
         }
+    }
+
+    /// What the group adds to the totals of its coordinator. O(1).
+    pub(in crate::group) fn current_charge(&self, group_id: &str) -> Charge {
+        // `Subscriptions` has a copy of the id.
+        let bytes = self.heap_size() + heap::allocation(group_id.len());
+        Charge::new(group_id, K::listed(K::state(self)), (self.len(), 0), bytes)
     }
 
     pub(in crate::group) const fn len(&self) -> usize {

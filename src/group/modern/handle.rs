@@ -12,8 +12,8 @@ use super::{GroupType, ModernError, TargetRecord};
 use crate::group::heap::HeapSize;
 use crate::group::regex::MIN_REFRESH_INTERVAL_MS;
 use crate::group::runtime::{
-    GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, Quota, RecordsSize, TimerKey,
-    Timers, Usage,
+    Charge, GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, Quota, RecordsSize,
+    TimerKey, Timers, Totals, Usage,
 };
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
@@ -37,8 +37,11 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) stats: &'c mut GroupStats,
     /// Groups that may have lost their last member.
     pub(in crate::group) emptied_groups: &'c mut Vec<GroupKey>,
-    /// The coordinator's resource limits and usage, excluding this group's members and memory.
-    pub(in crate::group) quota_of_others: Quota,
+    /// What `totals` includes for this group.
+    pub(in crate::group) charge: &'c mut Charge,
+    pub(in crate::group) totals: &'c mut Totals,
+    /// The coordinator's limits, with zero usage.
+    pub(in crate::group) limits: &'c Quota,
     pub(in crate::group) image: &'c dyn MetadataImage,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,
@@ -55,15 +58,19 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         if had_members && self.group.is_empty() {
             self.emptied_groups.push(self.key);
         }
+        self.recount();
+    }
+
+    /// Updates the coordinator's totals. Call it after a change of memory that writes no record.
+    pub(in crate::group) fn recount(&mut self) {
+        self.totals.recount(self.charge, self.group.current_charge(self.id));
     }
 
     /// The coordinator's limits and usage, including this group's current usage.
     pub(in crate::group) fn quota(&self) -> Quota {
-        let mut quota = self.quota_of_others;
-        quota.used.members += self.group.len();
-        quota.used.bytes += self.group.heap_size();
-        quota.pending_bytes = self.journal.pending_bytes();
-        quota
+        let index_bytes = self.timers.heap_size() + self.subscriptions.used_bytes();
+        let used = Usage::total(self.totals.usage, self.journal.store_usage(), index_bytes);
+        Quota { used, pending_bytes: self.journal.pending_bytes(), ..*self.limits }
     }
 
     /// Checks the limits for `bytes` more memory, after the request's member was added.

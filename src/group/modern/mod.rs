@@ -26,7 +26,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::group::heap::HeapSize;
-use crate::group::runtime::{GroupLimit, MemberKey, Records};
+use crate::group::runtime::{GroupLimit, ListedState, MemberKey, Records};
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group_record::TextTooLong;
 use crate::topic::TopicName;
@@ -60,6 +60,8 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     ) -> Result<(), TextTooLong>;
 
     fn state(group: &ModernGroup<Self>) -> Self::State;
+
+    fn listed(state: Self::State) -> ListedState;
 
     /// Whether the log has no record of the group any more.
     fn has_no_records(group: &ModernGroup<Self>) -> bool;

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::mem;
 use tracing::warn;
 
+use super::limits::Usage;
 use super::timers::Deadline;
 use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records, RecordsSize};
 use crate::error_code::ErrorCode;
@@ -57,7 +58,7 @@ impl WriteFailure {
 
 /// State that keeps its own undo entries, indexed by position in the order of the changes. The
 /// journal saves the position after each operation, so callers need not report these changes.
-pub(crate) trait UndoLog {
+pub(in crate::group) trait UndoLog {
     /// The position after the last change. Positions wrap around.
     fn position(&self) -> u32;
     /// Drops the entries before a position.
@@ -66,6 +67,8 @@ pub(crate) trait UndoLog {
     fn roll_back_to(&mut self, position: u32);
     /// The heap size of the undo entries.
     fn undo_bytes(&self) -> usize;
+    /// The quota usage of the state, without the undo entries. O(1).
+    fn usage(&self) -> Usage;
 }
 
 /// A write that is not committed.
@@ -155,7 +158,7 @@ pub(crate) struct Rollback<U> {
 /// The uncommitted writes of one partition. `U` is an undo entry, `T` a deferred event, and `S`
 /// state with an [`UndoLog`] of its own.
 #[derive(Clone, Debug)]
-pub(crate) struct Journal<U, T, S> {
+pub(in crate::group) struct Journal<U, T, S> {
     pub(crate) store: S,
     max_batch_bytes: usize,
     /// The records of the current operation.

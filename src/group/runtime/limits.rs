@@ -3,6 +3,7 @@
 use core::ops::Add;
 use thiserror::Error;
 
+use super::totals::{LISTED_STATES, StateCounts};
 use crate::error_code::ErrorCode;
 
 /// The limit that a request would exceed. The request has changed nothing.
@@ -79,6 +80,12 @@ impl Usage {
 
     pub(in crate::group) const fn bytes(bytes: usize) -> Self {
         Self { bytes, ..Self::NONE }
+    }
+
+    /// The usage of a coordinator, from that of its groups and of its offset store, and the memory
+    /// of its timers and subscriptions.
+    pub(in crate::group) const fn total(groups: Self, store: Self, other_bytes: usize) -> Self {
+        Self { offsets: store.offsets, bytes: groups.bytes + store.bytes + other_bytes, ..groups }
     }
 
     /// One member of this size.
@@ -196,11 +203,24 @@ pub struct GroupStats {
     pub pending_bytes: u64,
     /// Completed rebalances of classic groups: generations whose assignments were committed.
     pub generations: u64,
-    /// Group epoch bumps of consumer and streams groups.
+    /// Rebalances of consumer and streams groups: group epoch bumps.
     pub epochs: u64,
     /// Metadata refreshes: how often the topics of a consumer or streams group were compared with
     /// the metadata image.
     pub comparisons: u64,
     /// Records of the log that could not be decoded, and were skipped.
     pub skipped_records: u64,
+    pub(in crate::group) by_state: StateCounts,
+}
+
+impl GroupStats {
+    /// The number of groups in each state, as the group type, the state and the count. The names
+    /// are those of `ListGroups`. States without a group are included, and the order is always the
+    /// same. The counts add up to [`all_groups`](Self::all_groups).
+    pub fn groups_by_state(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, &'static str, u64)> + use<> {
+        let counts = LISTED_STATES.into_iter().zip(self.by_state);
+        counts.map(|((group_type, state), count)| (group_type, state, count as u64))
+    }
 }

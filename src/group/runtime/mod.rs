@@ -4,6 +4,7 @@
 mod journal;
 mod limits;
 mod timers;
+mod totals;
 mod write;
 
 pub(crate) use journal::WriteFailure;
@@ -13,6 +14,7 @@ pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 pub(super) use journal::{Journal, Rollback, UndoLog};
 pub(super) use limits::{Limits, Quota, Usage};
 pub(super) use timers::{Deadline, TimeoutKind, Timer, TimerKey, Timers};
+pub(super) use totals::{Charge, ListedState, Totals};
 pub(super) use write::{Records, RecordsSize};
 
 use alloc::collections::VecDeque;
@@ -164,6 +166,7 @@ pub(super) trait GroupJournal<U> {
     fn fits_batch(&self, records: RecordsSize) -> bool;
     fn split_point(&mut self);
     fn pending_bytes(&self) -> usize;
+    fn store_usage(&self) -> Usage;
 }
 
 impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, S> {
@@ -185,6 +188,10 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
 
     fn pending_bytes(&self) -> usize {
         Self::pending_bytes(self)
+    }
+
+    fn store_usage(&self) -> Usage {
+        self.store.usage()
     }
 }
 

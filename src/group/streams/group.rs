@@ -20,7 +20,7 @@ use crate::codec::TextTooLong;
 use crate::group::counts::Counts;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, FIRST_EPOCH, GroupType, Member, ModernGroup, ModernGroupMut};
-use crate::group::runtime::{Records, Timer, TimerKey, Timers};
+use crate::group::runtime::{ListedState, Records, Timer, TimerKey, Timers};
 use crate::group::shared_list::SharedList;
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
@@ -287,6 +287,10 @@ impl GroupType for Streams {
         StateSummary { state, epochs: TopologyEpochs { current, description, is_empty } }
     }
 
+    fn listed(summary: StateSummary) -> ListedState {
+        ("streams", summary.state.name())
+    }
+
     fn has_no_records(group: &StreamsGroup) -> bool {
         group.typed.record.is_none()
             && group.typed.topology.is_none()
@@ -436,6 +440,7 @@ impl StreamsGroupMut<'_> {
         });
         let bytes = heap::array::<EndpointPartitions>(list.len()) + topics.sum::<usize>();
         self.group.typed.transient.endpoints.list = Some((list.clone(), bytes));
+        self.recount();
         list
     }
 

@@ -60,11 +60,10 @@ impl StreamsGroupMut<'_> {
             validate_owned_tasks(owned, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
-        let previous_offsets =
-            offsets.map(|it| self.group.typed.transient.set_task_offsets(id, Some(it)));
+        let previous_offsets = offsets.map(|it| self.set_task_offsets(id, Some(it)));
         let outcome = self.rebalance(update, state, configured, cached.metadata_hash, owned);
         if let Some(offsets) = previous_offsets.filter(|_| outcome.is_err()) {
-            self.group.typed.transient.set_task_offsets(id, offsets);
+            self.set_task_offsets(id, offsets);
         }
         self.respond(request, update, outcome?, configured)
     }
@@ -74,6 +73,7 @@ impl StreamsGroupMut<'_> {
     /// follows, no tasks are assigned when the initial rebalance delay ends.
     pub(in crate::group) fn reset_transient_state(&mut self) {
         self.group.typed.transient = TransientState::default();
+        self.recount();
     }
 
     /// Stores the topology of a member that joins, or compares it with the group's.
@@ -114,6 +114,7 @@ impl StreamsGroupMut<'_> {
         self.group.metadata.mark_refreshed(self.now);
         self.group.typed.transient.endpoints.invalidate();
         self.group.typed.transient.cached_topology = Some(Arc::clone(&cached));
+        self.recount();
         Ok(cached)
     }
 
@@ -191,10 +192,10 @@ impl StreamsGroupMut<'_> {
         let mut record = self.group.typed.record.clone().unwrap_or_else(|| Box::new(new()));
         record.last_assignment_configs.get_or_insert_default();
         change(&mut record);
-        self.write(Change::Group(GroupRecord::Metadata(Some(record))));
         if self.group.is_empty() {
             self.group.typed.transient.shutdown = None;
         }
+        self.write(Change::Group(GroupRecord::Metadata(Some(record))));
     }
 
     pub(in crate::group) fn write_description_epochs(&mut self, epochs: DescriptionEpochs) {
@@ -323,6 +324,7 @@ impl StreamsGroupMut<'_> {
         if request.shutdown_application && shutdown.is_none() {
             info!(group = self.id, member = request.member_id, "application shutdown requested");
             *shutdown = Some(request.member_id.into());
+            self.recount();
         }
     }
 

@@ -185,6 +185,7 @@ impl StreamsGroupMut<'_> {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
                     self.group.typed.transient.shutdown = None;
+                    self.recount();
                 }
                 (self.group.find(id), is_id_taken.then_some("member replaced"))
             }
@@ -214,6 +215,17 @@ impl StreamsGroupMut<'_> {
         }
         let member = key.or_else(|| self.group.find(id)).ok_or(StreamsGroupError::UnknownMember)?;
         Ok(MemberUpdate { member, is_new: key.is_none(), has_new_endpoint, bump_reason })
+    }
+
+    /// Replaces the task offsets of a member, and returns the previous offsets.
+    pub(super) fn set_task_offsets(
+        &mut self,
+        member_id: &str,
+        offsets: Option<TaskOffsets>,
+    ) -> Option<TaskOffsets> {
+        let previous = self.group.typed.transient.set_task_offsets(member_id, offsets);
+        self.recount();
+        previous
     }
 
     /// The task offsets of a member after its request; `None` if they stay as they are.

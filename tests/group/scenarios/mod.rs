@@ -19,6 +19,7 @@ mod migration;
 mod regexes;
 mod requests;
 mod static_members;
+mod stats;
 mod timers;
 mod topics;
 mod upgrades;

@@ -32,6 +32,10 @@ impl UndoLog for Counter {
     fn undo_bytes(&self) -> usize {
         0
     }
+
+    fn usage(&self) -> Usage {
+        Usage::NONE
+    }
 }
 
 impl HeapSize for &'static str {
