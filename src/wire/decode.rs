@@ -164,11 +164,11 @@ pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
 }
 
 /// Decodes the header and body of a `Fetch` response of this version, with the same checks as
-/// [`decode_request`].
+/// [`decode_response`].
 ///
 /// # Errors
 ///
-/// Same as [`decode_request`], except [`WireError::UnsupportedApi`].
+/// Same as [`decode_response`], except [`WireError::UnsupportedApi`].
 pub fn decode_fetch_response(
     response: Bytes,
     version: i16,
@@ -180,9 +180,12 @@ pub fn decode_fetch_response(
 /// [`decode_request`]. See [`supported_response_versions`](super::supported_response_versions) for
 /// the APIs.
 ///
+/// Deviation: Kafka ignores bytes after the last field of a response. No broker sends any, so they
+/// show that a length was wrong, and that the fields after it were read from other bytes.
+///
 /// # Errors
 ///
-/// Same as [`decode_request`].
+/// Same as [`decode_request`], and [`WireError::TrailingBytes`].
 pub fn decode_response(
     response: Bytes,
     api_key: i16,

@@ -115,11 +115,14 @@ pub enum WireError {
     #[deprecated(note = "the size that a tagged field claims is ignored")]
     #[error("{field} at byte {offset} claims {size} bytes and has {used}")]
     TagSize { field: &'static str, offset: usize, size: usize, used: usize },
-    /// No longer returned.
-    #[doc(hidden)]
-    #[deprecated(note = "trailing bytes are ignored")]
+    /// Bytes follow the last field of a response. In a request they are ignored.
     #[error("{count} bytes follow the end of the message at byte {offset}")]
-    TrailingBytes { offset: usize, count: usize },
+    TrailingBytes {
+        /// The offset after the last field.
+        offset: usize,
+        /// The number of trailing bytes.
+        count: usize,
+    },
     /// The response belongs to another request.
     #[error("the response to request {received}, not to {expected}")]
     Correlation {

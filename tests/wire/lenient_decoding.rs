@@ -95,9 +95,9 @@ fn forty_unknown_tagged_fields_are_accepted() {
 }
 
 #[test]
-fn quorum_responses_are_decoded_as_leniently_as_requests() {
-    // A Vote response of version 1: no topics, a node at "caf\xe9", and one trailing byte.
-    let bytes = b"\0\0\0\x07\0\0\0\x01\x01\0\x01\x02\0\0\0\x04\x05caf\xe9\x23\x84\0\0";
+fn strings_of_quorum_responses_are_decoded_as_leniently_as_in_requests() {
+    // A Vote response of version 1: no topics, and a node at "caf\xe9".
+    let bytes = b"\0\0\0\x07\0\0\0\x01\x01\0\x01\x02\0\0\0\x04\x05caf\xe9\x23\x84\0";
     let (header, ResponseKind::Vote(response)) =
         decode_response(Bytes::from_static(bytes), ApiKey::Vote as i16, 1).unwrap()
     else {

@@ -8,6 +8,7 @@
 
 mod altered;
 mod dispatch;
+mod fetch_encoding;
 mod fetch_requests;
 mod fetch_responses;
 mod fetch_sessions;

@@ -3,8 +3,7 @@
 use bytes::BufMut;
 use std::io::{self, Read};
 
-/// Writes an unsigned varint, as used for lengths in flexible versions.
-pub(crate) fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
+fn put_unsigned(bytes: &mut impl BufMut, mut value: u64) {
     loop {
         let [low, ..] = value.to_le_bytes();
         value >>= 7;

@@ -6,7 +6,8 @@
 //! | response | [`ResponseBuilder`], then [`encode_response`](super::encode_response) | [`decode_fetch_response`](super::decode_fetch_response), then [`response_head`] and [`answered_topics`] |
 //!
 //! [`partition_result`] converts the result of a read on the `broker` layer. [`error_response`]
-//! builds the response to a request that fails as a whole.
+//! builds the response to a request that fails as a whole. [`encode_response_vectored`] encodes a
+//! response without copying its records.
 //!
 //! # Example: serving an encoded fetch request
 //!
@@ -95,6 +96,7 @@
 
 mod request;
 mod response;
+mod vectored;
 mod versions;
 
 pub use request::{FetchSender, RequestBuilder, replica_id, with_request};
@@ -103,6 +105,7 @@ pub(super) use response::aborted_transactions;
 pub use response::{
     ResponseBuilder, answered_topics, error_response, partition_result, response_head,
 };
+pub use vectored::encode_response_vectored;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]

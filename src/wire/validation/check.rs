@@ -5,6 +5,8 @@ use super::schema::{Field, FieldKind, Layout, find_tagged_field};
 use crate::wire::WireError;
 use crate::wire::fields::FIRST_PRIVATE_TAG;
 use alloc::format;
+use alloc::vec::Vec;
+use core::ops::Range;
 
 /// Kafka's limits on array elements, tagged fields per section, and string length in bytes.
 const MAX_ELEMENTS: usize = 1_000_000;
@@ -14,10 +16,17 @@ const MAX_STRING_BYTES: usize = 32_767;
 /// Validates a header or body, starting at the cursor. Returns whether `kafka-protocol` decodes the
 /// bytes as Kafka does, provided that all strings are UTF-8, which is not checked here.
 ///
-/// O(fields and elements present); allocates nothing.
-pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckResult, WireError> {
+/// If `byte_fields` is given, the range of each byte string is added to it, with its length prefix.
+///
+/// O(fields and elements present); allocates nothing else.
+pub(super) fn check(
+    cursor: &mut Cursor<'_>,
+    layout: &Layout,
+    byte_fields: Option<&mut Vec<Range<usize>>>,
+) -> Result<CheckResult, WireError> {
     let tag_budget = UnknownTagBudget::for_length(cursor.remaining());
-    let mut checker = Checker { cursor, layout, tag_budget, is_canonical: true, elements: 0 };
+    let mut checker =
+        Checker { cursor, layout, tag_budget, is_canonical: true, elements: 0, byte_fields };
     checker.check_struct(layout.name, layout.fields)?;
     Ok(CheckResult { is_canonical: checker.is_canonical, elements: checker.elements })
 }
@@ -68,6 +77,7 @@ struct Checker<'c, 'a> {
     tag_budget: UnknownTagBudget,
     is_canonical: bool,
     elements: usize,
+    byte_fields: Option<&'c mut Vec<Range<usize>>>,
 }
 
 impl Checker<'_, '_> {
@@ -128,7 +138,11 @@ impl Checker<'_, '_> {
             FieldKind::Bytes => {
                 let length = self.cursor.length(name)?;
                 let length = self.check_length(name, offset, length, is_nullable)?;
-                self.cursor.take(name, length).map(drop)
+                self.cursor.take(name, length)?;
+                if let Some(byte_fields) = &mut self.byte_fields {
+                    byte_fields.push(offset..self.cursor.offset());
+                }
+                Ok(())
             }
             FieldKind::Array(element) => {
                 let count = self.cursor.length(name)?;

@@ -22,6 +22,7 @@ use self::messages::{REQUESTS, RESPONSES};
 use self::schema::{Layout, Message};
 use super::WireError;
 use super::encode::malformed;
+use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
@@ -113,14 +114,13 @@ pub(super) fn check_streams_request(
     Ok(checked)
 }
 
-/// Like [`check_request`], for a response.
+/// Like [`check_request`], for a response, which must not have trailing bytes.
 pub(super) fn check_response(
     bytes: &[u8],
     api_key: i16,
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
-    let schema = find_schema(RESPONSES, api_key, version)?;
-    check_header_and_body(bytes, schema.response_header(version), schema.body(version))
+    check_whole_response(bytes, find_schema(RESPONSES, api_key, version)?, version)
 }
 
 /// Like [`check_response`], but also covers the APIs that only a broker sends to the controller.
@@ -134,7 +134,34 @@ pub(super) fn check_controller_response(
         return check_response(bytes, api_key, version);
     }
     let schema = find_schema(messages::controller::RESPONSES, api_key, version)?;
-    check_header_and_body(bytes, schema.response_header(version), schema.body(version))
+    check_whole_response(bytes, schema, version)
+}
+
+fn check_whole_response(
+    bytes: &[u8],
+    schema: &Message,
+    version: i16,
+) -> Result<CheckedMessage, WireError> {
+    let checked =
+        check_header_and_body(bytes, schema.response_header(version), schema.body(version))?;
+    let offset = checked.body.range.end;
+    match bytes.len() - offset {
+        0 => Ok(checked),
+        count => Err(WireError::TrailingBytes { offset, count }),
+    }
+}
+
+/// The range of each byte string in the body of an encoded response, with its length prefix.
+pub(super) fn byte_fields_of_response(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<Vec<Range<usize>>, WireError> {
+    let schema = find_schema(RESPONSES, api_key, version)?;
+    let header = CheckedHeaderOrBody::check(bytes, 0, schema.response_header(version))?;
+    let (body, mut fields) = (schema.body(version), Vec::new());
+    check(&mut Cursor::new(bytes, header.range.end, body.is_flexible), &body, Some(&mut fields))?;
+    Ok(fields)
 }
 
 /// Appends the body of a request to `out`. `encode` appends the `kafka-protocol` encoding at the
@@ -213,7 +240,7 @@ fn check_header_and_body(
 impl CheckedHeaderOrBody {
     fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
         let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
-        let CheckResult { is_canonical, elements } = check(&mut cursor, &layout)?;
+        let CheckResult { is_canonical, elements } = check(&mut cursor, &layout, None)?;
         Ok(Self { layout, range: start..cursor.offset(), is_canonical, elements })
     }
 

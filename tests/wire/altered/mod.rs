@@ -1,12 +1,13 @@
 //! Messages that Apache Kafka 4.4.0 has encoded, with a few bytes altered. This crate accepts every
 //! message that Kafka accepts, decodes it to the same values, and re-encodes it to the same bytes.
+//! The exception is a response with trailing bytes, which is accepted only without them.
 //! See `README.md` in this directory.
 
 use bytes::{Bytes, BytesMut};
 use core::ops::RangeInclusive;
 use kafka_coordination::wire::{
-    Preamble, decode_request, decode_response, encode_request, encode_response, request_versions,
-    supported_response_versions,
+    Preamble, WireError, decode_request, decode_response, encode_request, encode_response,
+    request_versions, supported_response_versions,
 };
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use kafka_protocol::protocol::Encodable;
@@ -109,9 +110,39 @@ fn altered_requests_are_decoded_as_in_kafka() {
     });
 }
 
+/// Removes the bytes after the last field of a response, which Kafka ignores and this crate rejects.
+/// Like Kafka, it reads an `ApiVersions` response that is malformed as version 0.
+fn without_trailing_bytes(bytes: &Bytes, api_key: i16, version: i16) -> Bytes {
+    match decode_response(bytes.clone(), api_key, version) {
+        Err(WireError::TrailingBytes { offset, .. }) => bytes.slice(..offset),
+        Err(_) if api_key == ApiKey::ApiVersions as i16 && version > 0 => {
+            without_trailing_bytes(bytes, api_key, 0)
+        }
+        _ => bytes.clone(),
+    }
+}
+
+#[test]
+fn a_response_of_any_api_is_rejected_if_it_has_trailing_bytes() {
+    let mut count = 0;
+    for line in RESPONSES.lines() {
+        let [key, version, hex] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
+        if !key.bytes().all(|byte| byte.is_ascii_digit()) {
+            continue;
+        }
+        let original = from_hex(hex);
+        let longer = apply_edits(&original, "+0000").into();
+        let error = decode_response(longer, key.parse().unwrap(), version.parse().unwrap()).err();
+        assert_eq!(error, Some(WireError::TrailingBytes { offset: original.len(), count: 2 }));
+        count += 1;
+    }
+    assert!(count > 50, "{count}");
+}
+
 #[test]
 fn altered_responses_are_decoded_as_in_kafka() {
     check_vectors(RESPONSES, supported_response_versions, |api_key, api_version, bytes| {
+        let bytes = without_trailing_bytes(&bytes, api_key, api_version);
         let (header, body) =
             decode_response(bytes, api_key, api_version).map_err(|error| error.to_string())?;
         // No broker sends unknown tagged fields in a response header, but Kafka accepts them.

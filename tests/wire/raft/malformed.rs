@@ -49,7 +49,7 @@ fn response_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
 }
 
 #[test]
-fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
+fn truncated_messages_and_responses_with_trailing_bytes_are_rejected() {
     for (_, version, message) in request_frames() {
         for end in 0..message.len() {
             assert!(Received::decode(message.slice(..end)).is_err(), "version {version}, {end}");
@@ -65,7 +65,7 @@ fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
             // If an ApiVersions response does not decode at the request's version, Kafka decodes it
             // as version 0.
             let decodes_as_version_0 =
-                api_key == 18 && (1..=2).contains(&version) && end >= response.len() - 4;
+                api_key == 18 && (1..=2).contains(&version) && end == response.len() - 4;
             assert_eq!(
                 truncated.is_ok(),
                 decodes_as_version_0,
@@ -73,10 +73,10 @@ fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
             );
         }
         let longer = [&response[..], &[0]].concat();
-        let expected = decode_answer(request_prefix, response, &listener()).unwrap();
+        let trailing = WireError::TrailingBytes { offset: response.len(), count: 1 };
         assert_eq!(
             decode_answer(request_prefix, longer.into(), &listener()),
-            Ok(expected),
+            Err(trailing),
             "api {api_key}"
         );
     }
