@@ -200,7 +200,10 @@ impl Broker {
             let result = match self.logs.get_mut(&id) {
                 Some((log, storage)) => {
                     let read = self.replication.read(log, &origin, &requested.params, NOW);
-                    log.read(read, |offsets| storage.read(offsets))
+                    let find_batch = |offset| storage.find_batch(offset);
+                    log.read_batches(read, usize::MAX, find_batch, |offsets, max_bytes| {
+                        storage.read(offsets, max_bytes)
+                    })
                 }
                 None => FetchResult::failed(ErrorCode::NotLeaderOrFollower),
             };
@@ -244,9 +247,17 @@ impl Broker {
 struct Storage(BTreeMap<i64, Vec<u8>>);
 
 impl Storage {
-    fn read(&self, offsets: core::ops::Range<i64>) -> ReadRecords<Vec<u8>> {
+    fn find_batch(&self, offset: i64) -> Option<core::ops::Range<i64>> {
+        let (last_offset, batch) = self.0.range(offset..).next()?;
+        Some(RecordBatch::read(batch).ok()?.header().base_offset..last_offset + 1)
+    }
+
+    fn read(&self, offsets: core::ops::Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
         let (mut records, mut end_offset) = (Vec::new(), offsets.start);
         for (last_offset, batch) in self.0.range(offsets) {
+            if !records.is_empty() && records.len() + batch.len() > max_bytes {
+                break;
+            }
             records.extend(batch);
             end_offset = last_offset + 1;
         }

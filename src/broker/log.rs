@@ -127,6 +127,9 @@ pub enum CheckpointError {
 /// that the batch will never be in the log. If a queued batch is lost, [recover](Self::replay) the
 /// log. The batch is *committed* when the host [advances the high
 /// watermark](Self::advance_high_watermark) past it.
+///
+/// While the log is open in a `Replication`, a leader's append of a batch that is larger than the
+/// topic's `segment.bytes` fails with `RECORD_LIST_TOO_LARGE`, also a coordinator's.
 #[doc(alias = "UnifiedLog")]
 #[derive(Debug)]
 pub struct PartitionLog {
@@ -446,6 +449,10 @@ impl PartitionLog {
     ) -> Result<Appended, LogError> {
         encoded_header
             .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        #[cfg(feature = "cluster")]
+        if let Some(replica) = self.replica {
+            super::validation::check_fits_segment(records, replica.segment_bytes as usize)?;
+        }
         let header = &encoded_header.fields;
         let producer_batch = ProducerBatch {
             producer_id: header.producer_id,

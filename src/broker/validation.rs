@@ -42,6 +42,18 @@ pub(super) fn with_records<T>(
     read(batch.records_in(&records.ok_or(LogError::invalid("the records cannot be decompressed"))?))
 }
 
+/// Checks that a batch with these encoded records is no larger than `segment.bytes`.
+pub(super) const fn check_fits_segment(
+    records: &[u8],
+    segment_bytes: usize,
+) -> Result<(), LogError> {
+    if BATCH_HEADER_SIZE.saturating_add(records.len()) > segment_bytes {
+        let reason = "the batch is larger than segment.bytes";
+        return Err(LogError::Invalid { code: ErrorCode::RecordListTooLarge, reason });
+    }
+    Ok(())
+}
+
 /// A record without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
@@ -123,6 +135,10 @@ pub struct LogValidator {
     pub timestamp_after_max_ms: i64,
     /// `compression.type`; `None` for `producer`. Any other value needs a [`RecordCodec`].
     pub compression: Option<Compression>,
+    /// `segment.bytes`: a batch that is larger, as it would be stored, gets
+    /// `RECORD_LIST_TOO_LARGE`. Kafka's followers cannot append it. Use the topic's config, even if
+    /// the host's segments have another size.
+    pub segment_bytes: usize,
 }
 
 impl Default for LogValidator {
@@ -135,6 +151,7 @@ impl Default for LogValidator {
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
             compression: None,
+            segment_bytes: 1 << 30,
         }
     }
 }
@@ -269,6 +286,7 @@ impl LogValidator {
             records = Cow::Owned(codec.encode(&batch, compression)?);
             self.check_size(BATCH_HEADER_SIZE.saturating_add(records.len()))?;
         }
+        check_fits_segment(&records, self.segment_bytes)?;
         if fields != header.fields || matches!(records, Cow::Owned(_)) {
             header = EncodedHeader::new(fields, &records);
         }

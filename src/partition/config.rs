@@ -34,6 +34,11 @@ pub struct ReplicationConfig {
     ///
     /// Deviation: Kafka has no limit.
     pub max_delayed_operations: u32,
+    /// `log.segment.bytes`, for topics for which the metadata has no value. Kafka's followers cannot
+    /// append more at once, so the `broker` layer limits batches and a follower's reads to this
+    /// size. Use the cluster's config, even if the host's segments have another size. At least
+    /// 1 MiB; 1 GiB by default.
+    pub log_segment_bytes: u32,
 }
 
 /// How the leader chooses a consumer's preferred read replica (KIP-392).
@@ -73,11 +78,15 @@ impl Default for ReplicationConfig {
             min_insync_replicas: 1,
             replica_selector: ReplicaSelector::Leader,
             max_delayed_operations: 1_000_000,
+            log_segment_bytes: 1 << 30,
         }
     }
 }
 
 impl ReplicationConfig {
+    /// The lowest `segment.bytes` that Kafka accepts.
+    pub(crate) const MIN_SEGMENT_BYTES: u32 = 1 << 20;
+
     /// Checks the range of each config.
     ///
     /// # Errors
@@ -93,6 +102,7 @@ impl ReplicationConfig {
             ("replica_fetch_wait_max_ms", self.replica_fetch_wait_max_ms.into(), 0),
             ("min_insync_replicas", self.min_insync_replicas.into(), 1),
             ("max_delayed_operations", i64::from(self.max_delayed_operations), 1),
+            ("log_segment_bytes", self.log_segment_bytes.into(), Self::MIN_SEGMENT_BYTES.into()),
         ];
         let invalid = configs.into_iter().find(|(_, value, min)| value < min);
         invalid.map_or(Ok(()), |(name, value, min)| Err(ConfigError { name, value, min }))

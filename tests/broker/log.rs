@@ -152,6 +152,23 @@ fn wrong_offset_deltas_or_another_compression_re_encode_the_batch() {
 }
 
 #[test]
+fn segment_bytes_limits_a_batch_as_it_is_stored() {
+    let produced = batch(PRODUCER, 0, false, 0);
+    let validate = |segment_bytes, compression, encoded_size| {
+        let mut validator = LogValidator::default();
+        (validator.segment_bytes, validator.compression) = (segment_bytes, compression);
+        let codec = &mut FixedCodec(vec![0; encoded_size]);
+        validator.validate_with(&produced, 12, NOW, codec).err().map(|error| error.code())
+    };
+    let (size, gzip) = (produced.len(), Some(Compression::Gzip));
+    let too_large = Some(ErrorCode::RecordListTooLarge);
+    assert_eq!(validate(size, None, 0), None);
+    assert_eq!(validate(size - 1, None, 0), too_large);
+    assert_eq!(validate(size - 1, gzip, size - 1 - RECORDS_POSITION), None);
+    assert_eq!(validate(size, gzip, size + 1 - RECORDS_POSITION), too_large);
+}
+
+#[test]
 fn a_retry_is_stored_once() {
     let mut replica = Replica::new("orders");
     let bytes = batch(PRODUCER, 0, false, 5);

@@ -407,6 +407,7 @@ fn has_log_start(error: ErrorCode, records: &[u8]) -> bool {
                 | ErrorCode::KafkaStorageError
                 | ErrorCode::MessageTooLarge
                 | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::RecordListTooLarge
                 | ErrorCode::UnsupportedCompressionType
         )
 }

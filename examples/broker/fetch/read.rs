@@ -145,7 +145,6 @@ impl FetchReader {
             }
             Ok(partition) => partition,
         };
-        let max_bytes = max_bytes.min(at_least_zero(to_read.params.max_bytes));
         Some(partition.fetch(&self.origin, &to_read.params, max_bytes, min_one_batch))
     }
 }

@@ -216,9 +216,7 @@ impl Batches {
         if let Some(last) = self.index_of(offset).checked_sub(1) {
             return self.end_of(last);
         }
-        let base =
-            self.get(0).map(|batch| i64::from_be_bytes(batch_fields::BASE_OFFSET.get(&batch)));
-        base.map_or(self.start_offset, |base| base.min(self.start_offset))
+        self.offsets_of(0).map_or(self.start_offset, |first| first.start.min(self.start_offset))
     }
 
     /// Drops the batches that have a record at or above `end`, which becomes the end offset.
@@ -313,6 +311,12 @@ impl Batches {
     pub(super) fn get(&self, index: usize) -> Option<Bytes> {
         let entry = self.index.get(index)?;
         self.chunks(entry.position, self.position(index + 1)).next().map(|(_, batch)| batch)
+    }
+
+    /// The offsets of a batch.
+    pub(super) fn offsets_of(&self, index: usize) -> Option<Range<i64>> {
+        let base_offset = i64::from_be_bytes(batch_fields::BASE_OFFSET.get(&self.get(index)?));
+        Some(base_offset..self.end_of(index))
     }
 
     /// The index of the batch that contains `offset`, or of the next batch if `offset` is in a gap.

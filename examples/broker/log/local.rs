@@ -145,13 +145,14 @@ impl LocalLog {
         }
     }
 
-    /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`.
+    /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`, or
+    /// because Kafka's indexes have 31 bits for an offset within its segment.
     fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
         let Some(segment) = self.segments.active_base() else { return true };
         let is_full = self.segments.active_bytes() + bytes as u64 > self.segment_bytes() as u64;
         let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
         let age = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
-        is_full || age > self.config.segment_ms
+        is_full || age > self.config.segment_ms || header.last_offset() - segment > i32::MAX.into()
     }
 
     /// Rolls a new segment and takes a producer snapshot, unless the active segment is empty.

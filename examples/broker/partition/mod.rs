@@ -170,7 +170,8 @@ impl Partition {
     ) -> FetchResult<Vec<Bytes>> {
         let mut log = self.log();
         let pending = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
-        log.state.read(pending, |offsets| {
+        let find_batch = |offset| log.find_batch(offset);
+        log.state.read_batches(pending, max_bytes, find_batch, |offsets, max_bytes| {
             let LogSlice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
             let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
             ReadRecords { records: chunks, size_bytes, end_offset: end }

@@ -11,7 +11,7 @@ use crate::metadata::{
 };
 use crate::partition::{
     BrokerState, Changes, LogState, OpenError, Partition, Registration, RegistrationError,
-    RemovalReason,
+    RemovalReason, ReplicationConfig,
 };
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -21,6 +21,8 @@ use thiserror::Error;
 
 /// The name of both the topic config and the broker config.
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+/// The broker config that is the default of `segment.bytes`.
+const LOG_SEGMENT_BYTES: &str = "log.segment.bytes";
 
 /// One step of a metadata update. See [`Replication::apply`].
 #[derive(Debug)]
@@ -70,7 +72,7 @@ pub enum MetadataStep {
     TopicsChanged(ImageChanges),
 }
 
-/// The new `PartitionRegistration` and `min.insync.replicas` of a local replica.
+/// The new `PartitionRegistration`, `min.insync.replicas` and `segment.bytes` of a local replica.
 #[derive(Clone, Debug)]
 #[must_use = "pass it to `Replication::open` or `Replication::update`"]
 pub struct ReplicaChange {
@@ -79,7 +81,14 @@ pub struct ReplicaChange {
     /// The topic name.
     pub topic: TopicName,
     registration: PartitionRegistration,
+    config: TopicConfig,
+}
+
+/// The configs of a topic that replication depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct TopicConfig {
     min_insync_replicas: u32,
+    segment_bytes: u32,
 }
 
 /// Why a [`ReplicaChange`] is not applied.
@@ -165,7 +174,8 @@ impl Replication {
             let (id, topic) = (change.id, change.topic.clone());
             self.changes.push_back(PartitionChange { id, topic, changes });
         }
-        log.replica = self.manager.partition(key).map(OpenReplica::of);
+        let partition = self.manager.partition(key);
+        log.replica = partition.map(|it| OpenReplica::of(it, change.config.segment_bytes));
         self.update(change, log, now)
     }
 
@@ -198,7 +208,10 @@ impl Replication {
         // ISR until both are applied.
         let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
         let applied = self.manager.apply_registration(key, &registration, now);
-        let _ = self.manager.set_min_insync_replicas(key, change.min_insync_replicas, now);
+        let _ = self.manager.set_min_insync_replicas(key, change.config.min_insync_replicas, now);
+        if let Some(replica) = &mut log.replica {
+            replica.segment_bytes = change.config.segment_bytes;
+        }
         self.copy_state_to(log);
         applied.map(drop).map_err(ReplicaError::from)
     }
@@ -262,7 +275,7 @@ impl Replication {
             id,
             topic: topic.clone(),
             registration: registration.clone(),
-            min_insync_replicas: self.min_insync_replicas(image, Some(topic)),
+            config: self.topic_config(image, Some(topic)),
         };
         let mut reconfigured = self.reconfigured_partitions(update);
         for replica in local_changes.leaders.iter().chain(&local_changes.followers) {
@@ -285,13 +298,11 @@ impl Replication {
         }
     }
 
-    /// The partitions whose `min.insync.replicas` may have changed.
+    /// The partitions whose [`TopicConfig`] may have changed.
     fn reconfigured_partitions(&self, update: &ImageUpdate) -> BTreeSet<TopicIdPartition> {
         let image = update.image();
-        let has_changed = |topic| {
-            self.min_insync_replicas(update.previous(), topic)
-                != self.min_insync_replicas(image, topic)
-        };
+        let has_changed =
+            |topic| self.topic_config(update.previous(), topic) != self.topic_config(image, topic);
         let mut partitions = BTreeSet::new();
         for (kind, name) in update.configs() {
             if kind == ConfigResourceType::BROKER && has_changed(None) {
@@ -306,6 +317,28 @@ impl Replication {
             }
         }
         partitions
+    }
+
+    /// The configs of a topic, or the broker's defaults.
+    fn topic_config(&self, image: &ClusterImage, topic: Option<&str>) -> TopicConfig {
+        TopicConfig {
+            min_insync_replicas: self.min_insync_replicas(image, topic),
+            segment_bytes: self.segment_bytes(image, topic),
+        }
+    }
+
+    /// The `segment.bytes` of a topic, or the broker's default. The controller does not validate
+    /// broker configs, so invalid values are skipped.
+    fn segment_bytes(&self, image: &ClusterImage, topic: Option<&str>) -> u32 {
+        let values = [
+            topic.and_then(|topic| image.config(ConfigResourceType::TOPIC, topic, "segment.bytes")),
+            image.broker_config(self.manager.broker_id(), LOG_SEGMENT_BYTES),
+            image.config(ConfigResourceType::BROKER, "", LOG_SEGMENT_BYTES),
+        ];
+        let valid = ReplicationConfig::MIN_SEGMENT_BYTES..=i32::MAX.cast_unsigned();
+        let parse = |value: &str| value.trim().parse().ok().filter(|bytes| valid.contains(bytes));
+        let configured = values.into_iter().flatten().find_map(parse);
+        configured.unwrap_or_else(|| self.manager.config().log_segment_bytes)
     }
 
     /// The `min.insync.replicas` of a topic, or the broker's default if the topic does not override

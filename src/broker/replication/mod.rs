@@ -38,7 +38,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// | a metadata update | [`apply`](Self::apply), then execute each [`MetadataStep`] |
 /// | `Produce`, or a transaction marker | [`begin_append`](Self::begin_append), [`PartitionLog::append`] or [`PartitionLog::append_marker`], [`appended`](Self::appended) |
 /// | a coordinator shard was polled | [`sync`](Self::sync) |
-/// | `Fetch` | for each partition [`read`](Self::read) and [`PartitionLog::read`], then [`finish_read`](Self::finish_read) |
+/// | `Fetch` | for each partition [`read`](Self::read) and [`PartitionLog::read_batches`], then [`finish_read`](Self::finish_read) |
 /// | other requests | [`list_offsets`](Self::list_offsets), [`offset_for_leader_epoch`](Self::offset_for_leader_epoch), [`delete_records`](Self::delete_records) |
 /// | retention | [`advance_log_start_offset`](Self::advance_log_start_offset) |
 /// | fetching from a leader | [`begin_fetch`](Self::begin_fetch), [`handle_fetch_response`](Self::handle_fetch_response), for each partition [`handle_fetched`](Self::handle_fetched), [`PartitionLog::update`] and [`log_updated`](Self::log_updated), then [`finish_fetch`](Self::finish_fetch) |
@@ -66,6 +66,8 @@ pub(super) struct OpenReplica {
     /// The partition's leader epoch, on a follower as well as on the leader.
     leader_epoch: i32,
     pub(super) is_under_min_isr: bool,
+    /// The topic's `segment.bytes`.
+    pub(super) segment_bytes: u32,
 }
 
 impl Replication {
@@ -172,9 +174,7 @@ impl Replication {
 
     /// Copies the partition's state into its log. Returns whether a shard has to be polled.
     fn copy_state_to(&self, log: &mut PartitionLog) -> bool {
-        if log.replica.is_none() {
-            return false;
-        }
+        let Some(OpenReplica { segment_bytes, .. }) = log.replica else { return false };
         let before = (log.leader_epoch(), log.high_watermark());
         let partition = self.partition(log);
         // Clear `replica` temporarily: the setters below assert that it is `None`.
@@ -188,18 +188,19 @@ impl Replication {
             // A follower's high watermark may decrease.
             log.high_watermark = log.high_watermark.min(state.high_watermark());
             log.advance_high_watermark(state.high_watermark());
-            log.replica = Some(OpenReplica::of(partition));
+            log.replica = Some(OpenReplica::of(partition, segment_bytes));
         }
         before != (log.leader_epoch(), log.high_watermark())
     }
 }
 
 impl OpenReplica {
-    fn of(partition: &Partition) -> Self {
+    fn of(partition: &Partition, segment_bytes: u32) -> Self {
         Self {
             key: partition.key(),
             leader_epoch: partition.leader_epoch(),
             is_under_min_isr: partition.is_under_min_isr(),
+            segment_bytes,
         }
     }
 }
