@@ -37,6 +37,8 @@ pub(super) struct LocalLog {
     pub(super) first_dirty_offset: i64,
     /// The end offset of a running compaction. No segment below it is deleted or truncated.
     pub(super) compacting_until: Option<i64>,
+    /// Whether a batch has failed a compaction, so that the log is no longer compacted.
+    pub(super) is_uncleanable: bool,
     /// Whether a truncation has failed halfway. Nothing is appended until a truncation succeeds.
     pub(super) is_half_truncated: bool,
     pub(super) is_closed: bool,
@@ -60,6 +62,7 @@ impl LocalLog {
             unindexed_marker: None,
             first_dirty_offset: start_offset,
             compacting_until: None,
+            is_uncleanable: false,
             is_half_truncated: false,
             is_closed: false,
         }

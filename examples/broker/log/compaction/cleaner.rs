@@ -4,6 +4,7 @@ use super::offset_map::OffsetMap;
 use super::rewrite::{delete_horizon, with_records, without_records};
 use super::transactions::CleanedTransactionMetadata;
 use crate::records::Records;
+use crate::records::compression::invalid;
 use kafka_coordination::producer::{BatchHeader, Record, RecordBatch};
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -33,21 +34,20 @@ pub(super) struct Cleaner {
 
 impl Cleaner {
     /// Returns the retained part of the next batch, if any. The last batch of a group of segments
-    /// keeps at least its header, and a batch that cannot be rewritten is retained whole.
+    /// keeps at least its header. Fails if the batch is corrupt, or cannot be decoded or re-encoded.
     pub(super) fn clean<'b>(
         &mut self,
         batch: &RecordBatch<'b>,
         is_last_in_group: bool,
-    ) -> Option<Cow<'b, [u8]>> {
+    ) -> io::Result<Option<Cow<'b, [u8]>>> {
+        batch.check_checksum().map_err(invalid)?;
         let may_discard = self.transactions.may_discard(batch);
-        match self.filter(batch, may_discard) {
-            Ok(Some(retained)) => Some(retained),
-            Ok(None) if !is_last_in_group && !self.is_last_of_producer(batch) => None,
-            Ok(None) if batch.header().count > 0 => {
-                Some(Cow::Owned(without_records(batch.bytes())))
-            }
-            Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
-        }
+        Ok(match self.filter(batch, may_discard)? {
+            Some(retained) => Some(retained),
+            None if !is_last_in_group && !self.is_last_of_producer(batch) => None,
+            None if batch.header().count > 0 => Some(Cow::Owned(without_records(batch.bytes()))),
+            None => Some(Cow::Borrowed(batch.bytes())),
+        })
     }
 
     /// Returns the batch with only its retained records, or `None` if no record is retained.

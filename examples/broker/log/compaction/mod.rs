@@ -10,6 +10,10 @@
 //!
 //! Offsets never change. Removed batches leave gaps. A rewritten segment keeps its last batch,
 //! empty if necessary, so that it still ends at the next segment's base offset.
+//!
+//! A batch that cannot be decoded or re-encoded fails the pass, and the log is not compacted again
+//! until the broker restarts. If the pass kept the batch and went on, it could remove the tombstone
+//! of a value in that batch.
 
 mod cleaner;
 mod offset_map;
@@ -26,15 +30,16 @@ use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
 use cleaner::{Cleaner, LastRecord};
-use kafka_coordination::Timestamp;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::{Timestamp, TopicPartition};
 use offset_map::OffsetMap;
 use plan::{CompactionPlan, SegmentGroup};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex};
+use tracing::warn;
 use transactions::CleanedTransactionMetadata;
 
 /// How many producers are looked up per acquisition of the log's lock.
@@ -59,6 +64,8 @@ struct CompactionPass {
     /// The first uncleanable offset.
     first_uncleanable_offset: i64,
     files: Option<Files>,
+    /// The base offset of the batch that has failed the pass.
+    failed_offset: Option<i64>,
 }
 
 /// The compacted segment that replaces a group of consecutive segments.
@@ -120,7 +127,13 @@ impl CompactionPass {
             now: now.as_millis(),
             decompression_bytes,
         };
-        Some(Self { groups: groups.into(), cleaner, first_uncleanable_offset, files })
+        Some(Self {
+            groups: groups.into(),
+            cleaner,
+            first_uncleanable_offset,
+            files,
+            failed_offset: None,
+        })
     }
 
     /// Rewrites the next segment group that compaction changes, and replaces its files.
@@ -131,7 +144,9 @@ impl CompactionPass {
             let mut has_changed = group.segments.len() > 1;
             for batch in group.chunks.iter().flat_map(plan::batches) {
                 let is_last = batch.header().last_offset() + 1 == group.end;
-                let kept = self.cleaner.clean(&batch, is_last);
+                let kept = self.cleaner.clean(&batch, is_last).inspect_err(|_| {
+                    self.failed_offset = Some(batch.header().base_offset);
+                })?;
                 has_changed |= !matches!(kept, Some(Cow::Borrowed(_)));
                 if let Some(kept) = kept {
                     let header = *RecordBatch::read(&kept).map_err(io::Error::other)?.header();
@@ -179,9 +194,14 @@ impl CompactionPass {
         }
         // Deletes the segments that expired during the pass. The next retention check retries.
         let _ = local.delete_old_segments();
+        if let (Some(offset), Some(Err(error))) = (self.failed_offset, &next) {
+            local.is_uncleanable = true;
+            let TopicPartition { topic, partition, .. } = locked_log.state.partition();
+            warn!(%topic, partition, offset, %error, "the log is not compacted until a restart");
+        }
         next.transpose()?;
-        local.first_dirty_offset = self.cleaner.offset_map.end_offset;
-        Ok(local.first_dirty_offset)
+        locked_log.local.first_dirty_offset = self.cleaner.offset_map.end_offset;
+        Ok(locked_log.local.first_dirty_offset)
     }
 }
 
@@ -209,7 +229,7 @@ impl Log {
     fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<()> {
         let local = &mut self.local;
         local.clear_dirty_appends();
-        if !local.is_closed && local.batches.size() > 0 {
+        if !local.is_closed && !local.is_uncleanable && local.batches.size() > 0 {
             local.roll(&self.state, Priority::Cleanup, now)?;
             // Keep the log dirty even without new records: earlier passes may have left tombstones.
             local.first_dirty_offset = local.first_dirty_offset.min(local.end() - 1);

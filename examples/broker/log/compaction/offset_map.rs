@@ -29,7 +29,8 @@ impl OffsetMap {
             bytes_left: plan.offset_map_bytes,
         };
         let mut transactions = CleanedTransactionMetadata::new(&plan.aborted);
-        for batch in plan.batches() {
+        // The pass fails when it reaches a corrupt batch, whose keys must supersede nothing.
+        for batch in plan.batches().filter(|batch| batch.check_checksum().is_ok()) {
             let is_committed_data = !transactions.may_discard(&batch) && !batch.header().is_control;
             if is_committed_data
                 && batch.header().last_offset() >= plan.first_dirty_offset
@@ -45,7 +46,7 @@ impl OffsetMap {
     /// Adds the keys of a batch. Breaks with the offset of the first record whose key does not fit.
     fn add(&mut self, batch: &RecordBatch<'_>, plan: &CompactionPlan) -> ControlFlow<i64> {
         let mut records = Records::of(batch, plan.decompression_bytes);
-        // An unreadable batch is retained whole, and its remaining records supersede nothing.
+        // The pass fails when it reaches an unreadable batch, and changes nothing from there on.
         while let Ok(Some(record)) = records.next() {
             let offset = batch.header().base_offset.saturating_add(record.offset_delta.into());
             let Some(key) = record.key.filter(|_| offset >= plan.first_dirty_offset) else {

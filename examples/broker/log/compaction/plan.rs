@@ -72,7 +72,7 @@ impl Log {
     ) -> Option<CompactionPlan> {
         let local = &mut self.local;
         let is_idle = !local.is_closed && local.compacting_until.is_none();
-        let config = local.config.compaction.filter(|_| is_idle)?;
+        let config = local.config.compaction.filter(|_| is_idle && !local.is_uncleanable)?;
         let (start, end) = (local.start(), local.end());
         let first_dirty_offset = local.first_dirty_offset.clamp(start, end);
         let last_stable_offset = self.state.latest_offset(IsolationLevel::ReadCommitted);

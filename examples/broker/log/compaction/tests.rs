@@ -12,6 +12,8 @@ use fixture::{
     Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, NON_IDEMPOTENT_PRODUCER, PRODUCERS,
     RETENTION_MS, Step, TRANSACTIONAL_PRODUCERS, Value, config, read,
 };
+use kafka_coordination::broker::LogValidator;
+use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
 use proptest::prelude::*;
 use std::sync::Arc;
 
@@ -323,6 +325,37 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
     }
     fixture.step(Step::ReclaimSpace);
     assert!(offsets(&fixture).is_empty());
+}
+
+/// If the round went on, it would remove the tombstone and keep the value that it deletes.
+#[test]
+fn a_batch_that_cannot_be_rewritten_fails_the_round() {
+    let mut config = config(false);
+    config.config.segment_bytes = 1;
+    config.resources =
+        Arc::new(LogResources { decompression_bytes: 1 << 20, ..LogResources::default() });
+    let mut fixture = Fixture::new(config, true, "producer");
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
+    let records = [(&[0][..], Some(&[0, 1][..])), (&[2], Some(&vec![0; 2 << 20]))];
+    let records = encode_records(BatchHeader::new(fixture.time()), records).unwrap();
+    let mut validator = LogValidator::default();
+    (validator.max_message_bytes, validator.compression) = (usize::MAX, Some(Compression::Gzip));
+    let now = fixture.time();
+    lock(&fixture.log).produce_with(&validator, &records, now).unwrap();
+    let mut failed_rounds = Vec::new();
+    for key in [0, 3, 4, 5] {
+        let now = fixture.time();
+        let tombstone = encode_records(BatchHeader::new(now), [(&[key][..], None)]).unwrap();
+        lock(&fixture.log).produce(&tombstone, now).unwrap();
+        failed_rounds.push(compact(&fixture.log, now).is_err());
+        fixture.now += DELETE_RETENTION_MS;
+    }
+    let tombstone = lock(&fixture.log).read(3..4, usize::MAX, true).chunks.concat();
+    assert_eq!(RecordBatch::read(&tombstone).map(|it| it.header().count), Ok(1));
+    assert_eq!(failed_rounds, [true, false, false, false], "the log is skipped after a failure");
+    assert_eq!(lock(&fixture.log).local.first_dirty_offset, 0);
+    fixture.step(Step::Restart);
+    compact(&fixture.log, fixture.time()).unwrap_err();
 }
 
 #[test]
