@@ -38,13 +38,16 @@ impl Log {
     ) -> UpdatedLog {
         self.update_producer_limit();
         let Self { state, local } = self;
-        let is_truncation = matches!(update.operation(), LogOperation::Truncate { .. });
+        let removes_records = matches!(
+            update.operation(),
+            LogOperation::Truncate { end_offset } if end_offset < state.end_offset()
+        );
         let mut storage = LocalLogStorage {
             leader_high_watermark,
             ..LocalLogStorage::new(local, Vec::new(), now)
         };
         let updated = state.update(update, &mut storage, now);
-        if is_truncation {
+        if removes_records {
             local.rewrite_active_txn_index(state);
         }
         local.update_txn_index(state);

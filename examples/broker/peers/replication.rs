@@ -34,6 +34,8 @@ use tracing::warn;
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
+/// The estimated cost of a partition's file operations, as an equivalent number of record bytes.
+const PARTITION_COST: usize = 8 << 10;
 
 static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
@@ -93,8 +95,19 @@ impl Replicator {
 
 fn truncate(cache: &MetadataCache, update: FollowerUpdate<'_>) {
     if let Some(partition) = cache.topics().partition_by_id(update.id()) {
-        partition.truncate(update);
+        block_if_large(usize::MAX, || partition.truncate(update));
     }
+}
+
+/// The estimated cost of handling a response, as an equivalent number of record bytes. A truncation
+/// deletes files and replays the log, so it always counts as large.
+fn cost(response: &FetchResponse) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let costs = partitions.map(|data| match data.diverging_epoch.epoch {
+        -1 => PARTITION_COST + data.records.as_ref().map_or(0, Bytes::len),
+        _ => usize::MAX,
+    });
+    costs.fold(0, usize::saturating_add)
 }
 
 async fn alter_partition(
@@ -194,10 +207,8 @@ impl LeaderConnection {
         if !self.replicas.update(|it, _| replica_fetch_response(it, fetch, response, version)) {
             return;
         }
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let bytes = partitions.filter_map(|data| data.records.as_ref()).map(Bytes::len).sum();
         let topics = self.cache.topics();
-        block_if_large(bytes, || {
+        block_if_large(cost(response), || {
             for (id, records) in fetched_partitions(response) {
                 if let Some(partition) = topics.partition_by_id(id) {
                     partition.handle_fetched(fetch, &records);
@@ -228,5 +239,34 @@ impl LeaderConnection {
         let sent =
             self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, SOCKET_TIMEOUT, build).await;
         sent.map(|(response, _)| list_offsets_result(&response))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_protocol::messages::fetch_response::{
+        EpochEndOffset, FetchableTopicResponse, PartitionData,
+    };
+
+    /// Whether the only worker thread runs another task while a response is handled.
+    fn frees_the_worker(partitions: Vec<PartitionData>) -> bool {
+        let topic = FetchableTopicResponse::default().with_partitions(partitions);
+        let response = FetchResponse::default().with_responses(vec![topic]);
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let handled = runtime.spawn(async move {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(()) });
+            block_if_large(cost(&response), || receiver.recv_timeout(SOCKET_TIMEOUT).is_ok())
+        });
+        runtime.block_on(handled).unwrap()
+    }
+
+    #[test]
+    fn many_partitions_or_a_truncation_do_not_stall_other_tasks() {
+        assert!(frees_the_worker(vec![PartitionData::default(); 100]));
+        let diverging = EpochEndOffset::default().with_epoch(0);
+        assert!(frees_the_worker(vec![PartitionData::default().with_diverging_epoch(diverging)]));
     }
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod coordinators;
+mod fetches;
 
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_from, produce};
 use crate::self_test::fetcher::Fetcher;
@@ -22,6 +23,7 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, FetchRequest, FetchResponse, OffsetForLeaderEpochRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::sync::Arc;
 
 const MINUTE_MS: i32 = 60_000;
 const TWO_BROKERS: &[&[&str]] = &[&[], &[]];
@@ -137,6 +139,32 @@ async fn a_former_leader_fails_its_writes_and_truncates_them() {
     let replica = reopened.topics().partition("orders", 0).cloned().unwrap();
     assert!(log_bytes(&replica) == log_bytes(&cluster.nodes[1].replica()));
     assert_eq!(replica.log().leader_epochs().entries().len(), 3);
+}
+
+#[tokio::test]
+async fn a_truncation_that_removes_nothing_touches_no_file() {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.nodes[1].start_fetching();
+    let mut client = cluster.nodes[0].client().await;
+    assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
+    // Broker 0 gets an epoch without records, in which it diverges from broker 1.
+    for leader in [0, 1] {
+        let change = partition_change(&topic, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS);
+        cluster.commit_metadata(&change);
+    }
+    let replicas = Arc::clone(&cluster.nodes[0].broker.replicas);
+    let latest_epoch = || {
+        replicas
+            .inspect(|it| Some(it.manager().partitions().next()?.log().epochs().latest()?.epoch))
+    };
+    assert_eq!(latest_epoch(), Some(1));
+    // The brokers run on the thread of the test.
+    injection::fail_after(0, 1);
+    cluster.nodes[0].start_fetching();
+    wait_until("the truncation", || latest_epoch() == Some(0)).await;
+    assert!(injection::has_pending_failures());
+    injection::clear();
 }
 
 #[tokio::test]
