@@ -1,4 +1,5 @@
-//! Record batches of format 2 (magic 2), the only format in which Kafka stores records.
+//! Record batches of format 2 (magic 2), the only format that Kafka accepts from producers since
+//! 4.0 (KIP-724). Its logs may still have messages of the formats 0 and 1, which are not supported.
 //!
 //! A batch is a header of 61 bytes and its records, which may be compressed. The records' offsets,
 //! timestamps and sequences are relative to the base values in the header.

@@ -128,6 +128,8 @@ pub(super) struct FollowerState {
     /// Whether the last request contained the partition and the partition has stayed `Ready` since,
     /// so that the response applies to it.
     is_request_current: bool,
+    /// The fetch offset of the last warning.
+    pub(super) warned_offset: Option<i64>,
 }
 
 impl FollowerState {

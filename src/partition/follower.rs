@@ -7,7 +7,8 @@ use super::error::LogWriteError;
 use super::fetcher::{FetchState, PendingFetch};
 use super::log::LogState;
 use super::manager::{Context, ReplicaManager};
-use super::state::{Partition, PartitionKey};
+use super::state::{Partition, PartitionKey, Role};
+use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::{EpochEntry, OffsetAndEpoch};
 use crate::time::Monotonic;
@@ -189,8 +190,8 @@ impl PendingListOffsets {
 
 /// Why the batches of a response are not appended.
 enum BatchError {
-    /// A checksum does not match. The next fetch may succeed.
-    Corrupt,
+    /// The batch at this offset is not valid. The next fetch may succeed.
+    Corrupt { offset: i64 },
     /// The offsets or epochs of the batches are invalid, or overlap this log.
     Invalid(&'static str),
 }
@@ -211,10 +212,26 @@ impl ReplicaManager {
         batches: impl IntoIterator<Item = FetchedBatch>,
         now: Monotonic,
     ) -> Option<LogUpdate> {
+        self.handle_fetched(fetch, key, response, batches, None, now)
+    }
+
+    /// Like [`handle_fetch_response`](Self::handle_fetch_response). `corruption` is the error of
+    /// the first batch that is not valid, for the warning.
+    pub(crate) fn handle_fetched(
+        &mut self,
+        fetch: &PendingFetch,
+        key: PartitionKey,
+        response: &FetchedPartition,
+        batches: impl IntoIterator<Item = FetchedBatch>,
+        corruption: Option<RecordBatchError>,
+        now: Monotonic,
+    ) -> Option<LogUpdate> {
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
         match (response.error, response.diverging_epoch.filter(|it| it.epoch != -1)) {
-            (ErrorCode::None, None) => return partition.handle_records(response, batches, cx, now),
+            (ErrorCode::None, None) => {
+                return partition.handle_records(response, batches, corruption, cx, now);
+            }
             // The response's high watermark and log start offset are ignored: they refer to a log
             // that differs from this replica's log (KAFKA-14704).
             (ErrorCode::None, Some(diverging)) => {
@@ -399,6 +416,7 @@ impl Partition {
         &mut self,
         response: &FetchedPartition,
         batches: impl IntoIterator<Item = FetchedBatch>,
+        corruption: Option<RecordBatchError>,
         cx: &mut Context,
         now: Monotonic,
     ) -> Option<LogUpdate> {
@@ -410,7 +428,19 @@ impl Partition {
                 return Some(self.begin_update(operation, Some(append), cx));
             }
             Ok(None) => self.update_offsets_from_leader(response, cx),
-            Err(BatchError::Corrupt) => self.handle_error(ErrorCode::CorruptMessage, cx, now),
+            Err(BatchError::Corrupt { offset }) => {
+                if self.should_warn() {
+                    tracing::warn!(
+                        topic = %self.topic,
+                        partition = self.id.partition,
+                        leader_id = self.leader_id,
+                        offset,
+                        error = corruption.map(tracing::field::display),
+                        "cannot replicate a batch"
+                    );
+                }
+                self.handle_error(ErrorCode::CorruptMessage, cx, now);
+            }
             Err(BatchError::Invalid(reason)) => self.mark_failed(reason, cx),
         }
         None
@@ -451,12 +481,20 @@ impl Partition {
         if error == ErrorCode::FencedLeaderEpoch {
             return self.mark_failed("the leader has a newer epoch", cx);
         }
-        if error == ErrorCode::OffsetMovedToTieredStorage {
+        if error == ErrorCode::OffsetMovedToTieredStorage && self.should_warn() {
             let (topic, partition) = (&self.topic, self.id.partition);
             tracing::warn!(%topic, partition, "cannot fetch records that are in tiered storage");
         }
         tracing::debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
         self.back_off(cx, now);
+    }
+
+    /// Whether to warn about a fetch that makes no progress: once for each fetch offset and leader
+    /// epoch, not at each retry.
+    fn should_warn(&mut self) -> bool {
+        let Role::Follower(follower) = &mut self.role else { return false };
+        let offset = self.log.end_offset();
+        follower.warned_offset.replace(offset) != Some(offset)
     }
 
     fn mark_failed(&mut self, reason: &'static str, cx: &mut Context) {
@@ -485,7 +523,7 @@ fn validate_batches(
     let (mut new_epochs, mut count, mut last_offset, mut is_ordered) = (Vec::new(), 0, -1, true);
     for batch in batches {
         if !batch.is_valid {
-            return Err(BatchError::Corrupt);
+            return Err(BatchError::Corrupt { offset: batch.base_offset });
         }
         is_ordered &= batch.leader_epoch >= 0
             && (0..=batch.last_offset).contains(&batch.base_offset)

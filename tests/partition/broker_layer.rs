@@ -4,7 +4,7 @@ use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, 
 use allocation_counter::measure;
 use kafka_coordination::broker::{
     Checkpoint, FetchOrigin, FetchedRecords, IsolationLevel, LogStorage, LogValidator,
-    MetadataStep, PartitionLog, ReplicationEffect, TransactionShard,
+    MetadataStep, PartitionLog, ReadRecords, ReplicationEffect, TransactionShard,
 };
 use kafka_coordination::fetch::{AnsweredTopic, PartitionRequest, ResponseHead};
 use kafka_coordination::metadata::CoordinatorType;
@@ -67,11 +67,15 @@ fn partition_change(leader: Option<i32>, isr: &[i32]) -> Vec<u8> {
 }
 
 fn min_isr_config(resource_type: i8, resource: &str, min: &str) -> Vec<u8> {
+    config(resource_type, resource, "min.insync.replicas", min)
+}
+
+fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> Vec<u8> {
     serialize(ConfigRecord {
         resource_type,
         resource_name: resource.into(),
-        name: "min.insync.replicas".into(),
-        value: Secret(Some(min.into())),
+        name: name.into(),
+        value: Secret(Some(value.into())),
     })
 }
 
@@ -246,6 +250,76 @@ fn a_follower_rejects_corrupt_records_but_appends_the_batches_before_a_partial_b
         let mut follower = Follower::new(9);
         follower.fetch(2, None, &records[..length]);
         assert_eq!(follower.offsets(), (1, 1), "{length}");
+    }
+}
+
+#[test]
+#[cfg(feature = "std")]
+fn a_batch_that_cannot_be_replicated_gets_one_warning() {
+    let mut follower = Follower::new(9);
+    let mut warnings = |records: &[u8]| {
+        follower.now = follower.now.saturating_add(1_000);
+        let mut events = crate::events::events(|| {
+            follower.fetch(9, None, records).unwrap();
+        });
+        events.retain(|event| event.starts_with("WARN"));
+        events
+    };
+    let warning = "WARN cannot replicate a batch topic=orders partition=0 leader_id=2";
+    // A message of format 1 at offset 1, without a key and a value.
+    let message = [&1_i64.to_be_bytes()[..], &[0, 0, 0, 22], &[0; 4], &[1], &[0; 9], &[0xff; 8]];
+    let records = [batch(0, false), message.concat()].concat();
+    let old_format = format!("{warning} offset=1 error=the batch is of format 1, not 2");
+    assert_eq!(warnings(&records), [old_format]);
+    assert_eq!(warnings(&records), [""; 0]);
+    assert_eq!(warnings(&batch(0, false)), [""; 0]);
+
+    let mut corrupt = batch(1, false);
+    corrupt[18] ^= 1;
+    let error = RecordBatch::read(&corrupt).unwrap().check_checksum().unwrap_err();
+    assert_eq!(warnings(&corrupt), [format!("{warning} offset=1 error={error}")]);
+    assert_eq!(warnings(&corrupt), [""; 0]);
+}
+
+#[test]
+fn a_leader_appends_no_batch_larger_than_a_segment() {
+    let value = vec![0; 1 << 20];
+    let records =
+        encode_records(BatchHeader::new(TIME), [(&b"key"[..], Some(&value[..]))]).unwrap();
+    let mut validator = LogValidator::default();
+    validator.max_message_bytes = usize::MAX;
+    let batch = validator.validate(&records, 12, TIME, &mut |_, _| None).unwrap();
+    let (exact, smaller) = (records.len().to_string(), (records.len() - 1).to_string());
+    let too_large = Err(ErrorCode::RecordListTooLarge);
+    let mut broker = Broker::new("orders", 1, 1);
+    // The controller does not validate broker configs, and Kafka's brokers ignore an invalid value.
+    for (resource_type, resource, name, value, expected) in [
+        (4, "", "log.segment.bytes", "5", Ok(())),
+        (4, "", "log.segment.bytes", &*smaller, too_large),
+        (4, "1", "log.segment.bytes", "many", too_large),
+        (4, "1", "log.segment.bytes", &exact, Ok(())),
+        (2, "orders", "segment.bytes", &smaller, too_large),
+    ] {
+        broker.apply(&[config(resource_type, resource, name, value)]);
+        let log = &mut broker.logs[0];
+        let appended = log.append(&batch, None, TIME, |_| Ok(()));
+        assert_eq!(appended.map(drop).map_err(ErrorCode::from), expected, "{resource} {value}");
+        broker.replication.sync(log, NOW);
+    }
+    assert_eq!(broker.logs[0].end_offset(), 2);
+}
+
+#[test]
+fn a_gap_at_the_end_of_the_readable_offsets_does_not_complete_a_fetch() {
+    let mut broker = Broker::new("orders", 1, 1);
+    (0..3).for_each(|_| produce(&mut broker, &non_idempotent_batch()));
+    let origin = FetchOrigin::follower(18, 2, BROKER_EPOCH);
+    for (next_batch, is_complete) in [(None, false), (Some(2..4), false), (Some(2..3), true)] {
+        let pending = broker.replication.read(&mut broker.logs[0], &origin, &fetch_params(0), NOW);
+        let find_batch = |offset| if offset == 0 { Some(0..1) } else { next_batch.clone() };
+        let read = |_, _| ReadRecords { records: (), size_bytes: 70, end_offset: 1 };
+        let result = broker.logs[0].read_batches(pending, 100, find_batch, read);
+        assert_eq!(result.completes_fetch(), is_complete, "{next_batch:?}");
     }
 }
 

@@ -40,25 +40,35 @@ pub struct FetchedRecords<'a> {
     partition: FetchedPartition,
     /// The complete batches before the first corrupt batch.
     valid: &'a [u8],
-    /// The leader epoch of the first corrupt batch, or -1 if its header cannot be read.
-    corrupt_epoch: Option<i32>,
+    /// The first corrupt batch, and its error.
+    corrupt: Option<(FetchedBatch, RecordBatchError)>,
 }
 
 impl<'a> FetchedRecords<'a> {
     /// Verifies the checksums of a partition's records, which may end with a partial batch. It
     /// needs no lock. O(bytes).
+    ///
+    /// Deviation: a message of format 0 or 1 counts as corrupt, so a log that has one is not
+    /// replicated. Kafka replicates it.
     pub fn new(partition: FetchedPartition, records: &'a [u8]) -> Self {
         let mut rest = records;
-        let corrupt_epoch = loop {
+        let corrupt = loop {
             match RecordBatch::read_first(rest) {
-                Ok((batch, after)) if batch.check_checksum().is_ok() => rest = after,
-                Ok((batch, _)) => break Some(batch.header().partition_leader_epoch),
+                Ok((batch, after)) => match batch.check_checksum() {
+                    Ok(()) => rest = after,
+                    Err(error) => break Some((batch.header().partition_leader_epoch, error)),
+                },
                 Err(RecordBatchError::Incomplete { .. }) => break None,
-                Err(_) => break Some(-1),
+                Err(error) => break Some((-1, error)),
             }
         };
+        let corrupt = corrupt.map(|(leader_epoch, error)| {
+            // All formats begin with an offset.
+            let base_offset = rest.first_chunk().map_or(-1, |bytes| i64::from_be_bytes(*bytes));
+            (FetchedBatch { base_offset, last_offset: -1, leader_epoch, is_valid: false }, error)
+        });
         let (valid, _) = records.split_at(records.len() - rest.len());
-        Self { partition, valid, corrupt_epoch }
+        Self { partition, valid, corrupt }
     }
 
     /// The leader's high watermark. A replica whose log ends below it is not in the ISR.
@@ -73,12 +83,7 @@ impl<'a> FetchedRecords<'a> {
             leader_epoch: batch.header().partition_leader_epoch,
             is_valid: true,
         });
-        valid.chain(self.corrupt_epoch.map(|leader_epoch| FetchedBatch {
-            base_offset: -1,
-            last_offset: -1,
-            leader_epoch,
-            is_valid: false,
-        }))
+        valid.chain(self.corrupt.map(|(batch, _)| batch))
     }
 }
 
@@ -205,11 +210,12 @@ impl Replication {
         {
             self.reset_session(fetch.leader_id());
         }
-        let update = self.manager.handle_fetch_response(
+        let update = self.manager.handle_fetched(
             &fetch.pending,
             key,
             response,
             records.batch_headers(),
+            records.corrupt.map(|(_, error)| error),
             now,
         );
         self.copy_state_to(log);
