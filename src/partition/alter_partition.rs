@@ -2,6 +2,7 @@
 //!
 //! Kafka: `DefaultAlterPartitionManager`, and `Partition.submitAlterPartition`.
 
+use super::brokers::Brokers;
 use super::manager::{Context, ReplicaManager};
 use super::replica::RemoteReplica;
 use super::state::{Partition, Role};
@@ -134,6 +135,7 @@ impl Partition {
         &mut self,
         is_included: impl Fn(&RemoteReplica) -> bool,
         cx: &mut Context,
+        now: Monotonic,
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.has_pending_isr_change {
@@ -149,12 +151,35 @@ impl Partition {
         }
         sort_by_key(&mut isr, |member| member.broker_id);
         leader.has_pending_isr_change = true;
-        tracing::info!(topic = %self.topic, partition = self.id.partition, ?isr, "proposing an ISR");
 
         let Self { id: partition, leader_epoch, partition_epoch, .. } = *self;
         let proposal = IsrProposal { partition, leader_epoch, partition_epoch, isr };
+        self.log_proposal(&proposal, &cx.brokers, now);
         entry.insert(QueuedProposal { proposal, request_id: None });
         cx.alter_partition.retry_at = None;
+    }
+
+    /// Emits an event for each follower that a proposal adds or removes.
+    fn log_proposal(&self, proposal: &IsrProposal, brokers: &Brokers, now: Monotonic) {
+        let isr: Vec<_> = proposal.isr.iter().map(|member| member.broker_id).collect();
+        let (topic, partition) = (&self.topic, self.id.partition);
+        for follower in self.followers() {
+            let replica_id = follower.id;
+            if follower.is_joining_isr {
+                tracing::info!(%topic, partition, ?isr, replica_id, "expanding the ISR");
+            } else if follower.is_in_isr && !isr.contains(&replica_id) {
+                tracing::info!(
+                    %topic,
+                    partition,
+                    ?isr,
+                    log_end_offset = self.log.end_offset(),
+                    replica_id,
+                    replica_log_end_offset = follower.log_end_offset,
+                    ms_since_caught_up = follower.ms_since_caught_up(brokers.get(follower.broker), now),
+                    "shrinking the ISR"
+                );
+            }
+        }
     }
 
     /// Applies the controller's result for the pending ISR change. Returns whether to retry it.
@@ -175,7 +200,13 @@ impl Partition {
             }
             Err(error) => error,
         };
-        tracing::info!(topic = %self.topic, partition = self.id.partition, ?error, "ISR change failed");
+        let (topic, partition) = (&self.topic, self.id.partition);
+        if error == ErrorCode::NewLeaderElected {
+            // The change has completed a reassignment that removes this leader.
+            tracing::debug!(%topic, partition, "the ISR change has elected another leader");
+        } else {
+            tracing::info!(%topic, partition, ?error, "ISR change failed");
+        }
         cx.stats.failed_isr_updates += 1;
         match error {
             // Only these two errors prove that the controller applied neither this request nor an

@@ -130,6 +130,8 @@ pub(super) struct FollowerState {
     is_request_current: bool,
     /// The fetch offset of the last warning.
     pub(super) warned_offset: Option<i64>,
+    /// The leader's high watermark in its last response that did not diverge.
+    pub(super) leader_high_watermark: i64,
 }
 
 impl FollowerState {

@@ -420,6 +420,9 @@ impl Partition {
         cx: &mut Context,
         now: Monotonic,
     ) -> Option<LogUpdate> {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.leader_high_watermark = response.high_watermark.max(0);
+        }
         // A former leader may have overwritten its log while it sent the response (KAFKA-18723).
         let leader_epoch = self.leader_epoch;
         let batches = batches.into_iter().take_while(|batch| batch.leader_epoch <= leader_epoch);

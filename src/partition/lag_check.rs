@@ -69,7 +69,7 @@ impl ReplicaManager {
             let is_in_sync =
                 |it: &RemoteReplica| it.is_in_isr && it.is_caught_up(end_offset, max_lag_ms, now);
             if partition.followers().iter().any(|it| it.is_in_isr && !is_in_sync(it)) {
-                partition.propose_isr(is_in_sync, &mut self.cx);
+                partition.propose_isr(is_in_sync, &mut self.cx, now);
             }
             partition.update_watermarks(&mut self.cx, now);
         }

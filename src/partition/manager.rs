@@ -186,13 +186,17 @@ impl ReplicaManager {
     /// [`Effect::Changed`](super::Effect::Changed) follows: mark the partition as changed in the
     /// fetch session cache now. O(log partitions + delayed operations of the partition).
     pub fn remove(&mut self, key: PartitionKey, reason: RemovalReason) {
-        let Some(mut partition) = self.partitions.remove(key) else { return };
+        let Some(partition) = self.close_partition(key, reason) else { return };
         tracing::info!(
             topic = %partition.topic,
             partition = partition.id.partition,
             ?reason,
             "partition removed"
         );
+    }
+
+    fn close_partition(&mut self, key: PartitionKey, reason: RemovalReason) -> Option<Partition> {
+        let mut partition = self.partitions.remove(key)?;
         self.cx.effects.is_checkpoint_due = true;
         partition.leave_fetcher(&mut self.cx);
         if let Role::Leader(leader) = &mut partition.role {
@@ -203,6 +207,7 @@ impl ReplicaManager {
             };
             leader.fail_delayed_operations(error, &mut self.cx);
         }
+        Some(partition)
     }
 
     /// Begins a controlled shutdown. From now on a follower stops fetching when a registration
@@ -215,7 +220,7 @@ impl ReplicaManager {
     /// delayed operation gets `NOT_LEADER_OR_FOLLOWER`. Write the last checkpoint before this call.
     pub fn close(&mut self) {
         for key in self.partitions.iter().map(Partition::key).collect::<Vec<_>>() {
-            self.remove(key, RemovalReason::NotReplica);
+            self.close_partition(key, RemovalReason::NotReplica);
         }
         self.cx.alter_partition.clear();
         self.cx.effects.is_checkpoint_due = false;

@@ -309,7 +309,7 @@ impl Partition {
             && fetch.fetch_offset >= min_offset_to_join_isr
             && follower.is_isr_eligible(broker)
         {
-            self.propose_isr(|it| it.is_in_isr || it.id == fetch.replica_id, cx);
+            self.propose_isr(|it| it.is_in_isr || it.id == fetch.replica_id, cx, now);
         }
         self.update_watermarks(cx, now);
         Ok(())

@@ -141,6 +141,12 @@ impl RemoteReplica {
         }
     }
 
+    /// The time since the follower was last caught up; `None` if it never was.
+    pub(super) fn ms_since_caught_up(&self, broker: &Broker, now: Monotonic) -> Option<i64> {
+        let time = self.last_caught_up_time(broker);
+        (time != NEVER).then(|| now.millis_since(time))
+    }
+
     /// Whether the follower is at the leader's log end offset, or was last caught up at most
     /// `max_lag_ms` ago.
     #[inline]

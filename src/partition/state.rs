@@ -129,6 +129,13 @@ impl Partition {
         self.follower().is_some_and(FollowerState::is_failed)
     }
 
+    /// The number of offsets by which this follower's log ends below the high watermark in the
+    /// leader's last response. 0 on a leader, and before the first response of a leader epoch.
+    /// Kafka: `ConsumerLag` of `FetcherLagMetrics`.
+    pub fn fetcher_lag(&self) -> i64 {
+        self.follower().map_or(0, |it| (it.leader_high_watermark - self.log.end_offset()).max(0))
+    }
+
     pub(super) const fn leader(&self) -> Option<&LeaderState> {
         match &self.role {
             Role::Leader(leader) => Some(leader),

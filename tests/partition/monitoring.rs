@@ -2,7 +2,7 @@
 
 use crate::events::events;
 use crate::host::{Host, batch, response};
-use kafka_coordination::partition::{Acks, FetchedPartition};
+use kafka_coordination::partition::{Acks, FetchedPartition, RemovalReason};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch};
 
 #[test]
@@ -16,9 +16,7 @@ fn an_isr_expansion_and_a_rejected_isr_shrink_are_logged() {
     assert_eq!(
         expansion,
         [
-            "INFO proposing an ISR topic=orders partition=0 isr=[\
-             IsrMember { broker_id: 1, broker_epoch: 100 }, \
-             IsrMember { broker_id: 2, broker_epoch: 200 }]",
+            "INFO expanding the ISR topic=orders partition=0 isr=[1, 2] replica_id=2",
             "INFO ISR updated topic=orders partition=0 isr=[1, 2]",
         ]
     );
@@ -32,8 +30,8 @@ fn an_isr_expansion_and_a_rejected_isr_shrink_are_logged() {
     assert_eq!(
         shrink,
         [
-            "INFO proposing an ISR topic=orders partition=0 \
-             isr=[IsrMember { broker_id: 1, broker_epoch: 100 }]",
+            "INFO shrinking the ISR topic=orders partition=0 isr=[1] log_end_offset=2 \
+             replica_id=2 replica_log_end_offset=0 ms_since_caught_up=60000",
             "INFO ISR change failed topic=orders partition=0 error=FencedLeaderEpoch",
         ]
     );
@@ -69,4 +67,44 @@ fn a_follower_logs_a_truncation_but_not_an_append() {
         ["INFO log truncated topic=orders partition=0 log_end_offset=10 high_watermark=4 \
           operation=Truncate { end_offset: 6 }"]
     );
+}
+
+#[test]
+fn a_shrink_names_each_replica_that_leaves() {
+    let mut host = Host::new(1);
+    host.apply_registration(1, (0, 0), &[1, 2, 3]);
+    host.append(4, Acks::Leader);
+    host.advance(1_000);
+    host.fetch(2, 4);
+    host.append(3, Acks::Leader);
+    let shrinking = "INFO shrinking the ISR topic=orders partition=0 isr=[1] log_end_offset=7";
+    assert_eq!(
+        events(|| host.advance(44_000)),
+        [
+            format!("{shrinking} replica_id=2 replica_log_end_offset=4 ms_since_caught_up=44000"),
+            format!("{shrinking} replica_id=3 replica_log_end_offset=-1 ms_since_caught_up=45000"),
+        ]
+    );
+}
+
+#[test]
+fn an_isr_change_that_completes_a_reassignment_is_not_logged_as_a_failure() {
+    let mut host = Host::new(1);
+    host.apply_registration(1, (0, 0), &[1]);
+    host.fetch(2, 0);
+    assert_eq!(
+        events(|| host.respond_to_alter_partition(Err(ErrorCode::NewLeaderElected))),
+        ["DEBUG the ISR change has elected another leader topic=orders partition=0"]
+    );
+}
+
+#[test]
+fn a_removal_is_logged_but_not_a_shutdown() {
+    let mut host = Host::new(1);
+    assert_eq!(
+        events(|| host.manager.remove(host.key, RemovalReason::NotReplica)),
+        ["INFO partition removed topic=orders partition=0 reason=NotReplica"]
+    );
+    let mut host = Host::new(1);
+    assert_eq!(events(|| host.manager.close()), [""; 0]);
 }

@@ -8,7 +8,10 @@ use crate::sync::lock;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
 };
-use kafka_coordination::partition::{Acks, PartitionError, PendingAppend, ReplicationStats};
+use kafka_coordination::partition::{
+    Acks, Partition as PartitionState, PartitionError, PendingAppend, RemoteReplica,
+    ReplicationStats,
+};
 use kafka_coordination::{
     Clock, ErrorCode, Monotonic, RequestId, SystemClock, Timestamp, TopicIdPartition,
 };
@@ -122,6 +125,26 @@ impl Replicas {
 
     pub(crate) fn stats(&self) -> ReplicationStats {
         self.inspect(|replication| replication.manager().stats())
+    }
+
+    /// The most records by which a follower is behind a partition that this broker leads. A follower
+    /// that has not fetched from this leader does not count. O(replicas of all partitions).
+    pub(crate) fn max_follower_lag(&self) -> i64 {
+        self.inspect(|replication| {
+            let lags = replication.manager().partitions().flat_map(|partition| {
+                let offsets = partition.followers().iter().map(RemoteReplica::log_end_offset);
+                offsets.filter(|offset| *offset >= 0).map(|it| partition.log().end_offset() - it)
+            });
+            lags.fold(0, i64::max)
+        })
+    }
+
+    /// The most records by which a replica of this broker is behind its leader's high watermark.
+    /// O(partitions). Kafka: `MaxLag`.
+    pub(crate) fn max_fetcher_lag(&self) -> i64 {
+        self.inspect(|it| {
+            it.manager().partitions().map(PartitionState::fetcher_lag).fold(0, i64::max)
+        })
     }
 
     /// Runs a read-only `call` on the replication state.

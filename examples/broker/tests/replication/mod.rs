@@ -301,6 +301,29 @@ async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
 }
 
 #[tokio::test]
+async fn both_the_leader_and_a_paused_follower_report_its_lag() {
+    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[]);
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    let mut client = cluster.nodes[0].client().await;
+    produce_batches(&mut client, &topic, 110).await;
+    let [leader, follower] = [0, 1].map(|id| Arc::clone(&cluster.nodes[id].broker.replicas));
+    let lags = || (leader.max_follower_lag(), follower.max_fetcher_lag());
+    assert_eq!(lags(), (0, 0), "the follower has not fetched");
+    cluster.nodes[1].start_fetching();
+    let replica = cluster.nodes[1].replica();
+    wait_until("both report the lag", || {
+        let missing = 110 - replica.log().end();
+        (1..40).contains(&missing) && lags() == (missing, missing)
+    })
+    .await;
+    assert_eq!((leader.max_fetcher_lag(), follower.max_follower_lag()), (0, 0));
+    assert_eq!(delete_records(&mut client, &topic, 60).await, (0, 60));
+    cluster.await_convergence([0, 1], 110).await;
+    wait_until("the lag ends", || lags() == (0, 0)).await;
+}
+
+#[tokio::test]
 async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
     let mut cluster = Cluster::start(TWO_BROKERS).await;
     let old = cluster.create(BOTH_REPLICAS, &[]);
