@@ -1,4 +1,4 @@
-//! The `broker` layer, compared with a baseline that calls the state machines directly.
+//! A produced batch and an offset commit on the `broker` layer.
 //!
 //! `cargo bench --bench broker`
 
@@ -9,40 +9,22 @@
     reason = "a benchmark, and fails by panicking"
 )]
 
-#[path = "../support/ratio.rs"]
-mod ratio;
 #[path = "../../tests/support/steady_state.rs"]
+#[allow(dead_code, reason = "the tests use the rest")]
 mod steady_state;
+#[path = "../support/timing.rs"]
+mod timing;
 
 use core::hint::black_box;
-use kafka_coordination::producer::{BatchHeader, encode_records};
-use steady_state::{
-    NOW, commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer,
-    produce_on_state_machines,
-};
+use steady_state::{commit_on_broker_layer, produce_on_broker_layer};
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     for records in [1, 100] {
-        let (baseline, broker_layer) =
-            (produce_on_state_machines(records), produce_on_broker_layer(records));
         let name = format!("produce/a batch of {records}");
-        ratio::compare_to_baseline(
-            &mut criterion,
-            &name,
-            black_boxed(baseline),
-            black_boxed(broker_layer),
-        );
+        timing::measure(&mut criterion, &name, black_boxed(produce_on_broker_layer(records)));
     }
-    let baseline = commit_on_state_machines(|write| {
-        black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());
-    });
-    ratio::compare_to_baseline(
-        &mut criterion,
-        "commit/one offset",
-        black_boxed(baseline),
-        black_boxed(commit_on_broker_layer()),
-    );
+    timing::measure(&mut criterion, "commit/one offset", black_boxed(commit_on_broker_layer()));
     criterion.final_summary();
 }
 

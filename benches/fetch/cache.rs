@@ -3,8 +3,7 @@
 //!
 //! The logs are an array of offsets and sizes, so that only the crate's code is measured.
 
-use crate::baseline::{Baseline, ChangedOnlyBaseline, EvictionBaseline, LruBaseline};
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -17,17 +16,17 @@ use rand_pcg::Pcg64Mcg;
 use rand_pcg::rand_core::Rng;
 use std::hint::black_box;
 
-pub(crate) const PARTITIONS_PER_TOPIC: usize = 10;
+const PARTITIONS_PER_TOPIC: usize = 10;
 const VERSION: i16 = 18;
 /// How many other sessions the cache holds.
 const OTHER_SESSIONS: usize = 100;
 
 /// The state of a partition's log that a fetch reads.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Log {
-    pub(crate) high_watermark: i64,
-    pub(crate) start_offset: i64,
-    pub(crate) record_bytes: u32,
+struct Log {
+    high_watermark: i64,
+    start_offset: i64,
+    record_bytes: u32,
 }
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -59,10 +58,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 /// No partition has changed. Change tracking is on, so a fetch reads only changed partitions.
 fn idle_with_change_tracking(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
-    let mut baseline = ChangedOnlyBaseline::new(partitions);
     let name = format!("cache/idle with change tracking/{partitions}");
-    let logs = vec![Log::default(); partitions];
-    compare_to_baseline(criterion, &name, || baseline.fetch(&[], &logs), || host.fetch());
+    measure(criterion, &name, || host.fetch());
 }
 
 /// `percent` of the partitions return records in each fetch, and only those partitions are read.
@@ -73,30 +70,15 @@ fn read_changed_partitions(criterion: &mut Criterion, partitions: usize, percent
         host.logs[slot as usize].record_bytes = 1_000;
         host.mark(slot as usize);
     }
-    let mut baseline = ChangedOnlyBaseline::new(partitions);
-    let mut baseline_logs = host.logs.clone();
     let name = format!("cache/changed {percent}%/{partitions}");
-    let mut baseline_watermark = 0;
     let mut watermark = 0;
-    let baseline_slots = slots.clone();
-    compare_to_baseline(
-        criterion,
-        &name,
-        || {
-            baseline_watermark += 1;
-            for &slot in &baseline_slots {
-                baseline_logs[slot as usize].high_watermark = baseline_watermark;
-            }
-            baseline.fetch(&baseline_slots, &baseline_logs);
-        },
-        || {
-            watermark += 1;
-            for &slot in &slots {
-                host.logs[slot as usize].high_watermark = watermark;
-            }
-            host.fetch();
-        },
-    );
+    measure(criterion, &name, || {
+        watermark += 1;
+        for &slot in &slots {
+            host.logs[slot as usize].high_watermark = watermark;
+        }
+        host.fetch();
+    });
 }
 
 /// How the host (the embedding broker) identifies a partition that it has read: by its index in the
@@ -115,35 +97,21 @@ fn read_all_partitions(
     read_key: ReadKey,
 ) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
-    let mut baseline = Baseline::new(partitions);
-    let mut baseline_logs = host.logs.clone();
     let step = 100_usize.checked_div(percent).unwrap_or(usize::MAX);
-    let (mut baseline_watermark, mut watermark) = (0, 0);
+    let mut watermark = 0;
     let by_key = match read_key {
         ReadKey::BySlot => "",
         ReadKey::ByKey => " by key",
     };
     let name = format!("cache/visited{by_key} {percent}%/{partitions}");
-    compare_to_baseline(
-        criterion,
-        &name,
-        || {
-            baseline_watermark += 1;
-            append_records(&mut baseline_logs, step, baseline_watermark);
-            match read_key {
-                ReadKey::BySlot => baseline.fetch(&baseline_logs),
-                ReadKey::ByKey => baseline.fetch_by_key(&baseline_logs),
-            }
-        },
-        || {
-            watermark += 1;
-            append_records(&mut host.logs, step, watermark);
-            match read_key {
-                ReadKey::BySlot => host.fetch(),
-                ReadKey::ByKey => host.fetch_by_key(),
-            }
-        },
-    );
+    measure(criterion, &name, || {
+        watermark += 1;
+        append_records(&mut host.logs, step, watermark);
+        match read_key {
+            ReadKey::BySlot => host.fetch(),
+            ReadKey::ByKey => host.fetch_by_key(),
+        }
+    });
 }
 
 fn append_records(logs: &mut [Log], step: usize, watermark: i64) {
@@ -158,56 +126,38 @@ fn append_records(logs: &mut [Log], step: usize, watermark: i64) {
 /// A full fetch closes the session and creates a new one.
 fn create_session(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
-    let mut baseline = Baseline::new(partitions);
     let name = format!("cache/created/{partitions}");
-    compare_to_baseline(criterion, &name, || baseline.rebuild(), || host.recreate_session());
+    measure(criterion, &name, || host.recreate_session());
 }
 
 /// One partition is marked as changed.
 fn mark_partition_changed(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut random = Pcg64Mcg::new(1);
-    let mut baseline = Baseline::new(partitions);
-    let mut baseline_random = Pcg64Mcg::new(1);
     let name = format!("cache/partition marked as changed/{partitions}");
-    compare_to_baseline(
-        criterion,
-        &name,
-        || baseline.mark_changed(baseline_random.next_u32() as usize % partitions),
-        || host.mark(random.next_u32() as usize % partitions),
-    );
+    measure(criterion, &name, || host.mark(random.next_u32() as usize % partitions));
 }
 
 /// The cache is full, so a new session evicts the least recently used one. Each session has ten
 /// partitions.
 fn create_session_with_eviction(criterion: &mut Criterion, sessions: usize) {
     let mut host = ManySessions::new(sessions);
-    let mut baseline = EvictionBaseline::new(sessions);
     // The first eviction from a full cache sorts all of its sessions, once.
     host.replace_lru();
     let name = format!("cache/created with eviction/{sessions}");
-    compare_to_baseline(criterion, &name, || baseline.replace_lru(), || host.replace_lru());
+    measure(criterion, &name, || host.replace_lru());
 }
 
 /// `begin` accepts an incremental fetch for one of many sessions.
 fn begin_incremental_fetch(criterion: &mut Criterion, sessions: usize) {
     let mut host = ManySessions::new(sessions);
-    let mut baseline = LruBaseline::new(sessions);
-    let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
+    let mut random = Pcg64Mcg::new(1);
     let name = format!("cache/incremental fetch accepted/{sessions}");
-    compare_to_baseline(
-        criterion,
-        &name,
-        || {
-            let id = baseline.id(baseline_random.next_u32() as usize % sessions);
-            baseline.touch(id);
-        },
-        || host.begin_fetch(random.next_u32() as usize % sessions),
-    );
+    measure(criterion, &name, || host.begin_fetch(random.next_u32() as usize % sessions));
 }
 
 /// Returns the topic id of the partition with this index in the session.
-pub(crate) fn topic_id(partition: usize) -> TopicId {
+fn topic_id(partition: usize) -> TopicId {
     let topic = (partition / PARTITIONS_PER_TOPIC) as u128 + 1;
     TopicId::from_u128(topic.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
 }

@@ -4,14 +4,9 @@
 //! *Repeated* is the workload of Kafka's `FetchSessionBenchmark`: the updated partitions are moved
 //! to the end of the list once, and every build gets that same list. *Changing* advances the fetch
 //! offsets of that percentage of the partitions on every build.
-//!
-//! Baseline: for each partition, looks it up in a hash table, compares the fetch parameters, and
-//! stores the number of the current round.
 
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 use criterion::Criterion;
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchParams, FetcherSession, PartitionRequest, ResponseHead,
 };
@@ -27,41 +22,26 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         for percent in [0, 10, 100] {
             let name = format!("fetcher/repeated/{partitions}/{percent}%");
             let list = repeated_workload(partitions, percent);
-            let mut baseline = Baseline::new(&list);
             let mut session = session(&requested_partitions(partitions));
             build(&mut session, &list);
-            compare_to_baseline(
-                criterion,
-                &name,
-                || baseline.run(&list),
-                || build(&mut session, &list),
-            );
+            measure(criterion, &name, || build(&mut session, &list));
         }
         for percent in [10, 100] {
             let name = format!("fetcher/changing/{partitions}/{percent}%");
-            let (mut baseline_list, mut list) =
-                (requested_partitions(partitions), requested_partitions(partitions));
-            let mut baseline = Baseline::new(&list);
+            let mut list = requested_partitions(partitions);
             let mut session = session(&list);
-            let baseline = || {
-                advance_fetch_offsets(&mut baseline_list, percent);
-                baseline.run(&baseline_list);
-            };
             let case = || {
                 advance_fetch_offsets(&mut list, percent);
                 build(&mut session, &list);
             };
-            compare_to_baseline(criterion, &name, baseline, case);
+            measure(criterion, &name, case);
         }
     }
 }
 
 /// The fetch parameters of one partition.
-#[derive(Clone)]
 struct PartitionParams {
     id: TopicId,
-    /// The topic's index, which the baseline uses in place of the name.
-    topic: u32,
     name: String,
     request: PartitionRequest,
 }
@@ -74,7 +54,6 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
             id: TopicId::from_u128(
                 u128::from(topic + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
             ),
-            topic,
             name: format!("topic-{topic}"),
             request: PartitionRequest {
                 partition: i32::try_from(index % PARTITIONS_PER_TOPIC).unwrap_or_default(),
@@ -120,40 +99,8 @@ fn session(list: &[PartitionParams]) -> FetcherSession {
 
 fn build(session: &mut FetcherSession, list: &[PartitionParams]) {
     let mut builder = session.wish();
-    for PartitionParams { id, name, request, .. } in list {
+    for PartitionParams { id, name, request } in list {
         builder.add(*id, name, request);
     }
     black_box(builder.build().to_send().len());
-}
-
-/// A hash table of the requested partitions, each with the last round (request) that listed it.
-struct Baseline {
-    table: HashMap<(u32, i32), (FetchParams, u32), FixedState>,
-    round: u32,
-}
-
-impl Baseline {
-    fn new(list: &[PartitionParams]) -> Self {
-        let mut table = HashMap::with_hasher(FixedState::with_seed(SEED));
-        for entry in list {
-            table.insert((entry.topic, entry.request.partition), (entry.request.params, 0));
-        }
-        Self { table, round: 0 }
-    }
-
-    fn run(&mut self, list: &[PartitionParams]) {
-        self.round += 1;
-        let mut changed = 0;
-        for PartitionParams { topic, request, .. } in list {
-            let Some((params, round)) = self.table.get_mut(&(*topic, request.partition)) else {
-                continue;
-            };
-            *round = self.round;
-            if *params != request.params {
-                *params = request.params;
-                changed += 1;
-            }
-        }
-        black_box(changed);
-    }
 }

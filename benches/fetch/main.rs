@@ -1,7 +1,6 @@
-//! Fetch sessions, compared with a baseline that does the same work on bare hash tables and arrays.
+//! Fetch sessions, on the broker and on the fetcher.
 //!
-//! `cargo bench --bench fetch` prints the ratio of the crate's time to the baseline's for each
-//! case, before Criterion's own output.
+//! `cargo bench --bench fetch`
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -13,14 +12,13 @@
     reason = "a benchmark, with small numbers"
 )]
 
-mod baseline;
 mod cache;
 mod fetcher;
-#[path = "../support/ratio.rs"]
-mod ratio;
+#[path = "../support/timing.rs"]
+mod timing;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     cache::bench(&mut criterion);
     fetcher::bench(&mut criterion);
     criterion.final_summary();

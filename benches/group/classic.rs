@@ -1,12 +1,10 @@
 //! Heartbeats of classic members, and rebalances of a group of 100 members, in coordinators with
 //! 1,000 to 1,000,000 groups.
-//!
-//! Baseline: the same lookups, updates, responses and records on bare hash tables.
 
 use bytes::Bytes;
 use criterion::Criterion;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupProtocol, Heartbeat,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, Heartbeat,
     JoinAnswer, JoinGroup, MemberAssignment, SyncGroup,
 };
 use kafka_coordination::group_record::{
@@ -16,8 +14,7 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 use std::hint::black_box;
 
-use crate::classic_baseline::Baseline;
-use crate::ratio::{compare_to_baseline, is_measuring};
+use crate::timing::{is_measuring, measure};
 
 /// The size of a rebalancing group, and the number of such groups.
 const LARGE_GROUP_SIZE: usize = 100;
@@ -97,7 +94,7 @@ impl Host {
     /// Wraps a coordinator that has replayed its log, and finishes the load.
     fn finish_loading(groups: GroupCoordinator, image: ClusterImage) -> Self {
         let mut host = Self { groups, image, random: SeededRandom::new(1), now: 0 };
-        host.call(GroupCoordinator::loaded, |_| {});
+        host.call(|groups, env| groups.loaded_at(0, 0, env), |_| {});
         host
     }
 
@@ -114,19 +111,19 @@ impl Host {
     pub(crate) fn call(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-        mut on_response: impl FnMut(GroupAnswer),
+        mut on_response: impl FnMut(GroupResponse),
     ) {
         let (groups, env) = &mut self.coordinator_and_env();
         call(groups, env);
-        while let Some(effect) = groups.poll_effect() {
-            match effect {
-                GroupEffect::Append(write) => {
+        while let Some(output) = groups.poll() {
+            match output {
+                GroupOutput::Append(write) => {
                     groups.appended(write.id(), Ok(0), env);
                     groups.committed(i64::MAX, env);
                     black_box(write);
                 }
-                GroupEffect::Answer { answer: response, .. } => on_response(response),
-                GroupEffect::Resolve { .. } => {}
+                GroupOutput::Respond { response, .. } => on_response(response),
+                other => unreachable!("{other:?}"),
             }
         }
     }
@@ -136,7 +133,7 @@ impl Host {
         self.now += ms;
         let (groups, env) = &mut self.coordinator_and_env();
         groups.handle_timeout(env);
-        assert!(groups.poll_effect().is_none(), "nothing has expired");
+        assert!(groups.poll().is_none(), "nothing has expired");
     }
 
     /// Returns the time until the next deadline, in milliseconds.
@@ -148,7 +145,7 @@ impl Host {
         let heartbeat = Heartbeat { group_id, member_id, instance_id: None, generation: 1 };
         self.call(
             |groups, env| groups.heartbeat(RequestId(1), &heartbeat, env),
-            |response| assert!(matches!(black_box(response), GroupAnswer::Heartbeat(Ok(())))),
+            |response| assert!(matches!(black_box(response), GroupResponse::Heartbeat(Ok(())))),
         );
     }
 
@@ -172,7 +169,7 @@ impl Host {
             self.call(
                 |groups, env| groups.join(RequestId(index as u64), &join, env),
                 |response| {
-                    let GroupAnswer::Join(response) = black_box(response) else { return };
+                    let GroupResponse::JoinGroup(response) = black_box(response) else { return };
                     let JoinAnswer { generation: response_generation, members, .. } = response;
                     generation = response_generation;
                     if !members.is_empty() {
@@ -211,10 +208,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             continue;
         }
         let small_groups = count - LARGE_GROUPS;
-        let (mut baseline, mut host) = (
-            Baseline::new(small_groups, LARGE_GROUPS, LARGE_GROUP_SIZE, PROTOCOLS),
-            Host::new(small_groups),
-        );
+        let mut host = Host::new(small_groups);
         let ids: Vec<_> =
             (0..small_groups).map(|group| (group_id(group), member_id(group, 0))).collect();
         // Groups are visited in a scattered order.
@@ -222,19 +216,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             *index = (*index + 611_953) % small_groups;
             *index
         };
-        let (mut baseline_cursor, mut case_cursor) = (0, 0);
-        compare_to_baseline(
-            criterion,
-            &heartbeat_name,
-            || {
-                let (group, member) = &ids[next_index(&mut baseline_cursor)];
-                baseline.heartbeat(group, member);
-            },
-            || {
-                let (group, member) = &ids[next_index(&mut case_cursor)];
-                host.heartbeat(group, member);
-            },
-        );
+        let mut cursor = 0;
+        measure(criterion, &heartbeat_name, || {
+            let (group, member) = &ids[next_index(&mut cursor)];
+            host.heartbeat(group, member);
+        });
         let large_groups: Vec<_> = (small_groups..count)
             .map(|group| {
                 let members: Vec<_> =
@@ -242,20 +228,10 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 (group_id(group), members)
             })
             .collect();
-        let (mut baseline_cursor, mut case_cursor) =
-            (large_groups.iter().cycle(), large_groups.iter().cycle());
-        let protocols = PROTOCOLS.map(|name| (name, &SUBSCRIPTION));
-        compare_to_baseline(
-            criterion,
-            &rebalance_name,
-            || {
-                let (group, members) = baseline_cursor.next().expect("the cycle is not empty");
-                baseline.rebalance(group, members, &protocols, &ASSIGNMENT);
-            },
-            || {
-                let (group, members) = case_cursor.next().expect("the cycle is not empty");
-                host.rebalance(group, members);
-            },
-        );
+        let mut cursor = large_groups.iter().cycle();
+        measure(criterion, &rebalance_name, || {
+            let (group, members) = cursor.next().expect("the cycle is not empty");
+            host.rebalance(group, members);
+        });
     }
 }

@@ -3,7 +3,7 @@
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 
-pub(crate) const RACKS: [&str; 3] = ["rack-aaa", "rack-bbb", "rack-ccc"];
+const RACKS: [&str; 3] = ["rack-aaa", "rack-bbb", "rack-ccc"];
 
 /// Returns a topic name of 25 characters.
 pub(crate) fn topic_name(topic: u32) -> String {

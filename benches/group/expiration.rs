@@ -1,18 +1,14 @@
 //! An offset expiration pass that finds nothing to expire, over groups with the offsets of 20
 //! partitions each.
-//!
-//! Baseline: checks the first deadline in an ordered set, and computes the time of the next pass.
 
 use criterion::Criterion;
 use kafka_coordination::RequestId;
 use kafka_coordination::group::offsets::{Caller, CommitOffsets};
 use kafka_coordination::metadata::ClusterImage;
-use std::collections::BTreeSet;
-use std::hint::black_box;
 
 use crate::classic::{Host, group_id};
 use crate::offsets::offsets_to_commit;
-use crate::ratio::{compare_to_baseline, is_measuring};
+use crate::timing::{is_measuring, measure};
 
 const OFFSETS_PER_GROUP: usize = 20;
 
@@ -26,22 +22,15 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             continue;
         }
         let groups = offsets / OFFSETS_PER_GROUP;
-        let (mut deadlines, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
+        let mut host = Host::empty(ClusterImage::new());
         let group_offsets = offsets_to_commit(OFFSETS_PER_GROUP as i32);
         for group in 0..groups {
             let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
             let (group_id, offsets) = (&*group_id(group), &*group_offsets);
             let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
             host.call(|groups, env| groups.commit_offsets(RequestId(1), &commit, env), |_| {});
-            deadlines.insert((1, group));
         }
-        let mut next_check = 0;
-        let baseline = || {
-            let is_due = |&(deadline, _): &(i64, usize)| deadline <= black_box(0);
-            assert!(!deadlines.first().is_some_and(is_due), "nothing is due");
-            next_check = black_box(next_check + INTERVAL_MS);
-        };
-        compare_to_baseline(criterion, &name, baseline, || host.advance(INTERVAL_MS));
+        measure(criterion, &name, || host.advance(INTERVAL_MS));
         assert_eq!(host.time_to_next_deadline(), Some(INTERVAL_MS), "the expiration has run");
     }
 }

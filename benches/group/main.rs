@@ -1,8 +1,6 @@
-//! Groups, topic hashes, metadata changes and committed offsets, each compared with a baseline that
-//! does the same work on bare hash tables and arrays.
+//! Groups, topic hashes, metadata changes and committed offsets.
 //!
-//! `cargo bench --bench group` prints the ratio of the crate's time to the baseline's for each
-//! case, before Criterion's own output.
+//! `cargo bench --bench group`
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -18,24 +16,22 @@
 mod assignors;
 mod changes;
 mod classic;
-mod classic_baseline;
 mod cluster;
 mod consumer;
 mod expiration;
 mod group_hash;
 mod offsets;
-#[path = "../support/ratio.rs"]
-mod ratio;
 mod streams;
 #[path = "../../tests/support/streams_group.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod streams_host;
-mod table;
 mod task_assignor;
+#[path = "../support/timing.rs"]
+mod timing;
 mod topic_hash;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     topic_hash::bench(&mut criterion);
     group_hash::bench(&mut criterion);
     changes::bench(&mut criterion);

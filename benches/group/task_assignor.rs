@@ -1,15 +1,13 @@
 //! The sticky task assignor: two members per process, four stateful tasks per member in four
 //! subtopologies, and one standby replica.
-//!
-//! Baseline: active and standby tasks are assigned round-robin, into a list for each member.
 
 use criterion::Criterion;
 use kafka_coordination::group::streams::assignor::{
-    StickyTaskAssignor, SubtopologySpec, TaskAssignor, TaskGroupSpec, TaskId, TaskMemberSpec,
+    StickyTaskAssignor, SubtopologySpec, TaskAssignor, TaskGroupSpec, TaskMemberSpec,
 };
 use std::hint::black_box;
 
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [10, 500] {
@@ -32,21 +30,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         for (case_name, group) in
             [("first assignment", first_assignment), ("one member left", after_leave)]
         {
-            let baseline = || _ = black_box(round_robin(black_box(&group)));
             let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
-            compare_to_baseline(criterion, &format!("sticky/{case_name}/{size}"), baseline, case);
+            measure(criterion, &format!("sticky/{case_name}/{size}"), case);
         }
     }
-}
-
-fn round_robin(group: &TaskGroupSpec<'_>) -> Vec<[Vec<TaskId>; 2]> {
-    let mut targets = vec![[Vec::new(), Vec::new()]; group.members.len()];
-    let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
-        (0..spec.tasks as i32).map(move |partition| TaskId { subtopology, partition })
-    });
-    for (position, task) in tasks.enumerate() {
-        targets[position % group.members.len()][0].push(task);
-        targets[(position + 2) % group.members.len()][1].push(task);
-    }
-    targets
 }

@@ -47,19 +47,19 @@ pub(crate) fn value(size: usize) -> Bytes {
 }
 
 /// A stand-in for a disk: a page-aligned buffer to which each batch is copied.
-pub(crate) struct Disk {
+struct Disk {
     buffer: Vec<u8>,
     start: usize,
 }
 
 impl Disk {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         let buffer = vec![0; (64 << 10) + PAGE_SIZE];
         let start = buffer.as_ptr().align_offset(PAGE_SIZE);
         Self { buffer, start }
     }
 
-    pub(crate) fn write(&mut self, bytes: &Bytes) {
+    fn write(&mut self, bytes: &Bytes) {
         self.buffer[self.start..][..bytes.len()].copy_from_slice(black_box(bytes));
         black_box(&mut self.buffer);
     }

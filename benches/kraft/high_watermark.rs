@@ -1,10 +1,7 @@
 //! A follower's fetch that advances the high watermark. The followers fetch at the log end offset,
 //! round-robin.
-//!
-//! Baseline: stores the offset, insertion-sorts a copy of all offsets, and compares the median with
-//! the high watermark.
 
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 use criterion::Criterion;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::voter_changes::{Election, Leader};
@@ -14,23 +11,12 @@ use kafka_coordination::kraft::voters::{
 use std::hint::black_box;
 
 const NOW: Monotonic = Monotonic::from_millis(1_000);
-/// The largest number of voters.
-const MAX_VOTERS: usize = 21;
 
 /// Benchmarks quorums of 3, 5, 9 and 21 voters.
 pub(crate) fn bench(criterion: &mut Criterion) {
-    for voters in [3, 5, 9, MAX_VOTERS] {
-        let mut baseline = Baseline::new(voters);
+    for voters in [3, 5, 9, 21] {
         let (mut leader, voter_set) = leader(voters);
         let mut order = FetchOrder::new(voters);
-        let mut baseline_order = order.clone();
-        let baseline = || {
-            let (follower, end_offset, has_log_grown) = baseline_order.next();
-            if has_log_grown {
-                baseline.on_fetch(0, end_offset);
-            }
-            black_box(baseline.on_fetch(follower, end_offset));
-        };
         let keys: Vec<_> = voter_set.keys().collect();
         let case = || {
             let (follower, end_offset, has_log_grown) = order.next();
@@ -41,12 +27,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let result = leader.fetched(black_box(keys[follower]), end_offset, NOW);
             let _ = black_box(result.expect("a follower"));
         };
-        compare_to_baseline(criterion, &format!("high watermark/{voters}"), baseline, case);
+        measure(criterion, &format!("high watermark/{voters}"), case);
     }
 }
 
 /// The next follower to fetch, and the log end offset, which grows once all followers have fetched.
-#[derive(Clone)]
 struct FetchOrder {
     voters: usize,
     follower: usize,
@@ -65,37 +50,6 @@ impl FetchOrder {
             (self.follower, self.end_offset) = (1, self.end_offset + 1);
         }
         (self.follower, self.end_offset, has_log_grown || self.end_offset == 1)
-    }
-}
-
-struct Baseline {
-    voters: usize,
-    end_offsets: [i64; MAX_VOTERS],
-    high_watermark: i64,
-}
-
-impl Baseline {
-    const fn new(voters: usize) -> Self {
-        Self { voters, end_offsets: [0; MAX_VOTERS], high_watermark: 0 }
-    }
-
-    fn on_fetch(&mut self, voter: usize, end_offset: i64) -> bool {
-        self.end_offsets[voter] = end_offset;
-        let mut sorted = self.end_offsets;
-        let sorted = &mut sorted[..self.voters];
-        for index in 1..sorted.len() {
-            let mut hole = index;
-            let end_offset = sorted[index];
-            while hole > 0 && sorted[hole - 1] < end_offset {
-                sorted[hole] = sorted[hole - 1];
-                hole -= 1;
-            }
-            sorted[hole] = end_offset;
-        }
-        let candidate = sorted[self.voters / 2];
-        let advances = candidate > self.high_watermark;
-        self.high_watermark = self.high_watermark.max(candidate);
-        advances
     }
 }
 

@@ -1,8 +1,6 @@
-//! The metadata quorum, compared with a baseline that does the same work on bare structs and
-//! arrays.
+//! The metadata quorum: the high watermark, voter sets and whole replicas.
 //!
-//! `cargo bench --bench kraft` prints the ratio of the crate's time to the baseline's for each
-//! case, before Criterion's own output.
+//! `cargo bench --bench kraft`
 
 #![allow(
     clippy::expect_used,
@@ -12,16 +10,15 @@
     reason = "a benchmark"
 )]
 
-mod baseline;
 mod cluster;
 mod high_watermark;
-#[path = "../support/ratio.rs"]
-mod ratio;
 mod replica;
+#[path = "../support/timing.rs"]
+mod timing;
 mod voters;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     high_watermark::bench(&mut criterion);
     voters::bench(&mut criterion);
     replica::bench(&mut criterion);

@@ -1,14 +1,12 @@
 //! Three replicas in steady state: appending and replicating, or idle.
 
-use crate::cluster::{Cluster, Disk, value};
-use crate::ratio::{compare_to_baseline, is_measuring};
+use crate::cluster::{Cluster, value};
+use crate::timing::{is_measuring, measure};
 use bytes::Bytes;
 use criterion::Criterion;
 use std::hint::black_box;
 use std::time::Instant;
 
-/// The number of replicas. A batch is copied once to the disk of each.
-const REPLICAS: usize = 3;
 /// The number of batches over which the calls into replicas are counted.
 const BATCHES: u32 = 100_000;
 
@@ -18,22 +16,11 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let value = value(size);
         let mut cluster = Cluster::new();
         cluster.append(&value);
-        let mut disks: Vec<_> = (0..REPLICAS).map(|_| Disk::new()).collect();
-        let baseline = || {
-            for disk in &mut disks {
-                disk.write(black_box(&value));
-            }
-        };
         let case = || {
             cluster.append(&value);
             black_box(cluster.high_watermark());
         };
-        compare_to_baseline(
-            criterion,
-            &format!("replica/append and replicate/{name}"),
-            baseline,
-            case,
-        );
+        measure(criterion, &format!("replica/append and replicate/{name}"), case);
     }
     print_call_rate();
     idle(criterion);
@@ -61,18 +48,14 @@ fn print_call_rate() {
     println!("figure {name}: {millions_per_second:.2} million a second, {per_batch} a batch");
 }
 
-/// Benchmarks polls that find nothing to do. The baseline compares one deadline.
+/// Benchmarks polls that find nothing to do.
 fn idle(criterion: &mut Criterion) {
     let mut cluster = Cluster::new();
     cluster.append(&Bytes::from_static(b"12345678"));
     for (name, index) in [("leader", cluster.leader()), ("follower", cluster.follower())] {
-        let deadline = cluster.poll_idle(index);
-        let baseline = || {
-            let _ = black_box(black_box(deadline) <= black_box(deadline));
-        };
         let case = || {
             let _ = black_box(cluster.poll_idle(index));
         };
-        compare_to_baseline(criterion, &format!("replica/idle poll/{name}"), baseline, case);
+        measure(criterion, &format!("replica/idle poll/{name}"), case);
     }
 }

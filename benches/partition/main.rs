@@ -14,10 +14,10 @@
 #[path = "../../tests/support/metadata_log.rs"]
 #[allow(dead_code, reason = "no snapshot is loaded here")]
 mod metadata_log;
-#[path = "../support/ratio.rs"]
-mod ratio;
 #[path = "../../tests/support/replicating_broker.rs"]
 mod replicating_broker;
+#[path = "../support/timing.rs"]
+mod timing;
 
 use core::hint::black_box;
 use criterion::Criterion;
@@ -30,12 +30,11 @@ use kafka_coordination::partition::{
 };
 use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition, TopicName};
 use replicating_broker::{Broker, NOW, TOPIC};
-use std::collections::HashMap;
 
 const PARTITIONS: i32 = 100_000;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     for size in [10_000, PARTITIONS] {
         high_watermark(&mut criterion, size);
         idle(&mut criterion, size);
@@ -45,8 +44,7 @@ fn main() {
     criterion.final_summary();
 }
 
-/// Benchmarks high watermark updates. Each fetch is for a different partition. The baseline takes
-/// the minimum of three log end offsets.
+/// Benchmarks high watermark updates. Each fetch is for a different partition.
 fn high_watermark(criterion: &mut Criterion, size: i32) {
     const LOG_END_OFFSET: i64 = 1 << 40;
     let (mut manager, keys) = broker(1, size);
@@ -55,46 +53,27 @@ fn high_watermark(criterion: &mut Criterion, size: i32) {
         manager.appended(append, LOG_END_OFFSET - 1, NOW).unwrap();
         fetch(&mut manager, *key, 3, LOG_END_OFFSET);
     }
-    let mut baseline_partitions = vec![([LOG_END_OFFSET, 0, LOG_END_OFFSET], 0); keys.len()];
-    let (mut indexes, mut keys) =
-        ((0..baseline_partitions.len()).cycle().zip(1..), keys.iter().cycle().zip(1..));
-    ratio::compare_to_baseline(
-        criterion,
-        &format!("leader/high watermark/{size}"),
-        || {
-            let (index, offset) = indexes.next().unwrap();
-            let (end_offsets, high_watermark) = black_box(&mut baseline_partitions[index]);
-            end_offsets[1] = offset;
-            *high_watermark = end_offsets.iter().copied().fold(LOG_END_OFFSET, i64::min);
-        },
-        || {
-            let (key, offset) = keys.next().unwrap();
-            fetch(&mut manager, *key, 2, offset);
-            drain_effects(&mut manager);
-        },
-    );
+    let mut keys = keys.iter().cycle().zip(1..);
+    timing::measure(criterion, &format!("leader/high watermark/{size}"), || {
+        let (key, offset) = keys.next().unwrap();
+        fetch(&mut manager, *key, 2, offset);
+        drain_effects(&mut manager);
+    });
 }
 
 /// Benchmarks an idle follower fetch and the check for lagging followers, through the `broker`
-/// layer and a fetch session cache. One baseline stores a timestamp, and the other compares one.
+/// layer and a fetch session cache.
 fn idle(criterion: &mut Criterion, size: i32) {
     let mut broker = Broker::new("orders", size, 1);
     broker.start_followers();
     broker.serve(&[]);
-    let mut last_fetch = HashMap::new();
-    ratio::compare_to_baseline(
-        criterion,
-        &format!("leader/idle fetch/{size}"),
-        || _ = last_fetch.insert(black_box(2), NOW),
-        || assert_eq!(broker.serve(&[]), 0),
-    );
+    timing::measure(criterion, &format!("leader/idle fetch/{size}"), || {
+        assert_eq!(broker.serve(&[]), 0);
+    });
     let later = NOW.saturating_add(60_000);
-    ratio::compare_to_baseline(
-        criterion,
-        &format!("leader/lag check/{size}"),
-        || _ = black_box(black_box(NOW) <= later),
-        || broker.replication.handle_timeout(black_box(later)),
-    );
+    timing::measure(criterion, &format!("leader/lag check/{size}"), || {
+        broker.replication.handle_timeout(black_box(later));
+    });
 }
 
 fn leader(criterion: &mut Criterion) {

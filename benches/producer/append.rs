@@ -1,11 +1,6 @@
 //! Appending one client batch: in sequence, as a duplicate, and from a new producer.
-//!
-//! Baseline: producer states in a vector, with a hash map from producer id to index. The sequence
-//! is checked first, and the retained batches are searched for a duplicate only if it is out of
-//! order.
 
-use crate::baseline::{BaselineStates, BatchMetadata};
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
@@ -19,47 +14,29 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [1, 1_000, 100_000, 1_000_000] {
         let mut order = RandomOrder::new(producers);
-        let (mut baseline_states, mut states) =
-            (BaselineStates::new(), ProducerStates::new(config()));
-        let mut sequences = vec![0_i32; producers as usize];
+        let mut states = ProducerStates::new(config());
         for sequence in 0..5 {
             for producer in 0..producers {
-                baseline_append(&mut baseline_states, producer, sequence);
                 append(&mut states, producer, sequence);
             }
         }
-        sequences.fill(5);
-        let (mut baseline_sequences, mut baseline_order) = (sequences.clone(), order.clone());
+        let mut sequences = vec![5_i32; producers as usize];
 
         let name = format!("append/in order/{producers}");
-        let baseline = || {
-            let producer = baseline_order.next();
-            let sequence = &mut baseline_sequences[producer as usize];
-            assert!(!baseline_append(&mut baseline_states, producer, *sequence));
-            *sequence += 1;
-        };
         let case = || {
             let producer = order.next();
             let sequence = &mut sequences[producer as usize];
             assert!(!append(&mut states, producer, *sequence));
             *sequence += 1;
         };
-        compare_to_baseline(criterion, &name, baseline, case);
+        measure(criterion, &name, case);
 
         let name = format!("append/duplicate/{producers}");
-        let baseline = || {
-            let producer = baseline_order.next();
-            assert!(baseline_append(
-                &mut baseline_states,
-                producer,
-                baseline_sequences[producer as usize] - 3
-            ));
-        };
         let case = || {
             let producer = order.next();
             assert!(append(&mut states, producer, sequences[producer as usize] - 3));
         };
-        compare_to_baseline(criterion, &name, baseline, case);
+        measure(criterion, &name, case);
     }
     new_producers(criterion);
 }
@@ -67,16 +44,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 /// Benchmarks first appends of new producers. Their ids are consecutive, as brokers assign them.
 fn new_producers(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
-        let (mut baseline_states, mut states) =
-            (BaselineStates::new(), ProducerStates::new(config()));
-        let (mut baseline_next_id, mut next_id) = (0, 0);
-        let baseline = || {
-            if baseline_next_id == producers {
-                (baseline_states, baseline_next_id) = (BaselineStates::new(), 0);
-            }
-            baseline_append(&mut baseline_states, baseline_next_id, 0);
-            baseline_next_id += 1;
-        };
+        let mut states = ProducerStates::new(config());
+        let mut next_id = 0;
         let case = || {
             if next_id == producers {
                 (states, next_id) = (ProducerStates::new(config()), 0);
@@ -84,7 +53,7 @@ fn new_producers(criterion: &mut Criterion) {
             append(&mut states, next_id, 0);
             next_id += 1;
         };
-        compare_to_baseline(criterion, &format!("append/new/{producers}"), baseline, case);
+        measure(criterion, &format!("append/new/{producers}"), case);
     }
 }
 
@@ -93,7 +62,6 @@ fn config() -> ProducerConfig {
 }
 
 /// Generates producer ids in random order.
-#[derive(Clone)]
 struct RandomOrder {
     producers: i64,
     random: u64,
@@ -110,17 +78,6 @@ impl RandomOrder {
         self.random ^= self.random << 17;
         ((self.random as u128 * self.producers as u128) >> 64) as i64
     }
-}
-
-/// Appends one record to the baseline. Returns whether it is a duplicate.
-fn baseline_append(baseline_states: &mut BaselineStates, producer_id: i64, sequence: i32) -> bool {
-    let metadata = BatchMetadata {
-        last_offset: i64::from(sequence),
-        timestamp: NOW.as_millis(),
-        last_sequence: sequence,
-        offset_delta: 0,
-    };
-    black_box(baseline_states.append(producer_id, sequence, metadata)).is_some()
 }
 
 /// Appends one record. Returns whether it is a duplicate.

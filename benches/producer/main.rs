@@ -1,8 +1,6 @@
-//! Producer states, compared with a baseline that does the same work on bare hash tables and
-//! arrays.
+//! Producer states: appends, expiration and snapshots.
 //!
-//! `cargo bench --bench producer` prints the ratio of the crate's time to the baseline's for each
-//! case, before Criterion's own output.
+//! `cargo bench --bench producer`
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -16,14 +14,13 @@
 )]
 
 mod append;
-mod baseline;
 mod expiry;
-#[path = "../support/ratio.rs"]
-mod ratio;
 mod snapshot;
+#[path = "../support/timing.rs"]
+mod timing;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     append::bench(&mut criterion);
     expiry::bench(&mut criterion);
     snapshot::bench(&mut criterion);

@@ -1,8 +1,7 @@
 //! Heartbeats of random streams groups (KIP-1331): within the backoff window for requesting the
 //! topology description, after that window, and with the description already stored.
 
-use crate::baseline::BackoffWindows;
-use crate::ratio::compare_to_baseline;
+use crate::timing::measure;
 use criterion::Criterion;
 use kafka_coordination::topology::{
     Belief, Fencing, Groups, Heartbeat, Life, Plugin, StreamsGroup, TopologyConfig, TopologyEpoch,
@@ -61,63 +60,38 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut manager = TopologyManager::new(config);
         manager.loaded(0, Monotonic::from_millis(0)).expect("it is new");
         let mut random = Pcg32::seed_from_u64(1);
-        let mut windows = BackoffWindows::new();
         for id in &group_ids {
-            windows.arm(id, EPOCH, 0);
             let now = Monotonic::from_millis(0);
             assert!(manager.heartbeat(&heartbeat(id, Belief::NEW), &LiveGroups, &mut random, now));
         }
-        // Different seeds, so that the baseline and the case do not warm the CPU cache for each
-        // other.
-        let mut order = RandomOrder::new(groups, 0x9e37_79b9_7f4a_7c15);
-        let mut baseline_order = RandomOrder::new(groups, 0xd1b5_4a32_d192_ed03);
+        let mut order = RandomOrder::new(groups);
 
-        let baseline = || assert!(windows.is_active(&group_ids[baseline_order.next()], EPOCH, 1));
         let case = || {
             let request = heartbeat(&group_ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        compare_to_baseline(
-            criterion,
-            &format!("topology heartbeat/in backoff/{groups}"),
-            baseline,
-            case,
-        );
+        measure(criterion, &format!("topology heartbeat/in backoff/{groups}"), case);
 
         // The clock advances by more than the longest backoff window before each heartbeat.
-        let (mut baseline_now, mut now) = (0, 0);
-        let baseline = || {
-            baseline_now += 4_000_000;
-            assert!(windows.arm(&group_ids[baseline_order.next()], EPOCH, baseline_now));
-        };
+        let mut now = 0;
         let case = || {
             now += 4_000_000;
             let request = heartbeat(&group_ids[order.next()], Belief::NEW);
             let now = Monotonic::from_millis(now);
             assert!(manager.heartbeat(&request, &LiveGroups, &mut random, now));
         };
-        compare_to_baseline(
-            criterion,
-            &format!("topology heartbeat/description requested/{groups}"),
-            baseline,
-            case,
-        );
+        measure(criterion, &format!("topology heartbeat/description requested/{groups}"), case);
 
         let stored = Belief::from_record(EPOCH, -1).expect("an epoch");
-        let baseline = || {
-            let id = &group_ids[baseline_order.next()];
-            assert!(black_box(id.len()) == 21);
-        };
         let case = || {
             let request = heartbeat(&group_ids[order.next()], stored);
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        compare_to_baseline(
+        measure(
             criterion,
             &format!("topology heartbeat/description already stored/{groups}"),
-            baseline,
             case,
         );
     }
@@ -130,8 +104,8 @@ struct RandomOrder {
 }
 
 impl RandomOrder {
-    const fn new(groups: u64, random: u64) -> Self {
-        Self { groups, random }
+    const fn new(groups: u64) -> Self {
+        Self { groups, random: 0x9e37_79b9_7f4a_7c15 }
     }
 
     const fn next(&mut self) -> usize {

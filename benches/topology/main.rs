@@ -1,8 +1,7 @@
 //! The decision whether a heartbeat response requests the topology description (KIP-1331), with
-//! many groups, compared with a baseline that does the same work on a bare hash map.
+//! many groups.
 //!
-//! `cargo bench --bench topology` prints the ratio of the crate's time to the baseline's for each
-//! case, before Criterion's own output.
+//! `cargo bench --bench topology`
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -15,13 +14,12 @@
     reason = "a benchmark, with small numbers"
 )]
 
-mod baseline;
 mod heartbeat;
-#[path = "../support/ratio.rs"]
-mod ratio;
+#[path = "../support/timing.rs"]
+mod timing;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     heartbeat::bench(&mut criterion);
     criterion.final_summary();
 }

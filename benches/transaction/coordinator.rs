@@ -1,8 +1,7 @@
 //! Whole transactions of existing transactional ids, expiration checks that find nothing expired,
 //! and coordinator loads.
 
-use crate::baseline::Baseline;
-use crate::ratio::{compare_to_baseline, is_measuring};
+use crate::timing::{is_measuring, measure};
 use criterion::Criterion;
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, InitProducerId, MarkOutcome, ProducerIdSlot, ProducerKey,
@@ -18,26 +17,28 @@ const NOW: i64 = 1_700_000_000_000;
 const HOUR: i64 = 3_600_000;
 
 /// One coordinator, whose writes and markers succeed immediately.
-pub(crate) struct Host {
+struct Host {
     coordinator: TransactionCoordinator,
     /// The monotonic clock, in milliseconds. The wall clock does not advance.
     now: i64,
     producer_id_slot: ProducerIdSlot,
     next_producer_id: i64,
+    log_end_offset: i64,
     /// The number of bytes written.
     bytes_written: usize,
 }
 
 impl Host {
-    pub(crate) fn new(transactional_ids: &[String]) -> Self {
+    fn new(transactional_ids: &[String]) -> Self {
         let mut host = Self {
             coordinator: TransactionCoordinator::new(TransactionConfig::default(), 1),
             now: 0,
             producer_id_slot: None,
             next_producer_id: 0,
+            log_end_offset: 0,
             bytes_written: 0,
         };
-        host.call(TransactionCoordinator::loaded);
+        host.call(|coordinator, env| coordinator.loaded_at(0, 0, env));
         for id in transactional_ids {
             let init = InitProducerId {
                 transactional_id: id,
@@ -75,7 +76,9 @@ impl Host {
                         *bytes_written +=
                             black_box(key).len() + black_box(value).map_or(0, <[u8]>::len);
                     });
-                    self.coordinator.appended(write, Ok(()), env);
+                    self.coordinator.appended_at(write, Ok(self.log_end_offset), env);
+                    self.log_end_offset += 1;
+                    self.coordinator.committed(self.log_end_offset, env);
                 }
                 TransactionEffect::Mark { mark, partition, .. } => {
                     let outcome = MarkOutcome::Answered(ErrorCode::None);
@@ -94,7 +97,7 @@ impl Host {
 
     /// Runs one transaction: adds two partitions one at a time, writes `PrepareCommit`, writes both
     /// markers, and writes `CompleteCommit`.
-    pub(crate) fn run_transaction(
+    fn run_transaction(
         &mut self,
         id: &str,
         producer: ProducerKey,
@@ -125,7 +128,7 @@ impl Host {
 
 /// Returns the key and value of a `CompleteCommit` record for the first transaction of each
 /// transactional id.
-pub(crate) fn records(transactional_ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn records(transactional_ids: &[String]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let records = transactional_ids.iter().enumerate().map(|(index, id)| {
         let key = [&[0, 0], &(id.len() as i16).to_be_bytes()[..], id.as_bytes()].concat();
         let value = [
@@ -160,66 +163,38 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
 
         if is_selected("transaction") || is_selected("nothing due") {
-            let (mut baseline, mut host) = (Baseline::new(&ids), Host::new(&ids));
-            let (mut baseline_cursor, mut case_cursor) = (0, 0);
+            let mut host = Host::new(&ids);
+            let mut cursor = 0;
             let topic = TopicName::from("orders");
             let mut producers: Vec<ProducerKey> =
                 (0..count as i64).map(|id| ProducerKey::new(id, 0)).collect();
-            compare_to_baseline(
-                criterion,
-                &name("transaction"),
-                || baseline.run_transaction(&ids[next_index(&mut baseline_cursor)], &topic, NOW),
-                || {
-                    let index = next_index(&mut case_cursor);
-                    producers[index] = host.run_transaction(&ids[index], producers[index], &topic);
-                },
-            );
-            let deadlines = [NOW + HOUR; 2];
-            compare_to_baseline(
-                criterion,
-                &name("nothing due"),
-                || {
-                    assert!(
-                        black_box(deadlines).into_iter().all(|deadline| deadline > black_box(NOW))
-                    );
-                },
-                || host.handle_timeouts(),
-            );
+            measure(criterion, &name("transaction"), || {
+                let index = next_index(&mut cursor);
+                producers[index] = host.run_transaction(&ids[index], producers[index], &topic);
+            });
+            measure(criterion, &name("nothing due"), || host.handle_timeouts());
         }
 
         if is_selected("load") {
             let records = records(&ids);
             let new_coordinator = || TransactionCoordinator::new(TransactionConfig::default(), 1);
-            let (mut baseline, mut coordinator) = (Baseline::default(), new_coordinator());
-            let (mut baseline_cursor, mut case_cursor) = (0, 0);
+            let mut coordinator = new_coordinator();
+            let mut cursor = 0;
             let replay_next = |coordinator: &mut TransactionCoordinator, index: &mut usize| {
                 let (key, value) = &records[*index];
                 coordinator.replay(key, Some(value)).expect("a record");
                 *index += 1;
             };
             // Replay 90% of the records first, to measure the steady state of a long load.
-            while case_cursor < count / 10 * 9 {
-                baseline.load(&records[case_cursor].0, &records[case_cursor].1);
-                replay_next(&mut coordinator, &mut case_cursor);
-                baseline_cursor += 1;
+            while cursor < count / 10 * 9 {
+                replay_next(&mut coordinator, &mut cursor);
             }
-            compare_to_baseline(
-                criterion,
-                &name("load"),
-                || {
-                    if baseline_cursor == count {
-                        (baseline, baseline_cursor) = (Baseline::default(), 0);
-                    }
-                    baseline.load(&records[baseline_cursor].0, &records[baseline_cursor].1);
-                    baseline_cursor += 1;
-                },
-                || {
-                    if case_cursor == count {
-                        (coordinator, case_cursor) = (new_coordinator(), 0);
-                    }
-                    replay_next(&mut coordinator, &mut case_cursor);
-                },
-            );
+            measure(criterion, &name("load"), || {
+                if cursor == count {
+                    (coordinator, cursor) = (new_coordinator(), 0);
+                }
+                replay_next(&mut coordinator, &mut cursor);
+            });
         }
     }
 }

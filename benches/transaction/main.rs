@@ -1,8 +1,6 @@
-//! The transaction coordinator, compared with a baseline that does the same work on a bare hash
-//! table.
+//! The transaction coordinator.
 //!
-//! `cargo bench --bench transaction` prints the ratio of the crate's time to the baseline's for
-//! each case, before Criterion's own output.
+//! `cargo bench --bench transaction`
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -15,13 +13,12 @@
     reason = "a benchmark, with small numbers"
 )]
 
-mod baseline;
 mod coordinator;
-#[path = "../support/ratio.rs"]
-mod ratio;
+#[path = "../support/timing.rs"]
+mod timing;
 
 fn main() {
-    let mut criterion = ratio::criterion();
+    let mut criterion = timing::criterion();
     coordinator::bench(&mut criterion);
     criterion.final_summary();
 }

@@ -11,7 +11,6 @@ import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.TimeUnit;
 import java.util.function.ToDoubleFunction;
-import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
 import org.openjdk.jmh.annotations.Mode;
 import org.openjdk.jmh.runner.Runner;
@@ -25,8 +24,8 @@ public final class Comparison {
     /** An operation, with its JMH benchmark and the crate's bench and case. # stands for the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
 
-    /** Times in nanoseconds, and the ratio of the crate's time to its baseline's. */
-    private record Round(double kafka, double crate, double baseline, double overBaseline) {
+    /** Times in nanoseconds. */
+    private record Round(double kafka, double crate) {
         double overCrate() {
             return kafka / crate;
         }
@@ -97,22 +96,23 @@ public final class Comparison {
             "Voters.fromBytes", "kraft", "voters/from bytes/#", 3));
 
     /** The line that a bench prints for a case. */
-    private static final Pattern RATIO =
-        Pattern.compile("ratio (.+): baseline ([0-9.]+) ns, crate ([0-9.]+) ns, ratio ([0-9.]+)");
+    private static final Pattern MEDIAN = Pattern.compile("median (.+): ([0-9.]+) ns");
 
     private final boolean isQuick;
+    private final int roundCount;
 
-    private Comparison(boolean isQuick) {
+    private Comparison(boolean isQuick, boolean isOnce) {
         this.isQuick = isQuick;
+        this.roundCount = isQuick || isOnce ? 1 : 5;
     }
 
     public static void main(String[] arguments) throws Exception {
         List<String> words = new ArrayList<>(Arrays.asList(arguments));
-        Comparison comparison = new Comparison(words.remove("--quick"));
+        Comparison comparison = new Comparison(words.remove("--quick"), words.remove("--once"));
         String filter = String.join(" ", words);
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
-        out.println("| operation | Kafka | crate | baseline | Kafka / crate | crate / baseline |");
-        out.println("| --- | --- | --- | --- | --- | --- |");
+        out.println("| operation | Kafka | crate | Kafka / crate |");
+        out.println("| --- | --- | --- | --- |");
         for (Operation operation : OPERATIONS) {
             for (int size : operation.sizes) {
                 String name = operation.name.replace("#", String.format(Locale.ROOT, "%,d", size));
@@ -130,15 +130,11 @@ public final class Comparison {
     /** Measures an operation. Returns the columns of its table row after the name. */
     private String measure(Operation operation, int size) throws Exception {
         List<Round> rounds = new ArrayList<>();
-        while (rounds.size() < (isQuick ? 1 : 5)) {
-            double kafka = kafka(operation, size);
-            MatchResult crate = crate(operation, size);
-            rounds.add(new Round(kafka, Double.parseDouble(crate.group(3)), Double.parseDouble(crate.group(2)),
-                Double.parseDouble(crate.group(4))));
+        while (rounds.size() < roundCount) {
+            rounds.add(new Round(kafka(operation, size), crate(operation, size)));
         }
         return String.join(" | ", time(median(rounds, Round::kafka)), time(median(rounds, Round::crate)),
-            time(median(rounds, Round::baseline)), digits(median(rounds, Round::overCrate)) + "×",
-            digits(median(rounds, Round::overBaseline)) + "×");
+            digits(median(rounds, Round::overCrate)) + "×");
     }
 
     /** Returns the median of several JMH iterations after a warm-up, in a forked JVM. */
@@ -162,8 +158,8 @@ public final class Comparison {
             .build()).runSingle().getPrimaryResult().getStatistics().getPercentile(50);
     }
 
-    /** Runs the bench, and returns its line for the case. `--list` skips the Criterion measurements. */
-    private static MatchResult crate(Operation operation, int size) throws IOException, InterruptedException {
+    /** Runs the bench, and returns its time for the case. `--list` skips the Criterion measurements. */
+    private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
         Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "cluster", "--bench", operation.bench,
             "--", "--list", "--exact", name)
@@ -173,7 +169,8 @@ public final class Comparison {
         if (bench.waitFor() != 0) {
             throw new IllegalStateException("the bench " + operation.bench + " failed");
         }
-        return RATIO.matcher(output).results().filter(ratio -> ratio.group(1).equals(name)).findFirst()
+        return MEDIAN.matcher(output).results().filter(line -> line.group(1).equals(name))
+            .mapToDouble(line -> Double.parseDouble(line.group(2))).findFirst()
             .orElseThrow(() -> new IllegalStateException("the bench " + operation.bench + " has no case " + name));
     }
 
