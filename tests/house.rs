@@ -11,8 +11,6 @@
     reason = "a test has the standard library, and may fail by panicking"
 )]
 
-#[path = "house/call_paths.rs"]
-mod call_paths;
 #[path = "house/deviations.rs"]
 mod deviations;
 #[path = "house/group_imports.rs"]
