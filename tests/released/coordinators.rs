@@ -29,28 +29,33 @@ fn start(directory: &Directory) -> Program {
     Program::start("broker", directory, &["--listen", "127.0.0.1:0"])
 }
 
-fn name<T: From<StrBytes>>(name: &'static str) -> T {
+pub(crate) fn name<T: From<StrBytes>>(name: &'static str) -> T {
     StrBytes::from_static_str(name).into()
 }
 
 /// The configs that were set for a topic, as `name=value`.
-fn topic_configs(client: &mut Client, topic: &'static str) -> Vec<String> {
+pub(crate) fn topic_configs(client: &mut Client, topic: &'static str) -> Vec<String> {
     const TOPIC: i8 = 2;
     const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+    configs(client, TOPIC, topic, DYNAMIC_TOPIC_CONFIG)
+}
+
+/// The configs of a resource that have this source, as `name=value`.
+pub(crate) fn configs(client: &mut Client, kind: i8, id: &'static str, source: i8) -> Vec<String> {
     let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC)
-        .with_resource_name(name(topic))
+        .with_resource_type(kind)
+        .with_resource_name(name(id))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let configs = client.call(4, &request).results.remove(0).configs.into_iter();
-    let set = configs.filter(|config| config.config_source == DYNAMIC_TOPIC_CONFIG);
+    let set = configs.filter(|config| config.config_source == source);
     let mut set: Vec<_> = set.map(|it| format!("{}={}", it.name, it.value.unwrap())).collect();
     set.sort();
     set
 }
 
 /// The error code, offset and metadata of both partitions of `orders`.
-fn stable_offsets(client: &mut Client, group: &'static str) -> [(i16, i64, String); 2] {
+pub(crate) fn stable_offsets(client: &mut Client, group: &'static str) -> [(i16, i64, String); 2] {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(name("orders"))
         .with_partition_indexes(vec![0, 1]);
@@ -64,7 +69,7 @@ fn stable_offsets(client: &mut Client, group: &'static str) -> [(i16, i64, Strin
     })
 }
 
-fn transaction(client: &mut Client, id: &'static str) -> TransactionState {
+pub(crate) fn transaction(client: &mut Client, id: &'static str) -> TransactionState {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![name(id)]);
     client.call(0, &request).transaction_states.remove(0)
 }

@@ -1,4 +1,5 @@
-//! What was written for the released commits `0f22f80` and `5678956`, and what they wrote, still works.
+//! What was written for the released commits `0f22f80`, `5678956` and `a37e4295`, and what they
+//! wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,
@@ -8,8 +9,10 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod controller;
 mod coordinators;
 mod directories;
+mod nodes;
 mod program;
 #[allow(
     deprecated,
@@ -22,6 +25,7 @@ mod program;
 )]
 mod programs;
 mod states;
+mod transactions;
 
 /// Where the programs look for it.
 use programs::host;

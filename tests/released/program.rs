@@ -1,11 +1,11 @@
 //! The programs of today, on directories of the released ones, and a client.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::LazyLock;
@@ -105,7 +105,7 @@ impl Program {
     /// Waits until the program listens, and connects to it.
     pub(crate) fn connect(&mut self) -> Client {
         let address = self.wait_for(|line| line.strip_prefix("listening on ").map(str::to_owned));
-        Client { stream: TcpStream::connect(address.unwrap()).unwrap() }
+        Client::connect(address.unwrap())
     }
 }
 
@@ -121,24 +121,37 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    pub(crate) fn connect(address: impl ToSocketAddrs) -> Self {
+        Self { stream: TcpStream::connect(address).unwrap() }
+    }
+
     /// Sends a request and waits for its answer.
     pub(crate) fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let header =
             RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
         let mut frame = BytesMut::new();
-        frame.put_i32(0);
         header.encode(&mut frame, R::header_version(version)).unwrap();
         request.encode(&mut frame, version).unwrap();
-        let length = i32::try_from(frame.len() - 4).unwrap();
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        self.stream.write_all(&frame).unwrap();
-
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length).unwrap();
-        let mut answer = vec![0; usize::try_from(i32::from_be_bytes(length)).unwrap()];
-        self.stream.read_exact(&mut answer).unwrap();
-        let mut answer = bytes::Bytes::from(answer);
+        let mut answer = self.exchange(&frame);
         ResponseHeader::decode(&mut answer, R::Response::header_version(version)).unwrap();
         R::Response::decode(&mut answer, version).unwrap()
     }
+
+    /// Sends an encoded request, and returns the response with its header.
+    pub(crate) fn exchange(&mut self, request: &[u8]) -> Bytes {
+        write_frame(&mut self.stream, request).unwrap();
+        read_frame(&mut self.stream).unwrap()
+    }
+}
+
+pub(crate) fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&u32::try_from(frame.len()).unwrap().to_be_bytes(), frame].concat())
+}
+
+pub(crate) fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap()];
+    stream.read_exact(&mut frame)?;
+    Ok(frame.into())
 }

@@ -4,6 +4,7 @@
 //! They are not adapted to later versions. If one does not compile, or fails, a user's program does not either.
 
 mod appends;
+mod broker;
 mod coordinators;
 mod docs;
 mod fetches;
