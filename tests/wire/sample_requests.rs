@@ -184,6 +184,8 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::DeleteRecords
         | ApiKey::DescribeTopicPartitions
+        | ApiKey::ListConfigResources
+        | ApiKey::AlterReplicaLogDirs
         | ApiKey::DescribeLogDirs => topic_requests::sample_request(key, v),
         ApiKey::DescribeAcls => RequestKind::DescribeAcls(describe_acls()),
         ApiKey::DescribeCluster => RequestKind::DescribeCluster(describe_cluster(v)),

@@ -2,6 +2,9 @@
 //! set.
 
 use crate::sample_requests::{str_bytes, topic};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -9,9 +12,10 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, ApiKey, DeleteRecordsRequest, DescribeConfigsRequest,
-    DescribeLogDirsRequest, DescribeTopicPartitionsRequest, IncrementalAlterConfigsRequest,
-    RequestKind, alter_configs_request, incremental_alter_configs_request,
+    AlterConfigsRequest, AlterReplicaLogDirsRequest, ApiKey, DeleteRecordsRequest,
+    DescribeConfigsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest, RequestKind, alter_configs_request,
+    incremental_alter_configs_request,
 };
 
 /// The config resource type of a topic.
@@ -29,6 +33,11 @@ pub(crate) fn sample_request(key: ApiKey, version: i16) -> RequestKind {
             RequestKind::DescribeTopicPartitions(describe_partitions())
         }
         ApiKey::DescribeLogDirs => RequestKind::DescribeLogDirs(describe_log_dirs()),
+        ApiKey::AlterReplicaLogDirs => RequestKind::AlterReplicaLogDirs(alter_replica_log_dirs()),
+        ApiKey::ListConfigResources => {
+            let types = if version >= 1 { vec![TOPIC] } else { Vec::new() };
+            ListConfigResourcesRequest::default().with_resource_types(types).into()
+        }
         other => panic!("{other:?} is not about topics"),
     }
 }
@@ -89,4 +98,11 @@ fn describe_log_dirs() -> DescribeLogDirsRequest {
     let topic =
         DescribableLogDirTopic::default().with_topic(topic("foo")).with_partitions(vec![1, 2]);
     DescribeLogDirsRequest::default().with_topics(Some(vec![topic]))
+}
+
+fn alter_replica_log_dirs() -> AlterReplicaLogDirsRequest {
+    let topic =
+        AlterReplicaLogDirTopic::default().with_name(topic("foo")).with_partitions(vec![1, 2]);
+    let dir = AlterReplicaLogDir::default().with_path(str_bytes("/data")).with_topics(vec![topic]);
+    AlterReplicaLogDirsRequest::default().with_dirs(vec![dir])
 }

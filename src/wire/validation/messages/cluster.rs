@@ -8,8 +8,8 @@ use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };
 use kafka_protocol::messages::{
-    ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClusterRequest, DescribeLogDirsRequest,
+    AlterReplicaLogDirsRequest, ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest, DescribeLogDirsRequest,
     DescribeTopicPartitionsRequest, MetadataRequest, UpdateFeaturesRequest,
 };
 
@@ -202,6 +202,24 @@ pub(in crate::wire::validation) const DESCRIBE_TOPIC_PARTITIONS: Message = Messa
         ),
     ],
     ..request::<DescribeTopicPartitionsRequest>()
+};
+
+pub(in crate::wire::validation) const ALTER_REPLICA_LOG_DIRS: Message = Message {
+    flexible_from: 2,
+    fields: &[Field::new(
+        "dirs",
+        Array(&Struct(&[
+            Field::new("path", String),
+            Field::new(
+                "topics",
+                Array(&Struct(&[
+                    Field::new("name", String),
+                    Field::new("partitions", Array(&INT32)),
+                ])),
+            ),
+        ])),
+    )],
+    ..request::<AlterReplicaLogDirsRequest>()
 };
 
 pub(in crate::wire::validation) const DESCRIBE_LOG_DIRS: Message = Message {

@@ -4,6 +4,7 @@ use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
 use crate::wire::validation::schema::{BOOLEAN, Field, INT8, Message, request};
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest,
 };
 
 pub(in crate::wire::validation) const DESCRIBE_CONFIGS: Message = Message {
@@ -66,4 +67,9 @@ pub(in crate::wire::validation) const INCREMENTAL_ALTER_CONFIGS: Message = Messa
         Field::new("validate_only", BOOLEAN),
     ],
     ..request::<IncrementalAlterConfigsRequest>()
+};
+
+pub(in crate::wire::validation) const LIST_CONFIG_RESOURCES: Message = Message {
+    fields: &[Field::new("resource_types", Array(&INT8)).since(1)],
+    ..request::<ListConfigResourcesRequest>()
 };

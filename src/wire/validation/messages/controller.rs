@@ -1,16 +1,18 @@
 //! The schemas of the controller's responses to a broker.
 
-use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
+use crate::wire::validation::schema::FieldKind::{self, Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, response,
 };
 use kafka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
-    CreateTopicsRequest, EnvelopeRequest,
+    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest,
 };
 
 const THROTTLE_TIME_MS: Field = Field::new("throttle_time_ms", INT32);
 const ERROR_CODE: Field = Field::new("error_code", INT16);
+const QUORUM_REPLICAS: FieldKind =
+    Array(&Struct(&[Field::new("replica_id", INT32), Field::new("log_end_offset", INT64)]));
 
 /// The responses that only `wire::cluster` decodes, sorted by API key.
 pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
@@ -44,6 +46,31 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
             ),
         ],
         ..response::<CreateTopicsRequest>()
+    },
+    Message {
+        last_version: 0,
+        fields: &[
+            ERROR_CODE,
+            Field::new(
+                "topics",
+                Array(&Struct(&[
+                    Field::new("topic_name", String),
+                    Field::new(
+                        "partitions",
+                        Array(&Struct(&[
+                            Field::new("partition_index", INT32),
+                            ERROR_CODE,
+                            Field::new("leader_id", INT32),
+                            Field::new("leader_epoch", INT32),
+                            Field::new("high_watermark", INT64),
+                            Field::new("current_voters", QUORUM_REPLICAS),
+                            Field::new("observers", QUORUM_REPLICAS),
+                        ])),
+                    ),
+                ])),
+            ),
+        ],
+        ..response::<DescribeQuorumRequest>()
     },
     Message {
         fields: &[Field::new("response_data", Bytes).nullable(), ERROR_CODE],
