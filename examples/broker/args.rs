@@ -5,9 +5,10 @@ use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::metadata::MISSING_FEATURES;
-use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
-use clap::{ArgAction, Parser, value_parser};
-use std::path::PathBuf;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, CommandFactory, Parser, value_parser};
+use std::path::{PathBuf, absolute};
 
 const PROGRAM_NAME: &str = "kafka-coordination-broker";
 
@@ -20,7 +21,8 @@ const OUTPUT_HEADING: &str = "Output";
 const TESTING_HEADING: &str = "Testing clients and the broker";
 
 const AFTER_HELP: &str = "\
-A SIZE is a number of bytes, or has a suffix K, M, G or T for a power of 1024.
+A SIZE is a number of bytes, or has a suffix K, M, G or T for a power of 1024,
+as in 512Mi or 1.5G.
 
 Examples:
   kafka-coordination-broker --topic demo:12 --data-dir data
@@ -32,11 +34,18 @@ Signals:
   Ctrl-C and SIGTERM stop the broker. Unless standard output is a terminal, it
   then prints its counters as `stats {json}`. SIGUSR1 prints them at any time.";
 
+/// The name of the log directory of a broker without `--data-dir`.
+const IN_MEMORY_LOG_DIR: &str = "memory";
+
+/// A number of bytes, or `None` for no limit. Unlike with `Option`, clap parses `None` too.
+type SizeLimit = Option<usize>;
+
 /// A Kafka-compatible broker in one process. Records are kept in memory; with
 /// --data-dir they are also stored in files, and survive a restart or a kill.
 #[derive(Clone, Debug, Parser)]
 #[command(name = PROGRAM_NAME, bin_name = PROGRAM_NAME, version, after_help = AFTER_HELP)]
 #[command(verbatim_doc_comment, next_line_help = true, args_override_self = true)]
+#[command(mut_args = allow_negative_numbers)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
@@ -83,11 +92,11 @@ pub(crate) struct Args {
     #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
     #[arg(value_name = "SIZE", value_parser = parse_size::<usize>)]
     pub(crate) memory_bytes: Option<usize>,
-    /// Bytes to retain per partition; the oldest records are deleted.
-    /// Topics can override it with `retention.bytes` [default: no limit]
+    /// Bytes to retain per partition, or -1 for no limit; the oldest records
+    /// are deleted. A topic's `retention.bytes` overrides it
     #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
-    #[arg(value_name = "SIZE", value_parser = parse_size::<usize>)]
-    pub(crate) retention_bytes: Option<usize>,
+    #[arg(value_name = "SIZE", default_value = "-1", value_parser = parse_size_limit)]
+    pub(crate) retention_bytes: SizeLimit,
     /// Segment size; each segment has a producer snapshot
     #[arg(long, help_heading = STORAGE_HEADING, value_name = "SIZE", default_value = "1M")]
     #[arg(value_parser = parse_size::<u64>)]
@@ -144,6 +153,7 @@ pub(crate) struct Args {
     /// Make calls that store or delete a topology description hang, before
     /// or after they take effect
     #[arg(long, help_heading = TESTING_HEADING, verbatim_doc_comment, value_name = "WHEN")]
+    #[arg(ignore_case = true)]
     pub(crate) stall_plugin: Option<StallPoint>,
     /// Run a scripted client against a broker on a free port, then exit
     #[arg(long, help_heading = TESTING_HEADING)]
@@ -156,12 +166,12 @@ pub(crate) struct Args {
 pub(crate) struct ClusterArgs {
     /// Join the cluster of these Kafka controllers; list all of them
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    #[arg(value_parser = parse_endpoint, requires_all = ["cluster_id", "id", "data_dir"])]
+    #[arg(value_parser = parse_controller, requires_all = ["cluster_id", "id", "data_dir"])]
     #[arg(conflicts_with_all = ["topics", "self_test"])]
     pub(crate) controllers: Vec<Endpoint>,
     /// The cluster's id, as `kafka-cluster.sh cluster-id` prints it
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "ID", requires = "controllers")]
-    #[arg(value_parser = parse_cluster_id)]
+    #[arg(value_parser = parse_cluster_id, allow_hyphen_values = true)]
     pub(crate) cluster_id: Option<String>,
     /// This broker's node id, unique among brokers and controllers
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "N", requires = "controllers")]
@@ -169,7 +179,7 @@ pub(crate) struct ClusterArgs {
     pub(crate) id: Option<i32>,
     /// This broker's rack
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "RACK", requires = "controllers")]
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(value_parser = NonEmptyStringValueParser::new().map(|rack| rack.trim().to_owned()))]
     pub(crate) rack: Option<String>,
     /// Listener name for clients and other brokers
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "controllers")]
@@ -182,6 +192,10 @@ pub(crate) struct ClusterArgs {
     /// Join although the cluster has ACLs, which this broker does not enforce
     #[arg(long, help_heading = CLUSTER_HEADING, requires = "controllers")]
     pub(crate) ignore_acls: bool,
+    /// Join although other brokers have more listeners; their clients
+    /// cannot use the partitions that this broker leads
+    #[arg(long, help_heading = CLUSTER_HEADING, verbatim_doc_comment, requires = "controllers")]
+    pub(crate) ignore_listeners: bool,
     /// Claim support for a missing feature
     #[arg(long = "ignore-feature", help_heading = CLUSTER_HEADING, value_name = "NAME")]
     #[arg(requires = "controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
@@ -203,16 +217,60 @@ impl Args {
     pub(crate) fn with_configs(mut self) -> Self {
         let static_config = self.static_config();
         static_config.read_into("auto.create.topics.enable", &mut self.auto_create);
-        let rack = static_config.get("broker.rack").filter(|rack: &String| !rack.is_empty());
-        self.cluster.rack = rack.or_else(|| self.cluster.rack.take());
+        let racks = [static_config.get("broker.rack"), self.cluster.rack.take()];
+        self.cluster.rack = racks.into_iter().flatten().find(|rack| !rack.is_empty());
         static_config.read_into("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
         static_config.read_into("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
-        static_config.read_into("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
-        static_config.read_into("log.retention.check.interval.ms", &mut self.retention_check_ms);
+        for (name, interval_ms) in [
+            ("log.cleaner.backoff.ms", &mut self.compaction_check_ms),
+            ("log.retention.check.interval.ms", &mut self.retention_check_ms),
+        ] {
+            if let Some(configured) = static_config.get::<i64>(name) {
+                *interval_ms = configured.try_into().unwrap_or(i32::MAX);
+            }
+        }
         static_config.read_into("max.connections", &mut self.connections);
         static_config.read_into("max.incremental.fetch.session.cache.slots", &mut self.sessions);
         static_config.read_into("num.partitions", &mut self.partitions);
         self
+    }
+
+    /// The broker configs that the options amount to, other than the defaults of topics and groups.
+    pub(crate) fn option_configs(&self) -> Vec<(&'static str, String)> {
+        let mut configs = vec![
+            ("auto.create.topics.enable", self.auto_create.to_string()),
+            ("broker.rack", self.cluster.rack.clone().unwrap_or_default()),
+            ("group.initial.rebalance.delay.ms", self.rebalance_delay_ms.to_string()),
+            ("log.cleaner.backoff.ms", self.compaction_check_ms.to_string()),
+            ("log.retention.check.interval.ms", self.retention_check_ms.to_string()),
+            ("max.connections", self.connections.to_string()),
+            ("max.incremental.fetch.session.cache.slots", self.sessions.to_string()),
+            ("num.partitions", self.partitions.to_string()),
+        ];
+        if !self.is_clustered() {
+            let internal_topics = [
+                "offsets.topic.num.partitions",
+                "offsets.topic.replication.factor",
+                "transaction.state.log.min.isr",
+                "transaction.state.log.num.partitions",
+                "transaction.state.log.replication.factor",
+            ];
+            configs.extend(internal_topics.map(|name| (name, "1".to_owned())));
+        }
+        configs
+    }
+
+    /// Checks the rules that involve more than one config.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        self.static_config().check().map_err(|reason| {
+            Self::command().error(ErrorKind::ValueValidation, format!("--config {reason}"))
+        })
+    }
+
+    /// The name by which clients know the broker's only log directory.
+    pub(crate) fn log_dir(&self) -> String {
+        let Some(path) = &self.data_dir else { return IN_MEMORY_LOG_DIR.to_owned() };
+        absolute(path).as_ref().unwrap_or(path).display().to_string()
     }
 }
 
@@ -229,7 +287,25 @@ pub(crate) struct Endpoint {
     pub(crate) port: u16,
 }
 
+/// Makes a negative number a value, so that the option's parser accepts it or names what it expects.
+fn allow_negative_numbers(arg: Arg) -> Arg {
+    let takes_values = arg.get_action().takes_values();
+    arg.allow_negative_numbers(takes_values)
+}
+
+/// Trims an address, and rejects the form of Kafka's `listeners`.
+fn without_scheme(argument: &str) -> Result<&str, &'static str> {
+    if argument.contains("://") {
+        return Err("expected HOST:PORT without a scheme; in a cluster, --listener takes the name");
+    }
+    Ok(argument.trim())
+}
+
 fn parse_listen_address(argument: &str) -> Result<String, &'static str> {
+    let argument = without_scheme(argument)?;
+    if argument.strip_prefix(':').is_some_and(|port| !port.contains(':')) {
+        return Err("expected PORT or HOST:PORT; the host 0.0.0.0 is every interface");
+    }
     if !argument.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(argument.to_owned());
     }
@@ -237,9 +313,17 @@ fn parse_listen_address(argument: &str) -> Result<String, &'static str> {
     Ok(format!("127.0.0.1:{port}"))
 }
 
+/// Parses an entry of `controller.quorum.bootstrap.servers`, or of `controller.quorum.voters`. The
+/// broker needs neither the name of the listener nor the id.
+fn parse_controller(argument: &str) -> Result<Endpoint, &'static str> {
+    let voter = argument.split_once('@').filter(|(id, _)| id.trim().parse::<u32>().is_ok());
+    let prefixed = voter.or_else(|| argument.split_once("://"));
+    parse_endpoint(prefixed.map_or(argument, |(_, address)| address))
+}
+
 fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     const FORMAT_ERROR: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
-    let (host, port) = argument.rsplit_once(':').ok_or(FORMAT_ERROR)?;
+    let (host, port) = without_scheme(argument)?.rsplit_once(':').ok_or(FORMAT_ERROR)?;
     let port = port.parse().ok().filter(|port| *port > 0).ok_or(FORMAT_ERROR)?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
@@ -255,6 +339,7 @@ fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
 }
 
 fn parse_cluster_id(argument: &str) -> Result<String, &'static str> {
+    let argument = argument.trim();
     let is_legal =
         (1..=255).contains(&argument.len()) && argument.bytes().all(|it| it.is_ascii_graphic());
     is_legal.then(|| argument.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
@@ -262,6 +347,7 @@ fn parse_cluster_id(argument: &str) -> Result<String, &'static str> {
 
 /// Parses a listener name into upper case, as Kafka normalizes it.
 fn parse_listener_name(argument: &str) -> Result<String, &'static str> {
+    let argument = argument.trim();
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
     let is_legal = (1..=255).contains(&argument.len()) && argument.bytes().all(is_legal);
     is_legal.then(|| argument.to_ascii_uppercase()).ok_or("expected a name such as PLAINTEXT")
@@ -287,139 +373,44 @@ fn parse_heartbeat(argument: &str) -> Result<i32, &'static str> {
     interval.ok_or("expected milliseconds below the session timeout of 45000")
 }
 
-/// Parses a byte count with an optional suffix: `64K`, `1g`, `2GiB`.
+/// Parses a byte count with an optional suffix: `64K`, `1g`, `512Mi`, `2GiB`, `1.5G`.
 fn parse_size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
+    let argument = argument.trim();
     let number = argument.trim_end_matches(|it: char| it.is_ascii_alphabetic());
     let shift = match argument.split_at(number.len()).1.to_ascii_uppercase().as_str() {
         "" | "B" => Some(0),
-        "K" | "KB" | "KIB" => Some(10),
-        "M" | "MB" | "MIB" => Some(20),
-        "G" | "GB" | "GIB" => Some(30),
-        "T" | "TB" | "TIB" => Some(40),
+        "K" | "KB" | "KI" | "KIB" => Some(10),
+        "M" | "MB" | "MI" | "MIB" => Some(20),
+        "G" | "GB" | "GI" | "GIB" => Some(30),
+        "T" | "TB" | "TI" | "TIB" => Some(40),
         _ => None,
     };
-    let bytes = shift.and_then(|shift| number.parse::<u64>().ok()?.checked_mul(1 << shift));
-    let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
+    let bytes = shift.and_then(|shift| {
+        let (whole, fraction) = match number.split_once('.') {
+            None => (number, ""),
+            Some((whole, fraction)) if shift > 0 && !whole.is_empty() && !fraction.is_empty() => {
+                (whole, fraction)
+            }
+            Some(_) => return None,
+        };
+        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+        u64::try_from(digits.checked_mul(1 << shift)? / divisor).ok()?.try_into().ok()
+    });
     bytes.ok_or("expected a number of bytes, such as 1048576, 512M or 1G")
 }
 
+fn parse_size_limit(argument: &str) -> Result<SizeLimit, &'static str> {
+    if argument.trim() == "-1" { Ok(None) } else { parse_size(argument).map(Some) }
+}
+
 fn parse_on_or_off(argument: &str) -> Result<bool, &'static str> {
-    match argument {
-        "on" => Ok(true),
-        "off" => Ok(false),
+    match argument.trim().to_ascii_lowercase().as_str() {
+        "on" | "true" => Ok(true),
+        "off" | "false" => Ok(false),
         _ => Err("expected on or off"),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{Args, Endpoint, PROGRAM_NAME};
-    use clap::Parser;
-
-    fn parse(line: &str) -> Result<Args, clap::Error> {
-        Args::try_parse_from([PROGRAM_NAME].into_iter().chain(line.split(' ')))
-    }
-
-    #[test]
-    fn released_command_lines_keep_their_meaning() {
-        let args = parse(
-            "--listen=localhost:0 --topic a:2 --topic -b:3 --auto-create off --partitions 9 \
-             --partitions 4 --retention-bytes 5 --memory-bytes 6 --data-dir d --segment-bytes 7 \
-             --retention-check 8 --compaction-check 0 --sessions 10 --connections 11 --stats \
-             --rebalance-delay 12 --heartbeat 13 --stats --stats-json --answer-71-once \
-             --answer-70-once --drop-responses 0.5 --seed 14 --self-test",
-        );
-        let args = args.unwrap();
-        assert_eq!((&*args.listen, args.auto_create, args.partitions), ("localhost:0", false, 4));
-        assert_eq!(args.topics, [("a".to_owned(), Some(2)), ("-b".to_owned(), Some(3))]);
-        let sizes = (args.retention_bytes, args.memory_bytes, args.segment_bytes);
-        assert_eq!(sizes, (Some(5), Some(6), 7));
-        assert_eq!((args.retention_check_ms, args.compaction_check_ms), (8, 0));
-        assert_eq!((args.sessions, args.connections, args.seed), (10, 11, 14));
-        assert_eq!((args.rebalance_delay_ms, args.heartbeat_ms), (12, 13));
-        assert!(args.stats && args.stats_json && args.answer_70_once && args.answer_71_once);
-    }
-
-    #[test]
-    fn short_forms_are_accepted() {
-        let args = parse("--topic demo --listen 9092 --memory-bytes 1G --segment-bytes 64kib");
-        let args = args.unwrap();
-        assert_eq!(args.topics, [("demo".to_owned(), None)]);
-        assert_eq!(args.listen, "127.0.0.1:9092");
-        assert_eq!((args.memory_bytes, args.segment_bytes), (Some(1 << 30), 64 << 10));
-        for (argument, host) in
-            [("kafka-1.example:19092", "kafka-1.example"), ("[::1]:19092", "::1")]
-        {
-            let advertised = parse(&format!("--advertised {argument}")).unwrap().advertised;
-            assert_eq!(advertised, Some(Endpoint { host: host.to_owned(), port: 19_092 }));
-        }
-    }
-
-    #[test]
-    fn configs_override_options_and_ignored_configs_are_listed() {
-        let line = "--partitions 2 --config num.partitions=3 --config num.partitions=4 \
-                    --config auto.create.topics.enable=FALSE --config ssl.key.password=secret \
-                    --config log.preallocate=true";
-        let args = parse(line).unwrap().with_configs();
-        assert_eq!((args.partitions, args.auto_create), (4, false));
-        assert!(args.static_config().ignored().eq(["log.preallocate", "ssl.key.password"]));
-        assert!(!format!("{args:?}").contains("secret"));
-    }
-
-    #[test]
-    fn joining_a_cluster_requires_cluster_id_broker_id_and_data_dir() {
-        let cluster_args = "--controllers a:1,b:2 --cluster-id c --id 7 --data-dir d";
-        let args = parse(&format!("{cluster_args} --listener internal")).unwrap();
-        assert!(args.is_clustered() && !Args::default().is_clustered());
-        assert_eq!((args.cluster.controllers.len(), &*args.cluster.listener), (2, "INTERNAL"));
-        for (line, expected_text) in [
-            (cluster_args.replace(" --data-dir d", ""), "--data-dir"),
-            (cluster_args.replace(" --id 7", ""), "--id"),
-            (cluster_args.replace(" --cluster-id c", ""), "--cluster-id"),
-            (format!("{cluster_args} --topic demo"), "--topic"),
-            (format!("{cluster_args} --ignore-feature metadata.version"), "share.version"),
-            ("--rack north".to_owned(), "--controllers"),
-        ] {
-            let error = parse(&line).unwrap_err().to_string();
-            assert!(error.split("Usage").next().unwrap().contains(expected_text), "{error}");
-        }
-    }
-
-    #[test]
-    fn an_error_is_short_and_names_the_option() {
-        for line in [
-            "--no-such-option",
-            "--listen 65536",
-            "--advertised 9092",
-            "--advertised host:0",
-            "--advertised 0.0.0.0:9092",
-            "--advertised PLAINTEXT://host:9092",
-            "--topic demo:0",
-            "--memory-bytes 1X",
-            "--memory-bytes 99999999T",
-            "--auto-create yes",
-            "--heartbeat 45000",
-            "--sessions",
-            "--config log.retention.ms",
-            "--config log.retention.ms=soon",
-            "--config num.partitions=0",
-        ] {
-            let error = parse(line).unwrap_err();
-            let (message, option) = (error.to_string(), line.split(' ').next().unwrap());
-            assert!(message.lines().next().unwrap().contains(option), "{message}");
-            assert!(message.contains("--help") && message.lines().count() <= 7, "{message}");
-            assert_eq!(error.exit_code(), 2);
-        }
-    }
-
-    #[test]
-    fn the_help_has_sections_and_fits_a_terminal() {
-        for flag in ["-h", "--help"] {
-            let help = parse(flag).unwrap_err().to_string();
-            for part in ["Usage: kafka-coordination-broker", "\nStorage:\n", "[default: 1M]"] {
-                assert!(help.contains(part), "{help}");
-            }
-            assert!(help.lines().all(|line| line.len() <= 80), "{help}");
-        }
-    }
-}
+mod tests;

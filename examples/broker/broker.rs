@@ -106,13 +106,23 @@ impl Broker {
     /// Runs the replication timer and the background tasks, and serves clients once `ready` has
     /// completed.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, ready: impl Future) {
-        let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
-        let server = Server { handler: Arc::clone(&self), network, stats };
         let serve = async {
             ready.await;
-            server.run(listener, self.limits.connections).await;
+            Arc::clone(&self).serve(listener).await;
         };
-        tokio::join!(serve, self.replicas.run_timer(), self.tasks.run());
+        tokio::join!(serve, Arc::clone(&self).run_tasks());
+    }
+
+    /// Runs the replication timer and the background tasks.
+    pub(crate) async fn run_tasks(self: Arc<Self>) {
+        tokio::join!(self.replicas.run_timer(), self.tasks.run());
+    }
+
+    /// Serves clients.
+    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
+        let max_connections = self.limits.connections;
+        Server { handler: self, network, stats }.run(listener, max_connections).await;
     }
 
     /// Creates the scheduler for periodic log maintenance.

@@ -46,6 +46,7 @@ mod memory;
 mod metadata;
 mod metrics;
 mod net;
+mod panics;
 mod partition;
 mod pattern;
 mod peers;
@@ -70,6 +71,7 @@ use clap::Parser;
 use kafka_coordination::{ErrorCode, TopicName};
 use metadata::member::{self, Shutdown};
 use metadata::{LocalController, MetadataSource, Quorum};
+use net::BoundSocket;
 use signals::{Signal, Signals};
 use std::error::Error;
 use std::io::{self, IsTerminal};
@@ -77,13 +79,16 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 fn main() -> ExitCode {
+    panics::abort_on_panic();
     let args = Args::parse().with_configs();
+    if let Err(error) = args.check() {
+        error.exit();
+    }
     memory::configure_allocator(&args);
     let result = run(args);
     if let Err(error) = &result {
@@ -110,41 +115,44 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         storage::check_mode(path, args.is_clustered())
             .map_err(|error| format!("--data-dir {error}"))?;
     }
+    for (name, _) in &args.topics {
+        TopicName::validate(name)
+            .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
+    }
+    // Bind before the logs are loaded, to report a port that is in use at once.
+    let socket = BoundSocket::bind("--listen", &args.listen).await?;
+    let metrics_socket = match &args.metrics {
+        Some(address) => Some(BoundSocket::bind("--metrics", address).await?),
+        None => None,
+    };
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
     for (name, partitions) in &broker.args.topics {
         let local = broker.metadata_source.local().ok_or("--topic is for a single node")?;
         create_topic(local, name, *partitions)
             .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
-    let listener = bind("--listen", &broker.args.listen).await?;
-    if let Some(address) = &broker.args.metrics {
-        let listener = bind("--metrics", address).await?;
-        info!("metrics are at http://{}/metrics", listener.local_addr()?);
-        tokio::spawn(metrics::run(Arc::clone(&broker), listener));
+    if let Some(socket) = metrics_socket {
+        let address = socket.address;
+        tokio::spawn(metrics::run(Arc::clone(&broker), socket.listen()?));
+        info!("metrics are at http://{address}/metrics");
     }
     // Install the handlers first: a script may send a signal as soon as it reads "listening on".
     let mut signals = Signals::new()?;
     tokio::spawn(
         broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
     );
-    let address = listener.local_addr()?;
-    let (ready_sender, ready_receiver) = oneshot::channel();
-    let ready = async {
-        // A broker that fails to join the cluster never accepts connections.
-        if ready_receiver.await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    };
-    tokio::spawn(Arc::clone(&broker).run(listener, ready));
+    tokio::spawn(Arc::clone(&broker).run_tasks());
+    let address = socket.address;
     let serve = || {
+        tokio::spawn(Arc::clone(&broker).serve(socket.listen()?));
         log_start(&broker);
         console::print_async(format_args!("listening on {address}"));
-        let _receiver_is_never_dropped = ready_sender.send(());
+        Ok::<_, String>(())
     };
     if let MetadataSource::Quorum(quorum) = &broker.metadata_source {
         run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
     } else {
-        serve();
+        serve()?;
         print_stats_until_shutdown(&broker, &mut signals).await;
     }
     // Scripts read the final counters. On a terminal they are printed only with `--stats` or
@@ -158,20 +166,14 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
-    TcpListener::bind(address).await.map_err(|error| {
-        format!("cannot listen on {address}: {error}; {option} takes a free PORT or HOST:PORT")
-    })
-}
-
 /// Runs the broker in a cluster. The first signal starts a controlled shutdown. A second signal
 /// stops the broker without waiting for the controlled shutdown to complete.
 async fn run_in_cluster(
     broker: &Broker,
-    quorum: &Quorum,
+    quorum: &Arc<Quorum>,
     address: SocketAddr,
     signals: &mut Signals,
-    serve: impl FnOnce(),
+    serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let advertised = match &broker.args.advertised {
         Some(endpoint) => endpoint.clone(),
@@ -201,7 +203,6 @@ fn create_topic(
     name: &str,
     partitions: Option<i32>,
 ) -> Result<(), String> {
-    TopicName::validate(name).map_err(|error| error.to_string())?;
     if let Some(topic) = local.topics().by_name(name) {
         let count = topic.partition_count();
         if let Some(requested) =

@@ -1,10 +1,12 @@
-//! Background tasks that end with the server, and work that blocks its thread.
+//! Background tasks that end with the server, tasks with a thread of their own, and work that blocks
+//! its thread.
 
 use std::pin::Pin;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Mutex;
+use std::{io, panic, thread};
+use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::{JoinSet, block_in_place};
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::{JoinError, JoinSet, block_in_place};
 
 /// Work on this many bytes takes a millisecond or more.
 const LARGE_WORK_BYTES: usize = 256 << 10;
@@ -38,10 +40,38 @@ impl Tasks {
         loop {
             tokio::select! {
                 Some(task) = queue.recv() => drop(running.spawn(task)),
-                Some(_) = running.join_next() => {}
+                Some(ended) = running.join_next() => propagate_panic(ended),
             }
         }
     }
+}
+
+/// Continues the panic of a task that has ended. A task that was aborted is no error.
+pub(crate) fn propagate_panic(ended: Result<(), JoinError>) {
+    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+        panic::resume_unwind(panic);
+    }
+}
+
+/// Starts a task on a new thread with its own timers and I/O driver, so that it runs even while all
+/// workers are blocked. Dropping the returned future cancels the task.
+pub(crate) fn spawn_thread<T: Send + 'static, F: AsyncFnOnce() -> T + Send + 'static>(
+    name: &str,
+    task: F,
+) -> io::Result<impl Future<Output = io::Result<T>> + use<T, F>> {
+    let (mut sender, receiver) = oneshot::channel();
+    thread::Builder::new().name(name.to_owned()).spawn(move || {
+        let result = Builder::new_current_thread().enable_all().build().map(|runtime| {
+            runtime.block_on(async {
+                tokio::select! {
+                    output = task() => Some(output),
+                    () = sender.closed() => None,
+                }
+            })
+        });
+        let _cancelled = result.transpose().map(|result| sender.send(result));
+    })?;
+    Ok(async { receiver.await.map_err(io::Error::other)? })
 }
 
 /// Runs `work`, which processes `bytes` bytes. From `LARGE_WORK_BYTES` on it runs in
@@ -52,5 +82,19 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
         block_in_place(work)
     } else {
         work()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test]
+    #[should_panic(expected = "a planted fault")]
+    async fn the_panic_of_a_background_task_is_not_discarded() {
+        let (tasks, spawner) = Tasks::new();
+        spawner.spawn(async { panic!("a planted fault") });
+        let _elapsed = tokio::time::timeout(Duration::from_secs(60), tasks.run()).await;
     }
 }

@@ -1,22 +1,23 @@
 //! `DescribeLogDirs`: the size of each replica, in the data directory or else in memory.
 
+use crate::config::BrokerDefaults;
 use crate::topics::{Topic, Topics};
+use kafka_coordination::wire::fields::IsCordonedField;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
-use std::path::{Path, absolute};
 
-/// The name of the log directory of a broker without `--data-dir`.
-const IN_MEMORY_LOG_DIR: &str = "memory";
+const FIRST_VERSION_WITH_CORDONING: i16 = 5;
 /// Reported as the total and usable bytes of the volume, which this broker does not query.
 const UNKNOWN_VOLUME_BYTES: i64 = -1;
 
 pub(super) fn handle(
     topics: &Topics,
-    data_dir: Option<&Path>,
+    configs: &BrokerDefaults,
+    version: i16,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let described = match request.topics {
@@ -38,15 +39,14 @@ pub(super) fn handle(
             requested.filter(|topic| !topic.partitions.is_empty()).collect()
         }
     };
-    let directory = data_dir.map(|path| {
-        let path = absolute(path).unwrap_or_else(|_| path.to_owned());
-        StrBytes::from_string(path.display().to_string())
-    });
-    let result = DescribeLogDirsResult::default()
-        .with_log_dir(directory.unwrap_or_else(|| StrBytes::from_static_str(IN_MEMORY_LOG_DIR)))
+    let mut result = DescribeLogDirsResult::default()
+        .with_log_dir(StrBytes::from_string(configs.log_dir.to_string()))
         .with_topics(described)
         .with_total_bytes(UNKNOWN_VOLUME_BYTES)
         .with_usable_bytes(UNKNOWN_VOLUME_BYTES);
+    if version >= FIRST_VERSION_WITH_CORDONING && configs.is_cordoned() {
+        result = result.with_is_cordoned(true);
+    }
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 

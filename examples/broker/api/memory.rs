@@ -52,6 +52,7 @@ const fn is_read_only_query(key: ApiKey) -> bool {
             | ApiKey::DescribeProducers
             | ApiKey::DescribeTopicPartitions
             | ApiKey::DescribeTransactions
+            | ApiKey::ListConfigResources
             | ApiKey::ListGroups
             | ApiKey::ListTransactions
             | ApiKey::Metadata

@@ -1,6 +1,7 @@
 //! The APIs that the broker serves, their versions, and their handlers.
 
 mod acls;
+mod alter_replica_log_dirs;
 mod api_versions;
 mod cluster;
 mod codec;
@@ -41,7 +42,7 @@ use tracing::warn;
 
 /// The APIs that the broker serves itself, and not through the `dispatch` or `streams` modules of
 /// `kafka_coordination`.
-const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
+const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 20] = [
     (ApiKey::Produce, 3..=13),
     (ApiKey::Fetch, 4..=18),
     (ApiKey::ListOffsets, 1..=11),
@@ -56,6 +57,8 @@ const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
     (ApiKey::DescribeConfigs, 1..=4),
     (ApiKey::AlterConfigs, 0..=2),
     (ApiKey::IncrementalAlterConfigs, 0..=1),
+    (ApiKey::ListConfigResources, 0..=1),
+    (ApiKey::AlterReplicaLogDirs, 1..=2),
     (ApiKey::DescribeLogDirs, 1..=5),
     (ApiKey::DescribeCluster, 0..=2),
     (ApiKey::DescribeProducers, 0..=0),
@@ -77,7 +80,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
     if let Some(controller) = broker.metadata_source.controller()
         && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
     {
-        return forward::handle(controller, peer, header_prefix, &frame).await;
+        return forward::handle(controller, &broker.publisher, peer, header_prefix, &frame).await;
     }
     if let Some(api) = StreamsApi::from_key(api_key) {
         let Broker { metadata_source, coordinators, internal_topics, .. } = broker;
@@ -231,7 +234,17 @@ async fn respond(
             list_offsets::for_leader_epoch(&cache.topics(), &request).into()
         }
         RequestKind::DescribeLogDirs(request) => {
-            describe_log_dirs::handle(&cache.topics(), args.data_dir.as_deref(), request).into()
+            let topics = cache.topics();
+            let configs = publisher.broker_configs(topics.image());
+            describe_log_dirs::handle(&topics, &configs, version, request).into()
+        }
+        RequestKind::AlterReplicaLogDirs(request) => {
+            let topics = cache.topics();
+            let configs = publisher.broker_configs(topics.image());
+            alter_replica_log_dirs::handle(&topics, &configs, cache.node.id, request).into()
+        }
+        RequestKind::ListConfigResources(request) => {
+            configs::list::handle(cache, version, &request).into()
         }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
         RequestKind::DescribeConfigs(request) => {

@@ -1,4 +1,4 @@
-//! Incremental changes of the config overrides of a topic or a group.
+//! Incremental changes of the config overrides of a topic, a group or a broker.
 
 use super::definitions::ConfigDefinition;
 use super::value::list_items;
@@ -27,6 +27,17 @@ impl AlterConfigOp {
         overrides: &mut ConfigOverrides,
         name: &str,
     ) -> Result<(), String> {
+        self.apply_to(ConfigDefinition::find(definitions, name), defaults, overrides, name)
+    }
+
+    /// Like [`apply`](Self::apply), with the definition of the config if there is one.
+    pub(super) fn apply_to(
+        self,
+        definition: Option<&ConfigDefinition>,
+        defaults: &BrokerDefaults,
+        overrides: &mut ConfigOverrides,
+        name: &str,
+    ) -> Result<(), String> {
         let value = match self {
             Self::Set(value) => value,
             Self::Delete => {
@@ -34,7 +45,7 @@ impl AlterConfigOp {
                 return Ok(());
             }
             Self::Append(added) => {
-                let mut list = current_items(definitions, defaults, overrides, name, "APPEND")?;
+                let mut list = current_items(definition, defaults, overrides, name, "APPEND")?;
                 for part in list_items(&added).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
@@ -43,7 +54,7 @@ impl AlterConfigOp {
                 list.join(",")
             }
             Self::Subtract(removed) => {
-                let mut list = current_items(definitions, defaults, overrides, name, "SUBTRACT")?;
+                let mut list = current_items(definition, defaults, overrides, name, "SUBTRACT")?;
                 list.retain(|part| !list_items(&removed).any(|item| item == part));
                 list.join(",")
             }
@@ -60,13 +71,13 @@ impl AlterConfigOp {
 
 /// The items of a config whose type is `LIST`.
 fn current_items(
-    definitions: &'static [ConfigDefinition],
+    definition: Option<&ConfigDefinition>,
     defaults: &BrokerDefaults,
     overrides: &ConfigOverrides,
     name: &str,
     operation: &str,
 ) -> Result<Vec<String>, String> {
-    let definition = ConfigDefinition::find(definitions, name)
+    let definition = definition
         .filter(|definition| definition.kind.is_list())
         .ok_or_else(|| format!("Can't {operation} to key {name} because its type is not LIST."))?;
     let value = overrides.get(name).cloned().unwrap_or_else(|| defaults.value(definition).0);

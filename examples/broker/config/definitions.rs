@@ -4,7 +4,7 @@ use super::value::ConfigType::{
     self, Boolean, GzipLevel, Int, ListOf, Long, OneOf, Ratio, Replicas,
 };
 
-/// The definition of a topic or group config. Kafka: `ConfigDef.ConfigKey`.
+/// The definition of a topic, group or broker config. Kafka: `ConfigDef.ConfigKey`.
 #[derive(Debug)]
 pub(crate) struct ConfigDefinition {
     pub(crate) name: &'static str,
@@ -135,6 +135,13 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     .documentation("Whether a replica outside the ISR may be elected leader, risking data loss."),
 ];
 
+/// The configs of a subscription to client metrics (KIP-714), which only Kafka's brokers act on.
+pub(crate) const CLIENT_METRICS_DEFINITIONS: &[ConfigDefinition] = &[
+    new("interval.ms", Int(100, 3_600_000), "300000").documentation("How often clients push."),
+    new("match", ListOf(&[]), "").documentation("The patterns that select the clients."),
+    new("metrics", ListOf(&[]), "").documentation("The prefixes of the names of the metrics."),
+];
+
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 
@@ -171,6 +178,16 @@ pub(super) const fn with_synonym(
         default_synonym,
         ..new(name, kind, default)
     }
+}
+
+/// Defines a broker config, which is its own synonym. An empty default is no value.
+pub(super) const fn broker_config(
+    name: &'static str,
+    kind: ConfigType,
+    default: &'static str,
+) -> ConfigDefinition {
+    let definition = with_synonym(name, kind, default, name);
+    if default.is_empty() { definition.with_default_synonym(None) } else { definition }
 }
 
 impl ConfigDefinition {

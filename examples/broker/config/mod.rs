@@ -2,10 +2,11 @@
 //!
 //! [`definitions`] lists all topic configs of Apache Kafka. The configs that this broker supports
 //! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
-//! [`group`] has the group configs.
+//! [`group`] has the group configs, and [`static_config`] and [`dynamic_broker`] those of the broker.
 
 pub(crate) mod alter;
 pub(crate) mod definitions;
+pub(crate) mod dynamic_broker;
 pub(crate) mod group;
 pub(crate) mod resource;
 pub(crate) mod static_config;
@@ -21,6 +22,7 @@ use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
 use static_config::{SUPPORTED_TOPIC_CONFIGS, StaticConfig};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use value::list_items;
 
@@ -31,6 +33,10 @@ pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BrokerDefaults {
     static_config: Arc<StaticConfig>,
+    /// The broker configs that command-line options amount to.
+    option_configs: Arc<[(&'static str, String)]>,
+    /// The name of the broker's only log directory.
+    pub(crate) log_dir: Arc<str>,
     /// The metadata image with the dynamic broker configs, and this broker's id.
     dynamic_configs: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
@@ -48,6 +54,8 @@ pub(crate) enum ConfigSource {
     Topic,
     /// A group-level override.
     Group,
+    /// A config of a subscription to client metrics.
+    ClientMetrics,
     /// A dynamic config of this broker. `DynamicDefault` is the cluster-wide dynamic default.
     DynamicBroker,
     DynamicDefault,
@@ -68,6 +76,8 @@ impl BrokerDefaults {
     pub(crate) fn of(args: &Args) -> Self {
         Self {
             static_config: Arc::new(args.static_config()),
+            option_configs: args.option_configs().into(),
+            log_dir: args.log_dir().into(),
             dynamic_configs: None,
             uses_default_retention: args.is_clustered(),
             retention_bytes: args.retention_bytes,
@@ -82,6 +92,18 @@ impl BrokerDefaults {
         Self { dynamic_configs: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
+    /// Whether `path` names the broker's log directory.
+    pub(crate) fn is_log_dir(&self, path: &str) -> bool {
+        Path::new(path) == Path::new(&*self.log_dir)
+    }
+
+    /// Whether the log directory is cordoned, so that the broker gets no new replicas (KIP-1066).
+    pub(crate) fn is_cordoned(&self) -> bool {
+        let (dirs, source) = self.value(&dynamic_broker::CORDONED_LOG_DIRS);
+        source == ConfigSource::DynamicBroker
+            && list_items(&dirs).any(|dir| dir == "*" || self.is_log_dir(dir))
+    }
+
     /// The value and source of a config that a topic or a group does not override.
     pub(crate) fn value(&self, definition: &ConfigDefinition) -> (String, ConfigSource) {
         let first = self.overrides(definition).next();
@@ -89,7 +111,7 @@ impl BrokerDefaults {
     }
 
     /// The broker's values that override Kafka's default, by precedence. The controller does not
-    /// validate dynamic broker configs, so invalid values are skipped.
+    /// validate dynamic broker configs, so invalid values and static configs are skipped.
     pub(crate) fn overrides(
         &self,
         definition: &ConfigDefinition,
@@ -98,8 +120,9 @@ impl BrokerDefaults {
             let (image, id) = self.dynamic_configs.as_ref()?;
             let resource =
                 if source == ConfigSource::DynamicBroker { id.to_string() } else { String::new() };
-            let value =
-                image.config(ConfigResourceType::BROKER, &resource, definition.broker_synonym?)?;
+            let name = definition.broker_synonym?;
+            let value = image.config(ConfigResourceType::BROKER, &resource, name)?;
+            dynamic_broker::dynamic_type(name)?;
             definition.kind.check(definition.name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
@@ -111,7 +134,10 @@ impl BrokerDefaults {
                 group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
                     Some(self.heartbeat_ms.to_string())
                 }
-                _ => None,
+                name => {
+                    let option = self.option_configs.iter().find(|(it, _)| *it == name);
+                    option.map(|(_, value)| value).filter(|it| *it != definition.default).cloned()
+                }
             });
         let static_value = static_value.map(|value| (value, ConfigSource::StaticBroker));
         [

@@ -8,6 +8,8 @@ use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 /// The ids of Kafka's `ConfigResource.Type`.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
+pub(crate) const BROKER_LOGGER: i8 = 8;
+pub(crate) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
 
 pub(crate) fn group_configs(image: &ClusterImage, group_id: &str) -> ConfigOverrides {

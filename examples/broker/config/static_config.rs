@@ -3,9 +3,9 @@
 //! A config that this broker supports is validated. Any other config is ignored with a warning, so
 //! that the lines of a `server.properties` can be passed unchanged.
 
-use super::definitions::DEFINITIONS;
+use super::definitions::{ConfigDefinition, DEFINITIONS, broker_config};
 use super::group::heartbeat_bounds;
-use super::value::ConfigType::{self, Boolean, Int, Long, OneOf};
+use super::value::ConfigType::{self, Boolean, Int, Long, OneOf, OneOfIgnoreCase, Short};
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
 use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
@@ -16,66 +16,74 @@ use std::str::FromStr;
 
 const POSITIVE_INT: ConfigType = Int(1, i32::MAX);
 const NON_NEGATIVE_INT: ConfigType = Int(0, i32::MAX);
-const REPLICATION_FACTOR: ConfigType = Int(1, i16::MAX as i32);
+const REPLICATION_FACTOR: ConfigType = Short(1);
 const SEGMENT_BYTES: ConfigType = Int(1 << 20, i32::MAX);
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const MIGRATION_POLICIES: &[&str] = &["bidirectional", "upgrade", "downgrade", "disabled"];
 const MINUTE_MS: i64 = 60_000;
+/// Kafka's `replica.socket.timeout.ms`, which is fixed in this broker.
+pub(crate) const REPLICA_SOCKET_TIMEOUT_MS: u16 = 30_000;
 
 /// The supported broker configs, other than the synonyms of topic configs.
-const BROKER_CONFIGS: &[(&str, ConfigType)] = &[
-    ("auto.create.topics.enable", Boolean),
-    ("broker.heartbeat.interval.ms", POSITIVE_INT),
-    ("broker.rack", ConfigType::AnyString),
-    ("default.replication.factor", REPLICATION_FACTOR),
-    ("group.consumer.assignment.interval.ms", Int(0, 15_000)),
-    ("group.consumer.heartbeat.interval.ms", POSITIVE_INT),
-    ("group.consumer.max.size", POSITIVE_INT),
-    (
+pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
+    broker_config("auto.create.topics.enable", Boolean, "true"),
+    broker_config("broker.heartbeat.interval.ms", POSITIVE_INT, "2000"),
+    broker_config("broker.rack", ConfigType::AnyString, ""),
+    broker_config("default.replication.factor", Int(1, i16::MAX as i32), "1"),
+    broker_config("group.consumer.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("group.consumer.heartbeat.interval.ms", POSITIVE_INT, "5000"),
+    broker_config("group.consumer.max.size", POSITIVE_INT, "2147483647"),
+    broker_config(
         "group.consumer.migration.policy",
-        OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]),
+        OneOfIgnoreCase(MIGRATION_POLICIES),
+        "bidirectional",
     ),
-    ("group.consumer.session.timeout.ms", POSITIVE_INT),
-    ("group.initial.rebalance.delay.ms", NON_NEGATIVE_INT),
-    ("group.max.session.timeout.ms", POSITIVE_INT),
-    ("group.max.size", POSITIVE_INT),
-    ("group.min.session.timeout.ms", POSITIVE_INT),
-    ("initial.broker.registration.timeout.ms", POSITIVE_INT),
-    ("group.streams.assignment.interval.ms", Int(0, 15_000)),
-    ("group.streams.heartbeat.interval.ms", POSITIVE_INT),
-    ("group.streams.initial.rebalance.delay.ms", NON_NEGATIVE_INT),
-    ("group.streams.max.size", POSITIVE_INT),
-    ("group.streams.num.standby.replicas", Int(0, 2)),
-    ("group.streams.session.timeout.ms", POSITIVE_INT),
-    ("log.cleaner.backoff.ms", NON_NEGATIVE_INT),
-    ("log.retention.check.interval.ms", POSITIVE_INT),
-    ("log.retention.hours", Int(-1, i32::MAX)),
-    ("log.retention.minutes", Int(-1, i32::MAX)),
-    ("log.roll.hours", POSITIVE_INT),
-    ("max.connections", NON_NEGATIVE_INT),
-    ("max.incremental.fetch.session.cache.slots", NON_NEGATIVE_INT),
-    ("num.partitions", POSITIVE_INT),
-    ("offset.metadata.max.bytes", NON_NEGATIVE_INT),
-    ("offsets.commit.timeout.ms", POSITIVE_INT),
-    ("offsets.retention.check.interval.ms", Long(1)),
-    ("offsets.retention.minutes", POSITIVE_INT),
-    ("offsets.topic.num.partitions", POSITIVE_INT),
-    ("offsets.topic.replication.factor", REPLICATION_FACTOR),
-    ("offsets.topic.segment.bytes", SEGMENT_BYTES),
-    ("producer.id.expiration.ms", POSITIVE_INT),
-    ("replica.fetch.backoff.ms", NON_NEGATIVE_INT),
-    ("replica.fetch.max.bytes", POSITIVE_INT),
-    ("replica.fetch.min.bytes", POSITIVE_INT),
-    ("replica.fetch.response.max.bytes", POSITIVE_INT),
-    ("replica.fetch.wait.max.ms", NON_NEGATIVE_INT),
-    ("replica.lag.time.max.ms", Long(2)),
-    ("replica.selector.class", OneOf(&[RACK_AWARE_SELECTOR])),
-    ("transaction.max.timeout.ms", POSITIVE_INT),
-    ("transaction.remove.expired.transaction.cleanup.interval.ms", POSITIVE_INT),
-    ("transaction.state.log.min.isr", POSITIVE_INT),
-    ("transaction.state.log.num.partitions", POSITIVE_INT),
-    ("transaction.state.log.replication.factor", REPLICATION_FACTOR),
-    ("transaction.state.log.segment.bytes", SEGMENT_BYTES),
-    ("transactional.id.expiration.ms", POSITIVE_INT),
+    broker_config("group.consumer.session.timeout.ms", POSITIVE_INT, "45000"),
+    broker_config("group.initial.rebalance.delay.ms", NON_NEGATIVE_INT, "3000"),
+    broker_config("group.max.session.timeout.ms", POSITIVE_INT, "1800000"),
+    broker_config("group.max.size", POSITIVE_INT, "2147483647"),
+    broker_config("group.min.session.timeout.ms", POSITIVE_INT, "6000"),
+    broker_config("initial.broker.registration.timeout.ms", POSITIVE_INT, "60000"),
+    broker_config("group.streams.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("group.streams.heartbeat.interval.ms", POSITIVE_INT, "5000"),
+    broker_config("group.streams.initial.rebalance.delay.ms", NON_NEGATIVE_INT, "3000"),
+    broker_config("group.streams.max.size", POSITIVE_INT, "2147483647"),
+    broker_config("group.streams.num.standby.replicas", Int(0, 2), "0"),
+    broker_config("group.streams.session.timeout.ms", POSITIVE_INT, "45000"),
+    broker_config("log.cleaner.backoff.ms", Long(0), "15000"),
+    broker_config("log.retention.check.interval.ms", Long(1), "300000"),
+    broker_config("log.retention.hours", Int(i32::MIN, i32::MAX), "168"),
+    broker_config("log.retention.minutes", Int(i32::MIN, i32::MAX), ""),
+    broker_config("log.roll.hours", POSITIVE_INT, "168"),
+    broker_config("max.connections", NON_NEGATIVE_INT, "2147483647"),
+    broker_config("max.incremental.fetch.session.cache.slots", NON_NEGATIVE_INT, "1000"),
+    broker_config("num.partitions", POSITIVE_INT, "1"),
+    broker_config("offset.metadata.max.bytes", NON_NEGATIVE_INT, "4096"),
+    broker_config("offsets.commit.timeout.ms", POSITIVE_INT, "5000"),
+    broker_config("offsets.retention.check.interval.ms", Long(1), "600000"),
+    broker_config("offsets.retention.minutes", POSITIVE_INT, "10080"),
+    broker_config("offsets.topic.num.partitions", POSITIVE_INT, "50"),
+    broker_config("offsets.topic.replication.factor", REPLICATION_FACTOR, "3"),
+    broker_config("offsets.topic.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("producer.id.expiration.ms", POSITIVE_INT, "86400000"),
+    broker_config("replica.fetch.backoff.ms", NON_NEGATIVE_INT, "1000"),
+    broker_config("replica.fetch.max.bytes", POSITIVE_INT, "1048576"),
+    broker_config("replica.fetch.min.bytes", NON_NEGATIVE_INT, "1"),
+    broker_config("replica.fetch.response.max.bytes", POSITIVE_INT, "10485760"),
+    broker_config("replica.fetch.wait.max.ms", NON_NEGATIVE_INT, "500"),
+    broker_config("replica.lag.time.max.ms", Long(2), "30000"),
+    broker_config("replica.selector.class", OneOf(&[RACK_AWARE_SELECTOR]), ""),
+    broker_config("transaction.max.timeout.ms", POSITIVE_INT, "900000"),
+    broker_config(
+        "transaction.remove.expired.transaction.cleanup.interval.ms",
+        POSITIVE_INT,
+        "3600000",
+    ),
+    broker_config("transaction.state.log.min.isr", POSITIVE_INT, "2"),
+    broker_config("transaction.state.log.num.partitions", POSITIVE_INT, "50"),
+    broker_config("transaction.state.log.replication.factor", REPLICATION_FACTOR, "3"),
+    broker_config("transaction.state.log.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("transactional.id.expiration.ms", POSITIVE_INT, "604800000"),
 ];
 
 /// The supported topic configs. Their broker synonyms are supported too.
@@ -100,8 +108,7 @@ pub(super) const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
 
 /// The type of a broker config, or `None` if the broker ignores the config.
 fn config_type(name: &str) -> Option<ConfigType> {
-    let broker_config_type =
-        BROKER_CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
+    let broker_config_type = BROKER_CONFIGS.iter().find(|it| it.name == name).map(|it| it.kind);
     let mut topic_configs =
         DEFINITIONS.iter().filter(|it| SUPPORTED_TOPIC_CONFIGS.contains(&it.name));
     broker_config_type
@@ -115,6 +122,10 @@ pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let name = name.trim();
     // The value of an ignored config is discarded, since it may be a password.
     let Some(kind) = config_type(name) else { return Ok((name.to_owned(), String::new())) };
+    // For a broker, unlike for a topic, Kafka takes any negative retention as no limit.
+    let is_unlimited =
+        name == "log.retention.ms" && value.trim().parse().is_ok_and(i64::is_negative);
+    let value = if is_unlimited { "-1" } else { value };
     kind.check(name, value)?;
     Ok((name.to_owned(), kind.canonical(value)))
 }
@@ -133,6 +144,24 @@ impl StaticConfig {
     /// The names of the configs that are set, but that the broker ignores.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str).filter(|name| config_type(name).is_none())
+    }
+
+    /// Checks that an idle follower neither leaves the ISR nor times out.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let config = self.replication();
+        let wait_ms = i64::from(config.replica_fetch_wait_max_ms);
+        let limits = [
+            ("replica.lag.time.max.ms", config.replica_lag_time_max_ms),
+            ("the socket timeout of followers", REPLICA_SOCKET_TIMEOUT_MS.into()),
+        ];
+        limits.iter().find(|(_, limit_ms)| wait_ms > *limit_ms).map_or(
+            Ok(()),
+            |(name, limit_ms)| {
+                Err(format!(
+                    "replica.fetch.wait.max.ms ({wait_ms}) must not exceed {name} ({limit_ms})"
+                ))
+            },
+        )
     }
 
     /// The value of a config, if it is set.

@@ -9,6 +9,8 @@ pub(crate) enum ConfigType {
     Boolean,
     /// An `INT` with its minimum and maximum.
     Int(i32, i32),
+    /// A `SHORT` with its minimum.
+    Short(i16),
     /// An `INT` whose bounds Kafka takes from broker configs, and reports with a different message.
     BoundedInt(i32, i32),
     /// 1 to 9, or -1.
@@ -19,6 +21,8 @@ pub(crate) enum ConfigType {
     Ratio,
     /// One of these strings.
     OneOf(&'static [&'static str]),
+    /// One of these strings, which are in lower case, in any case.
+    OneOfIgnoreCase(&'static [&'static str]),
     /// Any string.
     AnyString,
     /// `earliest`, `latest` or `by_duration:DURATION`. Only the duration's leading `P` is checked.
@@ -34,8 +38,9 @@ impl ConfigType {
     pub(crate) const fn id(self) -> i8 {
         match self {
             Self::Boolean => 1,
-            Self::OneOf(_) | Self::AnyString | Self::OffsetReset => 2,
+            Self::OneOf(_) | Self::OneOfIgnoreCase(_) | Self::AnyString | Self::OffsetReset => 2,
             Self::Int(..) | Self::BoundedInt(..) | Self::GzipLevel => 3,
+            Self::Short(_) => 4,
             Self::Long(_) => 5,
             Self::Ratio => 6,
             Self::ListOf(_) | Self::Replicas => 7,
@@ -68,6 +73,10 @@ impl ConfigType {
                 Ok(_) => Ok(()),
                 Err(_) => reject(input, "Not a number of type INT"),
             },
+            Self::Short(min) => match trimmed.parse::<i16>() {
+                Ok(_) => Self::Long(min.into()).check(name, input),
+                Err(_) => reject(input, "Not a number of type SHORT"),
+            },
             Self::BoundedInt(min, max) => match trimmed.parse::<i32>() {
                 Ok(value) if (min..=max).contains(&value) => Ok(()),
                 Ok(_) => Err(format!("{name} must be in the range {min} to {max} inclusive.")),
@@ -86,6 +95,10 @@ impl ConfigType {
                 Err(_) => reject(input, "Not a number of type LONG"),
             },
             Self::Ratio => match trimmed.parse::<f64>() {
+                // Java parses only this spelling.
+                Ok(value) if value.is_nan() && trimmed != "NaN" => {
+                    reject(input, "Not a number of type DOUBLE")
+                }
                 Ok(value) if value < 0.0 => {
                     reject(&format!("{value:?}"), "Value must be at least 0")
                 }
@@ -98,6 +111,11 @@ impl ConfigType {
             Self::OneOf(allowed) if allowed.contains(&trimmed) => Ok(()),
             Self::OneOf(allowed) => {
                 reject(trimmed, &format!("String must be one of: {}", allowed.join(", ")))
+            }
+            Self::OneOfIgnoreCase(allowed) if allowed.contains(&&*self.canonical(input)) => Ok(()),
+            Self::OneOfIgnoreCase(allowed) => {
+                let allowed = allowed.join(", ").to_ascii_uppercase();
+                reject(trimmed, &format!("String must be one of (case insensitive): {allowed}"))
             }
             Self::AnyString => Ok(()),
             Self::OffsetReset if matches!(trimmed, "earliest" | "latest") => Ok(()),
@@ -123,10 +141,12 @@ impl ConfigType {
     pub(crate) fn canonical(self, input: &str) -> String {
         let input = input.trim();
         let canonical = match self {
-            Self::Boolean => Some(input.to_ascii_lowercase()),
-            Self::Int(..) | Self::BoundedInt(..) | Self::GzipLevel | Self::Long(_) => {
-                input.parse::<i64>().ok().map(|value| value.to_string())
-            }
+            Self::Boolean | Self::OneOfIgnoreCase(_) => Some(input.to_ascii_lowercase()),
+            Self::Int(..)
+            | Self::BoundedInt(..)
+            | Self::GzipLevel
+            | Self::Short(_)
+            | Self::Long(_) => input.parse::<i64>().ok().map(|value| value.to_string()),
             Self::Ratio => input.parse::<f64>().ok().map(|value| format!("{value:?}")),
             Self::ListOf(_) => {
                 let mut seen = HashSet::new();

@@ -3,24 +3,34 @@
 //!
 //! 1. The broker catches up with the metadata log, and [checks](super::membership_error) that it is
 //!    compatible with the cluster.
-//! 2. It registers, and sends heartbeats from then on. Heartbeats never wait for a metadata update.
+//! 2. It registers, and sends heartbeats from then on.
 //! 3. With the first image that has its registration, it opens its logs and reports which directory
 //!    holds them. An older image would make it lead and delete replicas based on stale assignments.
 //! 4. It asks to be unfenced, and serves requests once its own image shows it as unfenced.
 //! 5. In a controlled shutdown it keeps serving until its partitions have other leaders. Then it
 //!    flushes its logs, and only after that records a clean shutdown.
+//!
+//! A broker that is busy must not be fenced. So the heartbeats have a thread of their own, and take
+//! no lock that is held during slow work. The observer, which finds the active controller for them,
+//! has another thread.
 
-use super::membership_error::{MembershipError, check_acls, check_cluster, check_disk};
+use super::membership_error::{
+    MembershipError, check_acls, check_cluster, check_disk, check_missing_listeners,
+};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
+use crate::console::RateLimitedWarning;
 use crate::random::SystemRandom;
 use crate::storage::disk;
 use crate::sync::lock;
+use crate::tasks::spawn_thread;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,
 };
-use kafka_coordination::metadata::{BrokerRegistration, ImageUpdate, SecurityProtocol};
+use kafka_coordination::metadata::{
+    BrokerRegistration, ConfigResourceType, ImageUpdate, SecurityProtocol,
+};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::convert::Infallible;
 use std::future::pending;
@@ -35,6 +45,8 @@ use tracing::{error, info, warn};
 /// How long a controlled shutdown may take, as in Kafka.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 
+static LISTENER_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+
 /// Which kind of shutdown was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Shutdown {
@@ -44,30 +56,29 @@ pub(crate) enum Shutdown {
     Immediate,
 }
 
-struct LifecycleManager<'a> {
-    quorum: &'a Quorum,
+struct LifecycleManager {
+    quorum: Arc<Quorum>,
     registration: Registration,
     lifecycle: Mutex<BrokerLifecycle>,
     /// Notified after each `update_lifecycle`.
     changed: Notify,
-    state: watch::Sender<BrokerState>,
     /// The broker epoch. Set once the logs are open.
     epoch: watch::Sender<Option<i64>>,
-    /// Whether an applied image has shown the broker as unfenced.
-    is_unfenced: watch::Sender<bool>,
-    stop: &'a watch::Sender<Shutdown>,
+    stop: watch::Sender<Shutdown>,
     /// The fatal error that shuts the broker down.
     fatal: Mutex<Option<MembershipError>>,
 }
 
 /// Runs the broker's lifecycle. `serve` is called when the broker is unfenced.
 pub(crate) async fn run(
-    quorum: &Quorum,
+    quorum: &Arc<Quorum>,
     advertised: &Endpoint,
     stop: &watch::Sender<Shutdown>,
-    serve: impl FnOnce(),
+    serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), MembershipError> {
-    let observer = observer::run(quorum);
+    let observed = Arc::clone(quorum);
+    let observer = spawn_thread("metadata-observer", async move || observer::run(&observed).await)?;
+    let observer = async { observer.await? };
     tokio::pin!(observer);
     let config = lifecycle_config(quorum, advertised);
     tokio::select! {
@@ -75,20 +86,7 @@ pub(crate) async fn run(
         checked = catch_up(quorum, &config) => checked?,
         () = wait_until(stop, |stop| *stop > Shutdown::NotRequested) => return Ok(()),
     }
-    let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
-    let manager = LifecycleManager {
-        quorum,
-        registration: config.registration.clone(),
-        lifecycle: Mutex::new(
-            BrokerLifecycle::start(config, quorum.now()).map_err(io::Error::other)?,
-        ),
-        changed: Notify::new(),
-        state: watch::Sender::new(BrokerState::Starting),
-        epoch: watch::Sender::new(None),
-        is_unfenced: watch::Sender::new(false),
-        stop,
-        fatal: Mutex::default(),
-    };
+    let (manager, heartbeats) = LifecycleManager::start(Arc::clone(quorum), config, stop.clone())?;
     let background = async {
         tokio::join!(
             async {
@@ -101,7 +99,11 @@ pub(crate) async fn run(
                     manager.fail(fatal, Shutdown::Controlled);
                 }
             },
-            manager.send_heartbeats(interval),
+            async {
+                if let Err(error) = heartbeats.await {
+                    manager.fail(error.into(), Shutdown::Immediate);
+                }
+            },
             manager.serve(serve),
             manager.stop_on_request(),
         );
@@ -167,12 +169,35 @@ pub(super) async fn wait_until<T>(value: &watch::Sender<T>, predicate: impl FnMu
     let _sender_is_borrowed = value.subscribe().wait_for(predicate).await.map(drop);
 }
 
-impl LifecycleManager<'_> {
+impl LifecycleManager {
+    /// Starts to register and to send heartbeats, until the returned future is dropped.
+    fn start(
+        quorum: Arc<Quorum>,
+        config: LifecycleConfig,
+        stop: watch::Sender<Shutdown>,
+    ) -> io::Result<(Arc<Self>, impl Future<Output = io::Result<()>>)> {
+        let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
+        let manager = Arc::new(Self {
+            registration: config.registration.clone(),
+            lifecycle: Mutex::new(
+                BrokerLifecycle::start(config, quorum.now()).map_err(io::Error::other)?,
+            ),
+            quorum,
+            changed: Notify::new(),
+            epoch: watch::Sender::new(None),
+            stop,
+            fatal: Mutex::default(),
+        });
+        let sender = Arc::clone(&manager);
+        let heartbeats = async move || sender.send_heartbeats(interval).await;
+        Ok((manager, spawn_thread("heartbeats", heartbeats)?))
+    }
+
     fn update_lifecycle(&self, update: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
         let mut lifecycle = lock(&self.lifecycle);
         update(&mut lifecycle, self.quorum.now());
         let state = lifecycle.state();
-        self.state.send_if_modified(|current| std::mem::replace(current, state) != state);
+        self.quorum.state.send_if_modified(|current| std::mem::replace(current, state) != state);
         self.changed.notify_one();
     }
 
@@ -244,14 +269,14 @@ impl LifecycleManager<'_> {
 
     /// Applies metadata updates until the broker shuts down.
     async fn apply_updates(&self) -> Result<(), MembershipError> {
-        while *self.state.borrow() != BrokerState::ShuttingDown {
+        while *self.quorum.state.borrow() != BrokerState::ShuttingDown {
             let update = lock(&self.quorum.loader).publish();
             if let Some(update) = update {
                 self.apply(update).await?;
             }
             tokio::select! {
                 () = self.quorum.metadata_loaded.notified() => {}
-                () = wait_until(&self.state, |state| *state == BrokerState::ShuttingDown) => {}
+                () = wait_until(&self.quorum.state, |state| *state == BrokerState::ShuttingDown) => {}
             }
         }
         Ok(())
@@ -269,11 +294,18 @@ impl LifecycleManager<'_> {
         if let Err(fatal) = check_acls(&self.quorum.args, update.image()) {
             self.fail(fatal, Shutdown::Controlled);
         }
+        // Unlike an ACL, a new listener is no reason to leave: that would also hurt the clients of
+        // the listener that this broker has.
+        if update.brokers().next().is_some()
+            && let Err(error) = check_missing_listeners(&self.quorum.args, id, update.image())
+        {
+            LISTENER_WARNING.warn(format_args!("the next start will fail: {error}"));
+        }
         let Some(epoch) = epoch else {
             if are_logs_open {
                 self.fail(MembershipError::Unregistered { id }, Shutdown::Immediate);
             }
-            self.update_lifecycle(|lifecycle, now| lifecycle.handle_update(&update, now));
+            self.handle_update(&update);
             return Ok(());
         };
         let publisher = Arc::clone(&self.quorum.publisher);
@@ -298,15 +330,35 @@ impl LifecycleManager<'_> {
             self.quorum.dir_assignments.send_modify(|pending| pending.extend(assignments));
         }
         self.epoch.send_if_modified(|current| current.replace(epoch).is_none());
-        self.is_unfenced
+        self.quorum
+            .is_unfenced
             .send_if_modified(|current| is_unfenced && !std::mem::replace(current, true));
-        self.update_lifecycle(|lifecycle, now| lifecycle.handle_update(&update, now));
+        self.handle_update(&update);
         Ok(())
+    }
+
+    /// Reports an update to the lifecycle, together with whether the directory is cordoned: a
+    /// heartbeat between the two would uncordon it.
+    fn handle_update(&self, update: &ImageUpdate) {
+        let Quorum { publisher, identity, .. } = &*self.quorum;
+        let may_have_changed = update.has_feature_changes()
+            || update.configs().any(|(kind, _)| kind == ConfigResourceType::BROKER);
+        let cordoned = may_have_changed.then(|| {
+            let is_cordoned = publisher.broker_configs(update.image()).is_cordoned();
+            is_cordoned.then_some(identity.directory_id)
+        });
+        self.update_lifecycle(|lifecycle, now| {
+            // `handle_update` can send a registration, but no heartbeat.
+            lifecycle.handle_update(update, now);
+            if let Some(directory) = cordoned {
+                lifecycle.cordon(directory.as_slice(), now);
+            }
+        });
     }
 
     /// Asks to be unfenced once the logs are open and their directories are assigned, and then
     /// calls `serve`. Also sends the background requests to the controller.
-    async fn serve(&self, serve: impl FnOnce()) {
+    async fn serve(&self, serve: impl FnOnce() -> Result<(), String>) {
         wait_until(&self.epoch, Option::is_some).await;
         let Some(epoch) = *self.epoch.borrow() else { return };
         let ready = async {
@@ -314,17 +366,19 @@ impl LifecycleManager<'_> {
             // the directories first.
             wait_until(&self.quorum.dir_assignments, |pending| pending.first().is_none()).await;
             self.update_lifecycle(BrokerLifecycle::ready);
-            wait_until(&self.state, |state| *state == BrokerState::Running).await;
-            wait_until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
-            serve();
+            wait_until(&self.quorum.state, |state| *state == BrokerState::Running).await;
+            wait_until(&self.quorum.is_unfenced, |is_unfenced| *is_unfenced).await;
+            if let Err(message) = serve() {
+                self.fail(MembershipError::Listen(message), Shutdown::Controlled);
+            }
         };
-        tokio::join!(requests::run(self.quorum, epoch), ready);
+        tokio::join!(requests::run(&self.quorum, epoch), ready);
     }
 
     async fn stop_on_request(&self) {
-        wait_until(self.stop, |stop| *stop > Shutdown::NotRequested).await;
+        wait_until(&self.stop, |stop| *stop > Shutdown::NotRequested).await;
         if *self.stop.borrow() == Shutdown::Controlled
-            && *self.state.borrow() == BrokerState::Running
+            && *self.quorum.state.borrow() == BrokerState::Running
         {
             info!("moving leadership to other brokers; another signal stops the broker at once");
             self.quorum
@@ -333,7 +387,7 @@ impl LifecycleManager<'_> {
                 .update(|replication, _| replication.begin_controlled_shutdown());
             self.update_lifecycle(BrokerLifecycle::shut_down);
             tokio::select! {
-                () = wait_until(self.stop, |stop| *stop == Shutdown::Immediate) => {}
+                () = wait_until(&self.stop, |stop| *stop == Shutdown::Immediate) => {}
                 () = sleep(SHUTDOWN_TIMEOUT) => warn!("the controlled shutdown has timed out"),
             }
         }
@@ -360,26 +414,4 @@ async fn run_blocking<T: Send + 'static>(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::args::Args;
-    use crate::broker::Broker;
-    use crate::metadata::MetadataSource;
-    use crate::tests::crash::Directory;
-    use clap::Parser;
-
-    #[tokio::test]
-    async fn catch_up_times_out_when_no_metadata_arrives() {
-        let directory = Directory::new("catching-up").unwrap();
-        let line = "broker --controllers 127.0.0.1:1 --cluster-id c --id 7 \
-                    --config initial.broker.registration.timeout.ms=10 --data-dir";
-        let args = Args::parse_from(line.split_whitespace().chain(directory.path().to_str()));
-        let broker = Broker::new(args).unwrap();
-        let MetadataSource::Quorum(quorum) = &broker.metadata_source else { panic!("no member") };
-        // No observer runs, so no connection is made.
-        quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
-        let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
-        let result = timeout(Duration::from_secs(60), catch_up(quorum, &config)).await;
-        assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
-    }
-}
+mod tests;

@@ -5,7 +5,7 @@ use super::ClusterArgs;
 use crate::storage::disk;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::Registration;
-use kafka_coordination::metadata::{ClusterImage, SecurityProtocol};
+use kafka_coordination::metadata::{BrokerRegistration, ClusterImage, SecurityProtocol};
 use std::fmt::Display;
 use std::io;
 use thiserror::Error;
@@ -65,6 +65,14 @@ pub(crate) enum MembershipError {
          for good, `kafka-cluster.sh unregister` removes it"
     )]
     Listener { id: i32, name: String, others: String },
+    #[error(
+        "broker {id} has the listener {name}, and this broker has only {own}. Clients of {name} would \
+         find no leader for the partitions and coordinators on this broker. Remove that listener from \
+         the other brokers, or accept that with --ignore-listeners"
+    )]
+    MissingListener { id: i32, name: String, own: String },
+    #[error("{0}")]
+    Listen(String),
     #[error("the metadata log cannot be followed: {0}")]
     Log(String),
     #[error(
@@ -112,20 +120,26 @@ pub(super) fn check_cluster(
     check_listener(args, own_id, image)
 }
 
-/// Checks the listeners of the other unfenced brokers, or of the fenced brokers if none is
-/// unfenced.
+/// The other unfenced brokers, or the fenced brokers if none is unfenced.
+fn other_brokers(
+    own_id: i32,
+    image: &ClusterImage,
+) -> impl Iterator<Item = (i32, &BrokerRegistration)> {
+    let others = move || image.broker_registrations().filter(move |(id, _)| *id != own_id);
+    let are_all_fenced = others().all(|(_, it)| it.is_fenced());
+    others().filter(move |(_, it)| are_all_fenced || !it.is_fenced())
+}
+
+/// Checks that the other brokers have this broker's listener, and no other.
 fn check_listener(
     args: &ClusterArgs,
     own_id: i32,
     image: &ClusterImage,
 ) -> Result<(), MembershipError> {
     let plaintext = SecurityProtocol::Plaintext.id();
-    let others = || image.broker_registrations().filter(|(id, _)| *id != own_id);
-    let are_all_fenced = others().all(|(_, it)| it.is_fenced());
-    let without_listener =
-        others().filter(|(_, it)| are_all_fenced || !it.is_fenced()).find(|(_, broker)| {
-            broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
-        });
+    let without_listener = other_brokers(own_id, image).find(|(_, broker)| {
+        broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
+    });
     without_listener.map_or(Ok(()), |(id, broker)| {
         let listeners = broker.listeners().iter().map(|it| {
             let kind = if it.security_protocol == plaintext { "" } else { " (TLS or SASL)" };
@@ -133,6 +147,23 @@ fn check_listener(
         });
         let others = listeners.collect::<Vec<_>>().join(", ");
         Err(MembershipError::Listener { id, name: args.listener.clone(), others })
+    })?;
+    check_missing_listeners(args, own_id, image)
+}
+
+/// Checks that no other broker has a listener that this broker lacks. The controller places replicas
+/// without regard to listeners.
+pub(super) fn check_missing_listeners(
+    args: &ClusterArgs,
+    own_id: i32,
+    image: &ClusterImage,
+) -> Result<(), MembershipError> {
+    let missing = other_brokers(own_id, image).find_map(|(id, broker)| {
+        Some((id, broker.listeners().iter().find(|it| *it.name != *args.listener)?))
+    });
+    missing.filter(|_| !args.ignore_listeners).map_or(Ok(()), |(id, listener)| {
+        let (name, own) = (listener.name.to_string(), args.listener.clone());
+        Err(MembershipError::MissingListener { id, name, own })
     })
 }
 
@@ -175,5 +206,21 @@ mod tests {
                 check_listener(&Args::default().cluster, 0, loader.publish().unwrap().image());
             assert_eq!(checked.is_ok(), is_accepted, "{others:?}");
         }
+    }
+
+    #[test]
+    fn a_listener_that_the_broker_lacks_is_refused() {
+        let listeners = ["PLAINTEXT", "EXTERNAL"]
+            .map(|name| EndpointEntry { name: name.into(), ..EndpointEntry::default() });
+        let (mut loader, end_points) = (MetadataLoader::new(), (&listeners).into());
+        let record = RegisterBrokerRecord { broker_id: 11, end_points, ..Default::default() };
+        assert!(loader.load_records(0, [record.into()]).is_empty());
+        let (update, args) = (loader.publish().unwrap(), Args::default().cluster);
+        let message = check_listener(&args, 0, update.image()).unwrap_err().to_string();
+        for part in ["broker 11", "listener EXTERNAL", "--ignore-listeners"] {
+            assert!(message.contains(part), "{message}");
+        }
+        check_listener(&args, 11, update.image()).expect("its own earlier registration");
+        check_listener(&ClusterArgs { ignore_listeners: true, ..args }, 0, update.image()).unwrap();
     }
 }

@@ -23,7 +23,7 @@ use crate::random::SystemRandom;
 use crate::storage::{Identity, Store};
 use crate::topics::{MetadataCache, Node};
 pub(crate) use journal::Journal;
-use kafka_coordination::lifecycle::{DirectoryAssignment, kafka_features};
+use kafka_coordination::lifecycle::{BrokerState, DirectoryAssignment, kafka_features};
 use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader, SupportedFeature};
 use kafka_coordination::{ErrorCode, Monotonic};
 pub(crate) use local::LocalController;
@@ -60,6 +60,9 @@ pub(crate) struct Quorum {
     /// The partition count of auto-created topics, from `--partitions`.
     default_partitions: i32,
     identity: Identity,
+    state: watch::Sender<BrokerState>,
+    /// Whether an applied image has shown the broker as unfenced.
+    is_unfenced: watch::Sender<bool>,
     loader: Mutex<MetadataLoader>,
     /// Notified when the loader has something to publish, or a chunk of a snapshot has arrived.
     metadata_loaded: Notify,
@@ -120,6 +123,8 @@ impl StoredMetadata {
                 static_config: args.static_config(),
                 default_partitions: args.partitions,
                 identity,
+                state: watch::Sender::new(BrokerState::Starting),
+                is_unfenced: watch::Sender::new(false),
                 loader: Mutex::default(),
                 metadata_loaded: Notify::new(),
                 dir_assignments: watch::Sender::default(),

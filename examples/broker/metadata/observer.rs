@@ -14,9 +14,10 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
 use kafka_coordination::kraft::message::{LogBatch, Node, Request, Response};
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoints, ListenerName, SupportedVersions, VoterSet,
+    DirectoryId, Endpoints, ListenerName, ReplicaKey, SupportedVersions, VoterSet,
 };
 use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, Storage};
+use kafka_coordination::lifecycle::BrokerState;
 use std::convert::Infallible;
 use std::mem;
 use std::time::Duration;
@@ -31,6 +32,8 @@ struct Observer<'a> {
     connection: QuorumConnection,
     random: SystemRandom,
     state: QuorumState,
+    /// A leader epoch, and the ids of the voters as its leader has described them.
+    described_voters: Option<(i32, Vec<i32>)>,
     /// The batches that are not committed yet.
     log: Vec<LogBatch>,
     /// The snapshot that is being fetched, and the complete snapshot that waits to be loaded.
@@ -40,22 +43,7 @@ struct Observer<'a> {
 
 /// Follows the metadata log until a fatal error.
 pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> {
-    let mut random = SystemRandom::new();
-    let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
-    let control = ControlLog::new(VoterSet::empty());
-    let storage = Storage { election: None, log: LogIndex::new(), control };
-    let replica = Replica::start(config, storage, &mut random, quorum.now())
-        .map_err(MembershipError::metadata_log)?;
-    let mut observer = Observer {
-        quorum,
-        replica,
-        connection: QuorumConnection::new(quorum.node().id),
-        random,
-        state: QuorumState::default(),
-        log: Vec::new(),
-        partial_snapshot: Vec::new(),
-        snapshot: Vec::new(),
-    };
+    let mut observer = Observer::new(quorum)?;
     loop {
         if let Some(effect) = observer.replica.poll_effect() {
             observer.execute(effect).await?;
@@ -66,7 +54,8 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
 }
 
 fn config(args: &ClusterArgs, cluster_id: &str, random: &mut SystemRandom) -> ReplicaConfig {
-    // Without a replica id, this broker cannot be mistaken for a voter with the same id.
+    // Without a replica id, the replica never takes itself for a voter with the same id. Fetches
+    // get the id from `observer_key`.
     let quorum = QuorumConfig {
         local_id: None,
         local_directory_id: DirectoryId::random(random),
@@ -85,7 +74,27 @@ fn config(args: &ClusterArgs, cluster_id: &str, random: &mut SystemRandom) -> Re
     config
 }
 
-impl Observer<'_> {
+impl<'a> Observer<'a> {
+    fn new(quorum: &'a Quorum) -> Result<Self, MembershipError> {
+        let mut random = SystemRandom::new();
+        let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
+        let control = ControlLog::new(VoterSet::empty());
+        let storage = Storage { election: None, log: LogIndex::new(), control };
+        let replica = Replica::start(config, storage, &mut random, quorum.now())
+            .map_err(MembershipError::metadata_log)?;
+        Ok(Self {
+            quorum,
+            replica,
+            connection: QuorumConnection::new(quorum.node().id),
+            random,
+            state: QuorumState::default(),
+            described_voters: None,
+            log: Vec::new(),
+            partial_snapshot: Vec::new(),
+            snapshot: Vec::new(),
+        })
+    }
+
     async fn wait(&mut self) -> Result<(), MembershipError> {
         self.publish_state();
         let Some(deadline) = self.replica.next_deadline() else {
@@ -101,7 +110,13 @@ impl Observer<'_> {
         let (replica, random, now) = (&mut self.replica, &mut self.random, self.quorum.now());
         let loader = &self.quorum.loader;
         match effect {
-            ReplicaEffect::Send { correlation, to, request } => {
+            ReplicaEffect::Send { correlation, to, mut request } => {
+                self.publish_state();
+                if let Request::Fetch(fetch) = &mut request
+                    && let Some(key) = self.observer_key(&to, fetch.leader_epoch).await
+                {
+                    fetch.replica = key;
+                }
                 let response = self.send(&to, &request).await?;
                 let now = self.quorum.now();
                 self.replica.handle_response(correlation, response, &mut self.random, now);
@@ -159,8 +174,29 @@ impl Observer<'_> {
         Ok(())
     }
 
+    /// The key with which to fetch, so that `DescribeQuorum` lists the broker as an observer.
+    ///
+    /// The leader would count the fetches of a broker that has the id of a voter towards the high
+    /// watermark, though the broker stores nothing. So there is no key until the leader of the epoch
+    /// has confirmed that the id is no voter's: static voters are not in the log, and need not be
+    /// registered. A broker that has not joined has no key either.
+    async fn observer_key(&mut self, to: &Node, leader_epoch: i32) -> Option<ReplicaKey> {
+        let (id, is_bootstrap_server) = (self.quorum.node().id, to.id < 0);
+        if is_bootstrap_server
+            || *self.quorum.state.borrow() == BrokerState::Starting
+            || self.replica.latest_voters().voters.get(id).is_some()
+        {
+            return None;
+        }
+        if self.described_voters.as_ref().is_none_or(|(epoch, _)| *epoch != leader_epoch) {
+            self.described_voters = self.connection.voters(to, self.replica.config()).await;
+        }
+        let (epoch, voters) = self.described_voters.as_ref()?;
+        let directory_id = DirectoryId::try_from(self.quorum.identity.directory_id).ok()?;
+        (*epoch == leader_epoch && !voters.contains(&id)).then(|| ReplicaKey::new(id, directory_id))
+    }
+
     async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, MembershipError> {
-        self.publish_state();
         let address = || format!("{}:{}", to.host, to.port);
         let result = self.connection.call(to, request, self.replica.config()).await;
         let failure = match &result {
@@ -197,5 +233,27 @@ impl Observer<'_> {
         let replace_state =
             |current: &mut QuorumState| mem::replace(current, self.state.clone()) != self.state;
         self.quorum.controller.quorum.send_if_modified(replace_state);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fake_controller::{FakeController, member_of};
+
+    #[tokio::test]
+    async fn fetches_have_the_broker_id_only_if_it_is_known_to_be_no_voter() {
+        let epoch = FakeController::LEADER_EPOCH;
+        for (voters, expected) in [(&[1, 2, 3], Some(7)), (&[1, 2, 7], None)] {
+            let controller = FakeController::start(voters);
+            let (quorum, _directory) = member_of(&controller, "observer-key", "");
+            let mut observer = Observer::new(&quorum).unwrap();
+            let mut id =
+                async |epoch| observer.observer_key(&controller.node, epoch).await.map(|it| it.id);
+            assert_eq!(id(epoch).await, None, "the broker has not joined");
+            quorum.state.send_replace(BrokerState::Recovery);
+            assert_eq!(id(epoch).await, expected);
+            assert_eq!(id(epoch + 1).await, None, "the next leader may have other voters");
+        }
     }
 }

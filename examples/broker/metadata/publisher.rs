@@ -6,7 +6,7 @@
 //! the new topics are published, and then the steps are executed. Until its step is executed, a new
 //! leader responds with `NOT_LEADER_OR_FOLLOWER`.
 
-use crate::config::{BrokerDefaults, TopicConfig, overrides_in};
+use crate::config::{BrokerDefaults, TopicConfig, dynamic_broker, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
 use crate::log::{LogManager, RecoveryStats, UnopenedLog};
@@ -124,6 +124,11 @@ impl Publisher {
         flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
     }
 
+    /// The configs of this broker, with the dynamic ones of an image.
+    pub(crate) fn broker_configs(&self, image: &ClusterImage) -> BrokerDefaults {
+        self.defaults.with_dynamic_configs(image, self.cache.node.id)
+    }
+
     /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
     /// topics may use up to half of the memory for records.
     pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
@@ -178,6 +183,12 @@ impl Publisher {
             }
         }
         let before = self.cache.topics();
+        let ignored =
+            dynamic_broker::newly_ignored(before.image(), update.image(), self.cache.node.id);
+        if !ignored.is_empty() {
+            let names = ignored.join(", ");
+            warn!("dynamic broker configs are ignored, for they have no effect here: {names}");
+        }
         let topics = Arc::new(self.next_topics(&before, update, replica_changes));
         lock(&self.topic_memory).set(topics.memory.saturating_sub(self.topic_bytes_max));
         self.cache.publish(Arc::clone(&topics));
@@ -272,10 +283,7 @@ impl Publisher {
 
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(TopicConfig::restore(
-            &self.defaults.with_dynamic_configs(image, self.cache.node.id),
-            overrides,
-        ))
+        Arc::new(TopicConfig::restore(&self.broker_configs(image), overrides))
     }
 
     fn rename_stray_logs(&self, image: &ClusterImage) {

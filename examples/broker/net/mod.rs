@@ -3,6 +3,7 @@
 //! A request or response holds memory until its transfer ends, so each has a reservation in a
 //! [`MemoryPool`]. While other connections wait for that memory, slow peers are disconnected.
 
+mod bound_socket;
 mod connections;
 pub(crate) mod frame;
 pub(crate) mod memory_pool;
@@ -10,6 +11,7 @@ pub(crate) mod server;
 
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
+pub(crate) use bound_socket::BoundSocket;
 use bytes::{Buf, Bytes};
 use frame::{IncomingFrame, MAX_REQUEST_BYTES};
 use memory_pool::{MemoryPool, Reservation};

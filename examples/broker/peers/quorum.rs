@@ -4,10 +4,14 @@ use super::connection::{PeerConnection, wire_error};
 use kafka_coordination::kraft::ReplicaConfig;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::wire::kraft::{RequestSender, decode_answer, encode_request};
-use kafka_protocol::messages::BrokerRegistrationRequest;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::{BrokerRegistrationRequest, DescribeQuorumRequest};
+use kafka_protocol::protocol::StrBytes;
 use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
+
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Sends the requests of a `kraft::Replica`.
 #[derive(Debug)]
@@ -21,6 +25,24 @@ impl QuorumConnection {
     pub(crate) fn new(broker_id: i32) -> Self {
         let client_id = format!("raft-client-{broker_id}");
         Self { connection: PeerConnection::new(&client_id), client_id, correlation_id: 0 }
+    }
+
+    /// Asks the leader for its epoch and the ids of the voters. `None` if the request fails.
+    pub(crate) async fn voters(
+        &mut self,
+        leader: &Node,
+        config: &ReplicaConfig,
+    ) -> Option<(i32, Vec<i32>)> {
+        let topic = TopicData::default()
+            .with_topic_name(StrBytes::from_static_str(METADATA_TOPIC).into())
+            .with_partitions(vec![PartitionData::default()]);
+        let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+        let address = (leader.host.as_str(), leader.port);
+        let request_timeout = Duration::from_millis(config.request_timeout_ms.into());
+        let (response, _) =
+            self.connection.call(address, 0..=0, request_timeout, |_| request).await.ok()?;
+        let quorum = response.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        Some((quorum.leader_epoch, quorum.current_voters.iter().map(|it| *it.replica_id).collect()))
     }
 
     pub(crate) async fn call(

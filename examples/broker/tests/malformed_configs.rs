@@ -2,6 +2,9 @@
 
 use super::client::encode;
 use super::malformed::{Sample, name};
+use kafka_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -9,15 +12,15 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, DeleteRecordsRequest, DescribeConfigsRequest, DescribeLogDirsRequest,
-    DescribeTopicPartitionsRequest, IncrementalAlterConfigsRequest, alter_configs_request,
-    incremental_alter_configs_request,
+    AlterConfigsRequest, AlterReplicaLogDirsRequest, DeleteRecordsRequest, DescribeConfigsRequest,
+    DescribeLogDirsRequest, DescribeTopicPartitionsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest, alter_configs_request, incremental_alter_configs_request,
 };
 use std::ops::RangeInclusive;
 
 const TOPIC_RESOURCE: i8 = 2;
 
-pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 6] {
+pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 8] {
     [
         ("DescribeConfigs", 1..=4, |version| {
             let resource = DescribeConfigsResource::default()
@@ -61,6 +64,19 @@ pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 6] {
                 .with_topic(name().into())
                 .with_partitions(vec![0]);
             let request = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
+            Ok(encode(version, 1, &request)?.into())
+        }),
+        ("AlterReplicaLogDirs", 1..=2, |version| {
+            let topic = AlterReplicaLogDirTopic::default()
+                .with_name(name().into())
+                .with_partitions(vec![0]);
+            let dir = AlterReplicaLogDir::default().with_path(name()).with_topics(vec![topic]);
+            let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
+            Ok(encode(version, 1, &request)?.into())
+        }),
+        ("ListConfigResources", 1..=1, |version| {
+            let request =
+                ListConfigResourcesRequest::default().with_resource_types(vec![TOPIC_RESOURCE]);
             Ok(encode(version, 1, &request)?.into())
         }),
         ("DescribeTopicPartitions", 0..=0, |version| {

@@ -2,10 +2,12 @@
 
 use super::str_bytes;
 use crate::api_error::ApiError;
+use crate::config::dynamic_broker;
 use crate::config::resource::BROKER;
-use crate::config::static_config;
-use crate::metadata::LocalController;
-use crate::metadata::local::configs::{ResourceConfigChanges, SET, alter};
+use crate::metadata::local::configs::{
+    ResourceConfigChanges, SET, alter, check_changes, parse_change,
+};
+use crate::metadata::{LocalController, Publisher};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -18,106 +20,122 @@ use std::collections::HashMap;
 /// The maximum length, in characters, of the error message of [`reject_invalid`].
 const MAX_ERROR_MESSAGE_CHARS: usize = 200;
 
+/// A resource, with its error code and message.
+type ResourceResult = (ResourceConfigChanges, i16, Option<StrBytes>);
+
 pub(in crate::api) fn incremental(
     controller: &LocalController,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let resources = request.resources.into_iter().map(|resource| {
-        let configs = resource.configs.into_iter();
-        let changes = configs.map(|config| (config.name, config.config_operation, config.value));
-        let (kind, name) = (resource.resource_type, resource.resource_name);
-        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: true }
-    });
-    let respond = |resource: ResourceConfigChanges, (code, message)| {
-        incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(resource.kind)
-            .with_resource_name(resource.name)
-            .with_error_code(code)
-            .with_error_message(message)
-    };
-    let responses = alter_all(controller, resources.collect(), request.validate_only, respond);
-    IncrementalAlterConfigsResponse::default().with_responses(responses)
+    let validate_only = request.validate_only;
+    incremental_response(alter_all(controller, incremental_changes(request), validate_only))
 }
 
 pub(in crate::api) fn legacy(
     controller: &LocalController,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let resources = request.resources.into_iter().map(|resource| {
-        let changes = resource.configs.into_iter().map(|config| (config.name, SET, config.value));
-        let (kind, name) = (resource.resource_type, resource.resource_name);
-        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: false }
-    });
-    let respond = |resource: ResourceConfigChanges, (code, message)| {
-        alter_configs_response::AlterConfigsResourceResponse::default()
-            .with_resource_type(resource.kind)
-            .with_resource_name(resource.name)
-            .with_error_code(code)
-            .with_error_message(message)
-    };
-    let responses = alter_all(controller, resources.collect(), request.validate_only, respond);
-    AlterConfigsResponse::default().with_responses(responses)
+    let validate_only = request.validate_only;
+    legacy_response(alter_all(controller, legacy_changes(request), validate_only))
 }
 
-/// Returns an error response if the request sets a broker config to an invalid value. A broker in a
-/// cluster rejects the whole request instead of forwarding it, since the controller would store the
-/// value.
-pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKind> {
-    let check = |kind: i8, name: &str, value: Option<&str>| {
-        let value = value.filter(|_| kind == BROKER)?;
-        let reason = static_config::parse(&format!("{name}={value}")).err()?;
+/// Returns an error response if the request has a change of a broker config that is not
+/// [valid](dynamic_broker::validate). A broker in a cluster rejects the whole request instead of
+/// forwarding it, since the controller would store the value.
+pub(in crate::api) fn reject_invalid(
+    publisher: &Publisher,
+    request: RequestKind,
+) -> Option<ResponseKind> {
+    let reject_all = |resources: Vec<ResourceConfigChanges>| {
+        let mut brokers = resources.iter().filter(|resource| resource.kind == BROKER);
+        let ApiError { code, message } = brokers.find_map(|it| validate(publisher, it).err())?;
         // Truncated, because the message is repeated for each resource.
-        Some(str_bytes(reason.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>()))
+        let message = str_bytes(message.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>());
+        Some(resources.into_iter().map(move |it| (it, code.code(), Some(message.clone()))))
     };
-    let code = ErrorCode::InvalidRequest.code();
     match request {
         RequestKind::IncrementalAlterConfigs(request) => {
-            let reason = request.resources.iter().find_map(|resource| {
-                let mut configs = resource.configs.iter().filter(|it| it.config_operation == SET);
-                configs.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
-            })?;
-            let responses = request.resources.into_iter().map(|resource| {
-                incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-                    .with_resource_type(resource.resource_type)
-                    .with_resource_name(resource.resource_name)
-                    .with_error_code(code)
-                    .with_error_message(Some(reason.clone()))
-            });
-            Some(
-                IncrementalAlterConfigsResponse::default()
-                    .with_responses(responses.collect())
-                    .into(),
-            )
+            Some(incremental_response(reject_all(incremental_changes(request))?).into())
         }
         RequestKind::AlterConfigs(request) => {
-            let reason = request.resources.iter().find_map(|resource| {
-                let mut configs = resource.configs.iter();
-                configs.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
-            })?;
-            let responses = request.resources.into_iter().map(|resource| {
-                alter_configs_response::AlterConfigsResourceResponse::default()
-                    .with_resource_type(resource.resource_type)
-                    .with_resource_name(resource.resource_name)
-                    .with_error_code(code)
-                    .with_error_message(Some(reason.clone()))
-            });
-            Some(AlterConfigsResponse::default().with_responses(responses.collect()).into())
+            Some(legacy_response(reject_all(legacy_changes(request))?).into())
         }
         _ => None,
     }
 }
 
-fn alter_all<T>(
+/// Validates the changes of a `BROKER` resource. Only the broker that it names can do that.
+fn validate(publisher: &Publisher, resource: &ResourceConfigChanges) -> Result<(), ApiError> {
+    let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
+    check_changes(resource).map_err(invalid)?;
+    let (name, own_id) = (&*resource.name, publisher.cache.node.id);
+    if !name.is_empty() && name.parse() != Ok(own_id) {
+        return Err(invalid(match name.parse::<i32>() {
+            Ok(_) => format!("Unexpected broker id, expected {own_id}, but received {name}"),
+            Err(_) => format!("Node id must be an integer, but it is: {name}"),
+        }));
+    }
+    let changes = resource
+        .changes
+        .iter()
+        .map(|(name, operation, value)| Ok((&**name, parse_change(*operation, value.as_deref())?)));
+    let changes = changes.collect::<Result<Vec<_>, ApiError>>()?;
+    dynamic_broker::validate(&publisher.defaults, publisher.cache.topics().image(), name, &changes)
+}
+
+fn incremental_changes(request: IncrementalAlterConfigsRequest) -> Vec<ResourceConfigChanges> {
+    let resources = request.resources.into_iter().map(|resource| {
+        let configs = resource.configs.into_iter();
+        let changes = configs.map(|config| (config.name, config.config_operation, config.value));
+        let (kind, name) = (resource.resource_type, resource.resource_name);
+        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: true }
+    });
+    resources.collect()
+}
+
+fn legacy_changes(request: AlterConfigsRequest) -> Vec<ResourceConfigChanges> {
+    let resources = request.resources.into_iter().map(|resource| {
+        let changes = resource.configs.into_iter().map(|config| (config.name, SET, config.value));
+        let (kind, name) = (resource.resource_type, resource.resource_name);
+        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: false }
+    });
+    resources.collect()
+}
+
+fn incremental_response(
+    results: impl Iterator<Item = ResourceResult>,
+) -> IncrementalAlterConfigsResponse {
+    let responses = results.map(|(resource, code, message)| {
+        incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_resource_type(resource.kind)
+            .with_resource_name(resource.name)
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+fn legacy_response(results: impl Iterator<Item = ResourceResult>) -> AlterConfigsResponse {
+    let responses = results.map(|(resource, code, message)| {
+        alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_resource_type(resource.kind)
+            .with_resource_name(resource.name)
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    AlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+fn alter_all(
     controller: &LocalController,
     resources: Vec<ResourceConfigChanges>,
     validate_only: bool,
-    respond: impl Fn(ResourceConfigChanges, (i16, Option<StrBytes>)) -> T,
-) -> Vec<T> {
+) -> impl Iterator<Item = ResourceResult> {
     let mut counts: HashMap<(i8, StrBytes), usize> = HashMap::new();
     for resource in &resources {
         *counts.entry((resource.kind, resource.name.clone())).or_default() += 1;
     }
-    let alter = |resource: ResourceConfigChanges| {
+    resources.into_iter().map(move |resource| {
         let count = counts.get(&(resource.kind, resource.name.clone())).copied();
         let result = if count == Some(1) {
             alter(controller, &resource, validate_only)
@@ -125,10 +143,9 @@ fn alter_all<T>(
             let message = "Each resource must appear at most once.";
             Err(ApiError::new(ErrorCode::InvalidRequest, message))
         };
-        let error = result
-            .err()
-            .map(|ApiError { code, message, .. }| (code.code(), Some(str_bytes(message))));
-        respond(resource, error.unwrap_or((ErrorCode::None.code(), None)))
-    };
-    resources.into_iter().map(alter).collect()
+        match result {
+            Ok(()) => (resource, ErrorCode::None.code(), None),
+            Err(ApiError { code, message }) => (resource, code.code(), Some(str_bytes(message))),
+        }
+    })
 }

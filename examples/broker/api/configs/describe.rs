@@ -2,9 +2,12 @@
 
 use super::{source_id, str_bytes};
 use crate::api_error::ApiError;
-use crate::config::definitions::{ConfigDefinition, DEFINITIONS};
-use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
-use crate::config::{BrokerDefaults, ConfigOverrides, ConfigSource, group};
+use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, ConfigDefinition, DEFINITIONS};
+use crate::config::resource::{BROKER, CLIENT_METRICS, GROUP, TOPIC, check_broker, group_configs};
+use crate::config::value::ConfigType;
+use crate::config::{
+    BrokerDefaults, ConfigOverrides, ConfigSource, dynamic_broker, group, overrides_in,
+};
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::{ErrorCode, TopicName};
@@ -71,6 +74,15 @@ fn describe(
             let overrides = group_configs(topics.image(), name);
             resource_configs(defaults, group::DEFINITIONS, &overrides, ConfigSource::Group, options)
         }
+        CLIENT_METRICS if name.is_empty() => {
+            let message = "Client metrics subscription name must not be empty";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+        CLIENT_METRICS => {
+            let overrides = overrides_in(topics.image(), ConfigResourceType::CLIENT_METRICS, name);
+            let source = ConfigSource::ClientMetrics;
+            resource_configs(defaults, CLIENT_METRICS_DEFINITIONS, &overrides, source, options)
+        }
         BROKER => {
             check_broker(cache.node.id, name)?;
             let mut configs = broker_configs(defaults, is_clustered, options);
@@ -133,19 +145,22 @@ fn resource_configs(
     definitions.iter().map(describe_one).collect()
 }
 
-/// Describes the broker configs that supply the defaults of topic and group configs.
+/// Describes the broker configs that have an effect, and the defaults of topic and group configs.
 fn broker_configs(
     defaults: &BrokerDefaults,
     is_clustered: bool,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let describe_one = |definition: &'static ConfigDefinition| {
+    let describe_one = |(name, definition): (&'static str, &ConfigDefinition)| {
         let (value, source) = defaults.value(definition);
         let synonyms = broker_synonyms(defaults, definition).filter(|_| options.include_synonyms);
-        let config = config_entry(definition, definition.broker_synonym?, value, source, options);
-        Some(config.with_read_only(!is_clustered).with_synonyms(synonyms.collect()))
+        let has_value = !value.is_empty() || definition.default_synonym.is_some();
+        let mut config = config_entry(definition, name, value, source, options);
+        config.value = config.value.filter(|_| has_value);
+        let is_dynamic = is_clustered && dynamic_broker::dynamic_type(name).is_some();
+        config.with_read_only(!is_dynamic).with_synonyms(synonyms.collect())
     };
-    DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(describe_one).collect()
+    dynamic_broker::definitions().map(describe_one).collect()
 }
 
 /// Describes a dynamic broker config. As in Kafka, a config of unknown type counts as sensitive, so
@@ -156,10 +171,9 @@ fn describe_dynamic_config(
     source: ConfigSource,
     options: DescribeOptions,
 ) -> DescribeConfigsResourceResult {
-    let mut definitions = DEFINITIONS.iter().chain(group::DEFINITIONS);
-    let known_definition = definitions.find(|definition| definition.broker_synonym == Some(key));
+    let known_type = dynamic_broker::known_type(key);
     let (name, value) =
-        (str_bytes(key.to_owned()), known_definition.map(|_| str_bytes(value.to_owned())));
+        (str_bytes(key.to_owned()), known_type.map(|_| str_bytes(value.to_owned())));
     let synonym = DescribeConfigsSynonym::default()
         .with_name(name.clone())
         .with_value(value.clone())
@@ -168,9 +182,9 @@ fn describe_dynamic_config(
         .with_name(name)
         .with_value(value)
         .with_synonyms(options.include_synonyms.then_some(synonym).into_iter().collect())
-        .with_is_sensitive(known_definition.is_none())
+        .with_is_sensitive(known_type.is_none())
         .with_config_source(source_id(source))
-        .with_config_type(known_definition.map_or(0, |definition| definition.kind.id()))
+        .with_config_type(known_type.map_or(0, ConfigType::id))
         .with_documentation(None)
 }
 
@@ -181,7 +195,9 @@ fn config_entry(
     source: ConfigSource,
     options: DescribeOptions,
 ) -> DescribeConfigsResourceResult {
-    let documentation = options.include_documentation.then(|| str_bytes(definition.documentation));
+    let documentation = Some(definition.documentation)
+        .filter(|it| options.include_documentation && !it.is_empty())
+        .map(str_bytes);
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(name))
         .with_value(Some(str_bytes(value)))

@@ -2,6 +2,7 @@
 
 pub(super) mod alter;
 pub(super) mod describe;
+pub(super) mod list;
 
 use crate::config::ConfigSource;
 use kafka_protocol::protocol::StrBytes;
@@ -15,6 +16,7 @@ pub(super) const fn source_id(source: ConfigSource) -> i8 {
         ConfigSource::DynamicDefault => 3,
         ConfigSource::StaticBroker => 4,
         ConfigSource::Default => 5,
+        ConfigSource::ClientMetrics => 7,
         ConfigSource::Group => 8,
     }
 }

@@ -83,7 +83,7 @@ pub(crate) fn alter(
 }
 
 /// Rejects duplicate keys and missing values, for any type of resource.
-fn check_changes(resource: &ResourceConfigChanges) -> Result<(), String> {
+pub(crate) fn check_changes(resource: &ResourceConfigChanges) -> Result<(), String> {
     let mut names = HashSet::new();
     if !resource.changes.iter().all(|(name, ..)| names.insert(name)) {
         return Err("Error due to duplicate config keys".to_owned());
@@ -132,18 +132,23 @@ fn apply_changes(
     let mut overrides =
         if resource.is_incremental { overrides.clone() } else { ConfigOverrides::new() };
     for (name, operation, value) in &resource.changes {
-        let value = value.as_deref().unwrap_or_default().to_owned();
-        let change = match *operation {
-            SET => AlterConfigOp::Set(value),
-            DELETE => AlterConfigOp::Delete,
-            APPEND => AlterConfigOp::Append(value),
-            SUBTRACT => AlterConfigOp::Subtract(value),
-            other => {
-                let message = format_args!("Unknown operations type {other}");
-                return Err(ApiError::of(ErrorCode::InvalidRequest, &message));
-            }
-        };
+        let change = parse_change(*operation, value.as_deref())?;
         change.apply(definitions, local.defaults(), &mut overrides, name).map_err(invalid)?;
     }
     Ok(overrides)
+}
+
+/// Converts the operation and the value that a request has for one config.
+pub(crate) fn parse_change(operation: i8, value: Option<&str>) -> Result<AlterConfigOp, ApiError> {
+    let value = value.unwrap_or_default().to_owned();
+    Ok(match operation {
+        SET => AlterConfigOp::Set(value),
+        DELETE => AlterConfigOp::Delete,
+        APPEND => AlterConfigOp::Append(value),
+        SUBTRACT => AlterConfigOp::Subtract(value),
+        other => {
+            let message = format_args!("Unknown operations type {other}");
+            return Err(ApiError::of(ErrorCode::InvalidRequest, &message));
+        }
+    })
 }

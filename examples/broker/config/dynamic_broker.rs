@@ -1,0 +1,242 @@
+//! Dynamic broker configs in a cluster: which changes are forwarded, and which have an effect.
+//!
+//! The controller stores whatever a broker forwards, and Kafka's brokers apply all cluster-wide
+//! defaults or none. So one invalid default would block all later ones, and the broker forwards only
+//! what it can validate.
+
+use super::alter::AlterConfigOp;
+use super::definitions::{ConfigDefinition, DEFINITIONS, with_synonym};
+use super::static_config::{BROKER_CONFIGS, SUPPORTED_TOPIC_CONFIGS};
+use super::value::{ConfigType, list_items};
+use super::{BrokerDefaults, ConfigOverrides, group, overrides_in};
+use crate::api_error::ApiError;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
+
+const CORDONED: &str = "cordoned.log.dirs";
+/// The first `metadata.version` with cordoned directories: 4.3-IV0.
+const CORDONING_METADATA_VERSION: i16 = 30;
+
+pub(crate) const CORDONED_LOG_DIRS: ConfigDefinition =
+    with_synonym(CORDONED, ConfigType::ListOf(&[]), "", CORDONED)
+        .documentation("The log directories that get no new replicas; '*' is all of them.");
+
+/// The configs that `kafka-reassign-partitions.sh` sets for a throttle.
+const THROTTLE_RATES: &[&str] = &[
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// The configs among [`definitions`] that Kafka updates dynamically, other than topic defaults.
+const OTHER_DYNAMIC_CONFIGS: &[&str] = &[
+    CORDONED,
+    "group.consumer.assignment.interval.ms",
+    "group.share.assignment.interval.ms",
+    "group.streams.assignment.interval.ms",
+    "log.cleaner.backoff.ms",
+    "max.connections",
+    "producer.id.expiration.ms",
+];
+
+/// Well-known static configs that are not among [`definitions`].
+const OTHER_STATIC_CONFIGS: &[&str] =
+    &["broker.id", "log.dir", "log.dirs", "node.id", "process.roles"];
+
+/// The configs of tiered storage, each with the retention that limits it. That retention may be a
+/// static config of Kafka's brokers, which this broker cannot see.
+const TIERED_STORAGE_CONFIGS: &[(&str, &str)] = &[
+    ("log.local.retention.bytes", "log.retention.bytes"),
+    ("log.local.retention.ms", "log.retention.ms"),
+    ("log.remote.copy.lag.bytes", "log.retention.bytes"),
+    ("log.remote.copy.lag.ms", "log.retention.ms"),
+];
+
+/// The definitions of the broker configs that this broker knows, each with that config's name.
+pub(crate) fn definitions() -> impl Iterator<Item = (&'static str, &'static ConfigDefinition)> {
+    let is_group_default =
+        |name| group::DEFINITIONS.iter().any(|it| it.broker_synonym == Some(name));
+    let others = BROKER_CONFIGS.iter().filter(move |it| !is_group_default(it.name));
+    let all =
+        DEFINITIONS.iter().chain(group::DEFINITIONS).chain(others).chain([&CORDONED_LOG_DIRS]);
+    all.filter_map(|definition| Some((definition.broker_synonym?, definition)))
+}
+
+/// The type of a broker config, if this broker knows it.
+pub(crate) fn known_type(name: &str) -> Option<ConfigType> {
+    if THROTTLE_RATES.contains(&name) {
+        return Some(ConfigType::Long(0));
+    }
+    definitions().find(|(known, _)| *known == name).map(|(_, definition)| definition.kind)
+}
+
+/// The type of a broker config, if this broker knows it and Kafka updates it dynamically.
+pub(crate) fn dynamic_type(name: &str) -> Option<ConfigType> {
+    let is_dynamic = DEFINITIONS.iter().any(|it| it.broker_synonym == Some(name))
+        || OTHER_DYNAMIC_CONFIGS.contains(&name)
+        || THROTTLE_RATES.contains(&name);
+    is_dynamic.then(|| known_type(name))?
+}
+
+/// Validates changes of the configs of a broker, or of the cluster-wide defaults if `resource` is
+/// empty. A deletion is always valid. Where Kafka rejects a change too, the error is Kafka's.
+pub(crate) fn validate(
+    defaults: &BrokerDefaults,
+    image: &ClusterImage,
+    resource: &str,
+    changes: &[(&str, AlterConfigOp)],
+) -> Result<(), ApiError> {
+    let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
+    let mut configs = overrides_in(image, ConfigResourceType::BROKER, resource);
+    let mut written = Vec::new();
+    for &(name, ref change) in changes {
+        if matches!(change, AlterConfigOp::Delete) {
+            configs.remove(name);
+            continue;
+        }
+        written.push((name, check_name(resource, name).map_err(invalid)?));
+        let definition = definitions().find(|(known, _)| *known == name).map(|(_, it)| it);
+        let applied = change.clone().apply_to(definition, defaults, &mut configs, name);
+        applied.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
+    }
+    for (name, kind) in written {
+        let value = configs.get(name).map_or("", String::as_str);
+        kind.check(name, value).map_err(invalid)?;
+        if name == CORDONED {
+            check_cordoned(defaults, image, value)?;
+        } else {
+            check_value(&configs, name, value).map_err(invalid)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the type of a config that can be set through this broker.
+fn check_name(resource: &str, name: &str) -> Result<ConfigType, String> {
+    let is_tiered_storage = TIERED_STORAGE_CONFIGS.iter().any(|(tiered, _)| *tiered == name);
+    match dynamic_type(name) {
+        Some(_) if name == CORDONED && resource.is_empty() => Err(format!(
+            "Cannot update these configs at default cluster level, broker id must be specified: \
+             [{name}]"
+        )),
+        Some(kind) if !is_tiered_storage => Ok(kind),
+        None if known_type(name).is_some() || OTHER_STATIC_CONFIGS.contains(&name) => {
+            Err(format!("Cannot update these configs dynamically: [{name}]"))
+        }
+        _ if resource.is_empty() => Err(cannot_validate(name)),
+        _ => Err(format!("{name} has no effect on this broker")),
+    }
+}
+
+fn cannot_validate(name: &str) -> String {
+    format!("This broker cannot validate {name}. Set it through a Kafka broker")
+}
+
+/// Checks what Kafka requires beyond the type of a config.
+fn check_value(configs: &ConfigOverrides, name: &str, value: &str) -> Result<(), String> {
+    const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
+    const MAX_LAG: &str = "log.cleaner.max.compaction.lag.ms";
+    let long = |name| configs.get(name)?.trim().parse::<i64>().ok();
+    if !value.is_ascii() {
+        // Java trims only ASCII whitespace.
+        return Err(format!("Invalid value {value} for configuration {name}: Not in ASCII"));
+    }
+    if name == "log.retention.ms" && long(name) == Some(0) {
+        return Err(format!("{name} must be unlimited (-1) or, greater than or equal to 1"));
+    }
+    if let (MIN_LAG | MAX_LAG, Some(min), Some(max)) = (name, long(MIN_LAG), long(MAX_LAG))
+        && min > max
+    {
+        return Err(format!("conflict config setting {MIN_LAG} ({min}) > {MAX_LAG} ({max})"));
+    }
+    let limits_tiered_storage = TIERED_STORAGE_CONFIGS
+        .iter()
+        .any(|(tiered, limit)| *limit == name && configs.contains_key(*tiered));
+    if limits_tiered_storage { Err(cannot_validate(name)) } else { Ok(()) }
+}
+
+fn check_cordoned(
+    defaults: &BrokerDefaults,
+    image: &ClusterImage,
+    value: &str,
+) -> Result<(), ApiError> {
+    let dirs: Vec<_> = list_items(value).collect();
+    let unknown = dirs.iter().find(|dir| **dir != "*" && !defaults.is_log_dir(dir));
+    let (code, reason) = if dirs.contains(&"*") && dirs.len() > 1 {
+        let reason = format!("When {CORDONED} is set to *, it must not contain other values");
+        (ErrorCode::InvalidRequest, reason)
+    } else if let Some(dir) = unknown {
+        let reason = format!(
+            "All entries in {CORDONED} must be present in log.dirs or log.dir. Missing entries : {dir}"
+        );
+        (ErrorCode::InvalidRequest, reason)
+    } else if image.metadata_version() < Some(CORDONING_METADATA_VERSION) {
+        // Older controllers would store the config without cordoning the broker.
+        let reason = format!(
+            "The {CORDONED} configuration value cannot be set because it requires \
+             metadata.version >= 4.3-IV0"
+        );
+        (ErrorCode::InvalidConfig, reason)
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::of(code, &reason))
+}
+
+/// The names of the dynamic configs for this broker that have changed since `before`, and that have
+/// no effect on it.
+pub(crate) fn newly_ignored<'a>(
+    before: &ClusterImage,
+    image: &'a ClusterImage,
+    broker_id: i32,
+) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for resource in [String::new(), broker_id.to_string()] {
+        for (name, value) in image.configs(ConfigResourceType::BROKER, &resource) {
+            let topic_config = DEFINITIONS.iter().find(|it| it.broker_synonym == Some(name));
+            let has_effect = topic_config.is_some_and(|it| {
+                // The controller applies `unclean.leader.election.enable`.
+                (SUPPORTED_TOPIC_CONFIGS.contains(&it.name)
+                    || name == "unclean.leader.election.enable")
+                    && it.kind.check(name, value).is_ok()
+            }) || (name == CORDONED && !resource.is_empty());
+            let has_changed =
+                before.config(ConfigResourceType::BROKER, &resource, name) != Some(value);
+            if has_changed && !has_effect && !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kafka_coordination::metadata::MetadataLoader;
+    use kafka_coordination::metadata::record::{ConfigRecord, Secret};
+
+    #[test]
+    fn each_change_of_an_ignored_config_is_reported_once() {
+        let (mut loader, mut before) = (MetadataLoader::new(), ClusterImage::default());
+        for (resource, name, value, is_reported) in [
+            ("", "num.io.threads", "4", true),
+            ("", "message.max.bytes", "2000", false),
+            ("", "num.io.threads", "8", true),
+            ("", "log.retention.ms", "soon", true),
+            ("", "log.flush.interval.messages", "1", true),
+            ("", "unclean.leader.election.enable", "true", false),
+            ("", "cordoned.log.dirs", "*", true),
+            ("7", "cordoned.log.dirs", "*", false),
+            ("7", "leader.replication.throttled.rate", "1", true),
+            ("8", "num.io.threads", "4", false),
+        ] {
+            let (resource_name, value) = (resource.into(), Secret(Some(value.into())));
+            let record = ConfigRecord { resource_type: 4, resource_name, name: name.into(), value };
+            assert!(loader.load_records(0, [record.into()]).is_empty());
+            let image = loader.publish().unwrap().image().clone();
+            assert_eq!(newly_ignored(&before, &image, 7), is_reported.then_some(name).as_slice());
+            before = image;
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The lifecycle of a broker, against a controller that accepts everything.
+
+use super::*;
+use crate::tests::fake_controller::{FakeController, member_of};
+use kafka_coordination::metadata::MetadataLoader;
+use kafka_coordination::metadata::record::{ConfigRecord, FeatureLevelRecord, Secret};
+
+fn start(quorum: &Arc<Quorum>) -> (Arc<LifecycleManager>, impl Future + use<>) {
+    let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
+    let stop = watch::Sender::new(Shutdown::NotRequested);
+    LifecycleManager::start(Arc::clone(quorum), config, stop).unwrap()
+}
+
+#[tokio::test]
+async fn catch_up_times_out_when_no_metadata_arrives() {
+    let options = "--config initial.broker.registration.timeout.ms=10";
+    let (quorum, _directory) = member_of(&FakeController::start(&[1]), "catching-up", options);
+    // No observer runs, so no metadata arrives.
+    quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
+    let config = lifecycle_config(&quorum, &quorum.args.controllers[0]);
+    let result = timeout(Duration::from_secs(60), catch_up(&quorum, &config)).await;
+    assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
+}
+
+#[tokio::test]
+async fn heartbeats_continue_while_the_runtime_is_blocked_under_the_locks() {
+    let controller = FakeController::start(&[1]);
+    let options = "--config broker.heartbeat.interval.ms=200";
+    let (quorum, _directory) = member_of(&controller, "blocked-runtime", options);
+    let _running = start(&quorum);
+    let _loader = lock(&quorum.loader);
+    // This blocks the only thread of the runtime.
+    let heartbeats =
+        quorum.publisher.replicas.inspect(|_| [(); 3].map(|()| controller.heartbeat()));
+    assert_eq!(heartbeats.map(|it| it.broker_epoch), [FakeController::BROKER_EPOCH; 3]);
+}
+
+#[tokio::test]
+async fn heartbeats_report_whether_the_directory_is_cordoned() {
+    let controller = FakeController::start(&[1]);
+    let (quorum, _directory) = member_of(&controller, "cordoned-directory", "");
+    let (manager, _heartbeats) = start(&quorum);
+    wait_until(&quorum.state, |state| *state == BrokerState::Recovery).await;
+    let mut loader = MetadataLoader::new();
+    let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 30 };
+    assert!(loader.load_records(0, [level.into()]).is_empty());
+
+    // The tagged field is a compact array of directory ids.
+    let cordoned = [&[2][..], &quorum.identity.directory_id.as_u128().to_be_bytes()].concat();
+    for (value, expected) in [(Some("*"), &cordoned[..]), (None, &[1])] {
+        let (resource_name, name) = ("7".into(), "cordoned.log.dirs".into());
+        let value = Secret(value.map(Into::into));
+        let record = ConfigRecord { resource_type: 4, resource_name, name, value };
+        assert!(loader.load_records(0, [record.into()]).is_empty());
+        let update = loader.publish().unwrap();
+        let offset = update.offset();
+        manager.apply(update).await.unwrap();
+        let mut heartbeats = std::iter::repeat_with(|| controller.heartbeat());
+        let heartbeat = heartbeats.find(|it| it.current_metadata_offset == offset).unwrap();
+        assert_eq!(heartbeat.unknown_tagged_fields[&1], expected);
+    }
+}
