@@ -103,14 +103,9 @@ impl Broker {
         })
     }
 
-    /// Runs the replication timer and the background tasks, and serves clients once `ready` has
-    /// completed.
-    pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, ready: impl Future) {
-        let serve = async {
-            ready.await;
-            Arc::clone(&self).serve(listener).await;
-        };
-        tokio::join!(serve, Arc::clone(&self).run_tasks());
+    /// Runs the background tasks, and serves clients.
+    pub(crate) async fn run(self: Arc<Self>, listener: TcpListener) {
+        tokio::join!(Arc::clone(&self).serve(listener), self.run_tasks());
     }
 
     /// Runs the replication timer and the background tasks.

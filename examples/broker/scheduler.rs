@@ -3,6 +3,7 @@
 use crate::console::RateLimitedWarning;
 use crate::log::LogManager;
 use crate::partition::{Partition, Replicas};
+use crate::tasks::propagate_panic;
 use crate::topics::{MetadataCache, Topics};
 use std::io;
 use std::sync::Arc;
@@ -50,8 +51,7 @@ impl Scheduler {
         loop {
             sleep(Duration::from_millis(delay_ms.unsigned_abs().into())).await;
             let scheduler = self.clone();
-            // A panic ends only this run.
-            let _ = spawn_blocking(move || task(&scheduler)).await;
+            propagate_panic(spawn_blocking(move || task(&scheduler)).await);
         }
     }
 }

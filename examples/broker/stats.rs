@@ -2,6 +2,7 @@
 
 use crate::log::RecoveryStats;
 use crate::sync::lock;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::ApiKey;
@@ -13,6 +14,8 @@ use std::sync::{Arc, Mutex};
 /// The maximum number of client software versions with their own counters, since clients choose the
 /// names.
 const MAX_CLIENTS: usize = 64;
+/// An upper bound on the number of API keys.
+const API_KEYS: usize = 128;
 
 /// A monotonic counter.
 #[derive(Debug, Default)]
@@ -137,6 +140,57 @@ impl RecoveryCounters {
     }
 }
 
+/// The counters of requests and responses, also of those from other brokers.
+#[derive(Debug)]
+pub(crate) struct RequestCounters {
+    /// By API key.
+    requests: [Counter; API_KEYS],
+    /// By API key and error code. Locked only for a response that has an error.
+    errors: Mutex<BTreeMap<(i16, i16), u64>>,
+    pub(crate) bytes_received: Counter,
+    pub(crate) bytes_sent: Counter,
+}
+
+impl Default for RequestCounters {
+    fn default() -> Self {
+        Self {
+            requests: std::array::from_fn(|_| Counter::default()),
+            errors: Mutex::default(),
+            bytes_received: Counter::default(),
+            bytes_sent: Counter::default(),
+        }
+    }
+}
+
+impl RequestCounters {
+    pub(crate) fn add_request(&self, api_key: i16) {
+        if let Some(counter) = usize::try_from(api_key).ok().and_then(|it| self.requests.get(it)) {
+            counter.add(1);
+        }
+    }
+
+    /// Counts the error codes of a response, other than `NONE`.
+    pub(crate) fn add_errors(&self, api_key: i16, codes: impl IntoIterator<Item = i16>) {
+        for code in codes.into_iter().filter(|code| *code != 0) {
+            *lock(&self.errors).entry((api_key, code)).or_default() += 1;
+        }
+    }
+
+    /// The name and the request count of each known API that was called.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = (String, u64)> {
+        let counts = (0..).zip(&self.requests).map(|(key, count)| (api_name(key), count.value()));
+        counts.filter(|(name, count)| !name.is_empty() && *count > 0)
+    }
+
+    /// The name of the API, the name of the error, and the count of each error that has occurred.
+    pub(crate) fn errors(&self) -> Vec<(String, &'static str, u64)> {
+        let name =
+            |code| ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError).name();
+        let errors = lock(&self.errors);
+        errors.iter().map(|(&(key, code), &count)| (api_name(key), name(code), count)).collect()
+    }
+}
+
 /// The broker-wide counters.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
@@ -147,6 +201,7 @@ pub(crate) struct Stats {
     pub(crate) duplicates: Counter,
     pub(crate) responses_dropped: Counter,
     pub(crate) broken_connections: Counter,
+    pub(crate) requests: RequestCounters,
     pub(crate) recovery: RecoveryCounters,
     clients: Mutex<BTreeMap<(String, String), Arc<ClientStats>>>,
 }

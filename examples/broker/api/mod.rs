@@ -11,6 +11,7 @@ mod dedup;
 mod delete_records;
 mod describe_log_dirs;
 mod describe_producers;
+mod error_codes;
 mod faults;
 mod forward;
 mod internal_topics;
@@ -127,6 +128,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
         peer.client.record_api_call(api_key, version);
+        broker.stats.requests.add_errors(api_key, error_codes::of_fetch(&fetched.response));
         let encoding_cost = fetched.cost();
         return block_if_large(encoding_cost, || codec::encode_fetch(header_prefix, fetched));
     }
@@ -152,6 +154,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         return RequestOutcome::Close;
     };
     peer.client.record_api_call(api_key, version);
+    broker.stats.requests.add_errors(api_key, error_codes::of(&response));
     match response {
         // Closing the connection is the only way to signal an error with `acks=0`.
         ResponseKind::Produce(response) if is_acks_zero && produce::has_error(&response) => {

@@ -201,6 +201,11 @@ impl Coordinators {
         sum
     }
 
+    /// The statistics of one partition of `__consumer_offsets`, if its coordinator is loaded here.
+    pub(crate) fn group_stats_of(&self, partition: u32) -> Option<GroupStats> {
+        self.groups.get(partition).ok()?.with(|it| it.stats())
+    }
+
     /// Runs the calls of a request until each has its reply. All calls start before any is awaited,
     /// so that their writes are replicated together.
     pub(crate) async fn run<R>(&self, exchange: &mut Exchange<R>, priority: Priority) {

@@ -171,6 +171,16 @@ impl MetadataSource {
         }
     }
 
+    /// The state of the broker. It is `Running` only once the broker accepts connections.
+    pub(crate) fn state(&self) -> BrokerState {
+        let Self::Quorum(quorum) = self else { return BrokerState::Running };
+        let state = *quorum.state.borrow();
+        if state == BrokerState::Running && !*quorum.is_unfenced.borrow() {
+            return BrokerState::Recovery;
+        }
+        state
+    }
+
     /// The number of committed metadata records that the broker has not applied.
     pub(crate) fn lag(&self) -> i64 {
         let high_watermark = self.controller().and_then(|it| it.quorum.borrow().high_watermark);

@@ -5,7 +5,7 @@ use super::memory_pool::Reservation;
 use super::{Frame, Network, write};
 use crate::console::RateLimitedWarning;
 use crate::stats::{ClientStats, Stats};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
 use std::io;
@@ -123,9 +123,12 @@ impl<H: Handler> Server<H> {
             else {
                 return Ok(());
             };
+            let api_key = Preamble::read(&request).map_or(-1, |it| it.api_key);
+            let counters = &self.stats.requests;
+            counters.add_request(api_key);
+            counters.bytes_received.add(size_of::<i32>() + request.len());
             // A `Produce` request is completed even if the peer disconnects right after sending it.
-            let is_produce =
-                Preamble::read(&request).is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
+            let is_produce = api_key == ApiKey::Produce as i16;
             let reply = tokio::select! {
                 biased;
                 // Boxed, so that the future of an idle connection is small.
@@ -137,6 +140,7 @@ impl<H: Handler> Server<H> {
             match reply {
                 RequestOutcome::Reply(frame) => {
                     let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
+                    counters.bytes_sent.add(frame.remaining());
                     write(&mut stream, frame, reservation).await?;
                 }
                 RequestOutcome::NoResponse => {}

@@ -6,9 +6,10 @@
 //! when, and backs off after errors.
 
 use super::{Controller, PeerConnection};
+use crate::config::static_config::REPLICA_SOCKET_TIMEOUT_MS;
 use crate::console::RateLimitedWarning;
 use crate::partition::Replicas;
-use crate::tasks::block_if_large;
+use crate::tasks::{block_if_large, propagate_panic};
 use crate::topics::MetadataCache;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -30,8 +31,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// Kafka's `replica.socket.timeout.ms`.
-const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
+const SOCKET_TIMEOUT: Duration = Duration::from_millis(REPLICA_SOCKET_TIMEOUT_MS as u64);
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
 /// The estimated cost of a partition's file operations, as an equivalent number of record bytes.
@@ -68,7 +68,7 @@ impl Replicator {
         let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
         loop {
             let request = self.replicas.next_request().await;
-            while tasks.try_join_next().is_some() {}
+            std::iter::from_fn(|| tasks.try_join_next()).for_each(propagate_panic);
             let mut spawn = |id| LeaderTasks::spawn(&self, id, &mut tasks);
             match request {
                 ReplicationEffect::Fetch { leader_id: id } => {

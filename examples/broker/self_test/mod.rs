@@ -80,7 +80,7 @@ impl TestBroker {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
         let broker = Arc::new(Broker::new(args)?);
-        let server = tokio::spawn(Arc::clone(&broker).run(listener, async {}));
+        let server = tokio::spawn(Arc::clone(&broker).run(listener));
         Ok((Self { address, broker }, server))
     }
 }

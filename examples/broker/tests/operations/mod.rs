@@ -2,6 +2,7 @@
 
 mod broker_configs;
 mod log_dirs;
+mod metrics;
 
 use super::crash::Directory;
 use super::{Args, TestBroker};

@@ -65,7 +65,7 @@ impl Cluster {
             let directory = Directory::new(&directory_name()).unwrap();
             let broker = cluster.broker(id, &directory, arguments);
             let (address, loader) = (listener.local_addr().unwrap(), MetadataLoader::new());
-            tokio::spawn(Arc::clone(&broker).run(listener, async {}));
+            tokio::spawn(Arc::clone(&broker).run(listener));
             cluster.nodes.push(Node { broker, address, directory, loader, fetchers: None });
         }
         let ports: Vec<_> = cluster.nodes.iter().map(|node| node.address.port()).collect();
