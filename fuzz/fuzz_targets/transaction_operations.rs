@@ -26,7 +26,8 @@ impl Input<'_> {
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let config = TransactionConfig::default().with_expiration_ms(input.integer()).with_ids_max(50);
-    let mut coordinator = TransactionCoordinator::new(config, 1);
+    let mut epoch = 1;
+    let mut coordinator = TransactionCoordinator::new(config.clone(), epoch);
     let topic = TopicName::from("t");
     let (mut now, mut last_request_id) = (0_i64, 0);
     let mut pending_requests = BTreeSet::new();
@@ -83,7 +84,7 @@ fn run(mut input: Input<'_>) {
                 coordinator.end_transaction(request, &end, env);
             }
             8 if !writes.is_empty() => {
-                let write = writes.swap_remove(usize::from(input.byte()) % writes.len());
+                let write = writes[usize::from(input.byte()) % writes.len()];
                 let code = ErrorCode::from_code(i16::from(input.byte())).unwrap_or(ErrorCode::None);
                 let result = if code.is_none() { Ok(()) } else { Err(code) };
                 coordinator.appended(write, result, env);
@@ -94,6 +95,13 @@ fn run(mut input: Input<'_>) {
                 coordinator.marked(mark, [("t", partition, MarkOutcome::Answered(code))], env);
             }
             10 => coordinator.handle_timeout(env),
+            // The next coordinator also gets the results of this one's writes and markers.
+            11 if operation & 16 == 0 => {
+                coordinator.close();
+                execute_effects(&mut coordinator, &mut pending_requests, &mut writes, &mut markers);
+                epoch += i32::from(input.byte() % 2);
+                coordinator = TransactionCoordinator::new(config.clone(), epoch);
+            }
             _ => {}
         }
         execute_effects(&mut coordinator, &mut pending_requests, &mut writes, &mut markers);

@@ -132,17 +132,21 @@ impl TransactionCoordinator {
         let partitions = metadata.entry.partitions.len();
         let state = metadata.entry.values.state;
         debug!(transactional_id = &*metadata.transactional_id, %state, partitions, "writing markers");
-        let completion = self.completions.insert(PendingCompletion {
-            id_index,
-            prepare_time: env.time,
-            acked_markers: AckedMarkers::default(),
-            delayed_markers: Vec::new(),
-            immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES_PER_PARTITION),
-            has_failed_write: false,
-            is_backing_off: false,
-            backoff_ms: INITIAL_BACKOFF_MS,
-            step: CompletionStep::SendingMarkers,
-        });
+        let issuer = self.issuer(Some(id_index), env.now);
+        let completion = self.completions.insert(
+            issuer,
+            PendingCompletion {
+                id_index,
+                prepare_time: env.time,
+                acked_markers: AckedMarkers::default(),
+                delayed_markers: Vec::new(),
+                immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES_PER_PARTITION),
+                has_failed_write: false,
+                is_backing_off: false,
+                backoff_ms: INITIAL_BACKOFF_MS,
+                step: CompletionStep::SendingMarkers,
+            },
+        );
         if partitions == 0 {
             self.on_all_markers_written(completion, env);
         } else {
@@ -169,7 +173,12 @@ impl TransactionCoordinator {
     }
 
     /// Reports the result of a marker for each partition of a `WriteTxnMarkers` response, or of a
-    /// request that got no response. Partitions that are not listed are unaffected.
+    /// request that got no response. Partitions that are not listed are unaffected. The results of
+    /// [another coordinator's](MarkId) markers are ignored.
+    ///
+    /// Report one result for each marker that was emitted, and close the connection before
+    /// reporting a timeout. Below transaction version 2, a marker that is still in flight when its
+    /// transaction completes could end the producer's next transaction.
     ///
     /// After a retriable error, such as `NOT_LEADER_OR_FOLLOWER`, the coordinator emits the marker
     /// again at once, and the host sends it to the current leader. A transaction gets 16 such

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BinaryHeap, VecDeque};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use tracing::{info, warn};
@@ -17,7 +18,7 @@ use super::effect::{TransactionAnswer, TransactionEffect, TransactionOutput, Tra
 use super::entry::{
     PartitionChange, PartitionListPool, ProducerKey, TransactionEntry, TransactionState,
 };
-use super::generational_slab::{GenerationalSlab, Key};
+use super::generational_slab::{GenerationalSlab, Issuer, Key};
 use super::record::batch_bytes_bound;
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TransactionEnv, TransactionError,
@@ -66,6 +67,7 @@ pub struct TransactionCoordinator {
     /// The log end offset of the replayed log, once it is known. Requests are served when the high
     /// watermark reaches this offset.
     pub(super) loaded_end_offset: Option<i64>,
+    pub(super) replayed_records: u64,
     pub(super) high_watermark: i64,
     /// The metadata by transactional id, and by a dense index (`id_index`). Kafka:
     /// `transactionMetadataCache`.
@@ -101,6 +103,7 @@ impl TransactionCoordinator {
             epoch,
             status: Status::Loading,
             loaded_end_offset: None,
+            replayed_records: 0,
             high_watermark: 0,
             writes: GenerationalSlab::new(),
             uncommitted_writes: BinaryHeap::new(),
@@ -118,8 +121,13 @@ impl TransactionCoordinator {
     /// in a new leader epoch.
     ///
     /// Waiting and later requests get `NOT_COORDINATOR`. Execute the last outputs, then drop the
-    /// coordinator. Discard write and marker results that arrive later. Deviation: Kafka applies
-    /// some of these late results to the next coordinator. O(waiting requests).
+    /// coordinator. The next coordinator ignores write and marker results that arrive later.
+    /// Deviation: Kafka applies some of these late results to the next coordinator. O(waiting
+    /// requests).
+    ///
+    /// Partitions fence the markers of an earlier epoch only. So before a reload in the same epoch,
+    /// drop the markers that are not sent yet, and wait for those in flight. Below transaction
+    /// version 2, such a marker could end the producer's next transaction.
     pub fn close(&mut self) {
         info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
@@ -399,6 +407,16 @@ impl TransactionCoordinator {
     /// transaction.
     pub fn verify_one(&self, add: &AddPartitions<'_>) -> Result<(), TransactionError> {
         self.verify(add)?.try_for_each(|(_, _, result)| result)
+    }
+
+    /// The issuer of a [`WriteId`](super::WriteId) or [`MarkId`](super::MarkId) for a transactional
+    /// id. Another partition has other transactional ids, and a reload in the same epoch has
+    /// replayed more records or comes later.
+    pub(super) fn issuer(&self, id_index: Option<u32>, now: Monotonic) -> Issuer {
+        let metadata = id_index.and_then(|id_index| self.metadata_cache.get(id_index));
+        let producer = metadata.map(|it| (&it.transactional_id, it.entry.values.producer_id));
+        let fingerprint = FixedState::default().hash_one((producer, self.replayed_records, now));
+        Issuer { coordinator_epoch: self.epoch, fingerprint }
     }
 
     pub(super) const fn check_ready(&self) -> Result<(), TransactionError> {

@@ -11,11 +11,16 @@ use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 use crate::transaction_version::TransactionVersion;
 
-/// The id of a write that the coordinator waits for.
+/// The id of a write that the coordinator waits for. Other coordinators ignore it, as they do a
+/// [`MarkId`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct WriteId(pub(super) Key);
 
 /// The handle of a transaction whose markers the coordinator waits for.
+///
+/// Other coordinators ignore it: those of other epochs, of other partitions, and one that has
+/// reloaded the partition in the same epoch. The exception is a reload that finds no new record and
+/// issues the handle within the same millisecond, since equal inputs give equal outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[doc(alias = "PendingCompleteTxn")]
 pub struct MarkId(pub(super) Key);

@@ -27,6 +27,7 @@ impl TransactionCoordinator {
         if self.status != Status::Loading || self.loaded_end_offset.is_some() {
             return Ok(());
         }
+        self.replayed_records += 1;
         self.apply_record(key, value).inspect_err(|error| {
             warn!(%error, "record of __transaction_state skipped");
             self.counters.unread_records += 1;

@@ -99,9 +99,14 @@ impl TransactionCoordinator {
     }
 
     fn start_write(&mut self, content: WriteContent, env: &TransactionEnv<'_>) {
+        let id_index = match &content {
+            WriteContent::Change(transition) => Some(transition.id_index),
+            WriteContent::Tombstones(id_indexes) => id_indexes.first().copied(),
+        };
+        let issuer = self.issuer(id_index, env.now);
         let write = Write { content, is_appended: false };
         self.usage.bytes += write.bytes();
-        let write = WriteId(self.writes.insert(write));
+        let write = WriteId(self.writes.insert(issuer, write));
         self.effects.push_back(TransactionEffect::Append { write, timestamp: env.time });
     }
 

@@ -46,8 +46,7 @@ pub(crate) enum Reply {
 
 pub(crate) type Response = Result<Reply, ErrorCode>;
 
-/// A transaction marker in flight. Its coordinator epoch identifies the transaction coordinator
-/// that gets the result.
+/// A transaction marker in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentMarker {
     id: MarkId,
@@ -210,12 +209,10 @@ impl Cluster {
                 let appended = log.append_marker(&it.marker, NOW, |batch| disk.store(batch));
                 self.await_commit(appended.map(|it| it.offsets.end), Waiter::Marker(it));
             }
-            Message::MarkerResult(SentMarker { id: marker_id, marker, topic }, outcome) => {
-                if self.transaction_state.log.leader_epoch() == Some(marker.coordinator_epoch) {
-                    self.with_transactions(|shard, _, env| {
-                        shard.coordinator().marked(marker_id, [(topic, 0, outcome)], env);
-                    });
-                }
+            Message::MarkerResult(SentMarker { id: marker_id, topic, .. }, outcome) => {
+                self.with_transactions(|shard, _, env| {
+                    shard.coordinator().marked(marker_id, [(topic, 0, outcome)], env);
+                });
             }
         }
         self.poll();

@@ -63,7 +63,7 @@ pub(crate) enum Event {
         partition: i32,
         outcome: MarkOutcome,
     },
-    /// The result of a write or of a marker arrives for a coordinator that has resigned.
+    /// The coordinator gets the result of a write or of a marker that an earlier one requested.
     StaleResult,
     /// `handle_timeout` is called.
     Timeout,
@@ -174,7 +174,8 @@ impl Simulation {
         self.random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
     }
 
-    /// Calls the coordinator of this epoch, unless it has resigned, and records its outputs.
+    /// Calls the current coordinator with an input for the coordinator of `epoch`, and records its
+    /// outputs.
     fn call(
         &mut self,
         epoch: i32,
@@ -191,12 +192,8 @@ impl Simulation {
             transaction_version: self.version,
             producer_id: &mut self.producer_id_slot,
         };
-        let coordinator = self.coordinators.at(STATE_PARTITION, epoch);
-        let event = if coordinator.is_some() { event } else { Event::StaleResult };
-        if let Some(coordinator) = coordinator {
-            call(coordinator, &mut env);
-        }
-        self.record_step(event);
+        call(self.coordinators.at(STATE_PARTITION, self.epoch).unwrap(), &mut env);
+        self.record_step(if epoch == self.epoch { event } else { Event::StaleResult });
     }
 
     fn record_step(&mut self, event: Event) {

@@ -113,9 +113,13 @@ impl Host {
         last
     }
 
-    /// Loads the log into a new coordinator.
+    /// Loads the log into a new coordinator of epoch 1.
     pub(crate) fn reload(&mut self) {
-        self.coordinator = TransactionCoordinator::new(self.config.clone(), 1);
+        self.reload_in_epoch(1);
+    }
+
+    pub(crate) fn reload_in_epoch(&mut self, epoch: i32) {
+        self.coordinator = TransactionCoordinator::new(self.config.clone(), epoch);
         self.markers.clear();
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).unwrap();

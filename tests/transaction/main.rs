@@ -1,7 +1,8 @@
 //! The transaction coordinator.
 //!
 //! - [`invariants`]: the checks after each step of a coordinator, one test per invariant.
-//! - [`fencing`], [`replication`], [`limits`]: single scenarios, on the test broker in [`host`].
+//! - [`fencing`], [`replication`], [`stale_results`], [`limits`]: single scenarios, on the test
+//!   broker in [`host`].
 //! - `serde_format`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
@@ -43,3 +44,4 @@ mod serde_check;
 #[cfg(feature = "serde")]
 mod serde_format;
 mod simulation;
+mod stale_results;

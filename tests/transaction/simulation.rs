@@ -75,7 +75,7 @@ enum ClientRequest {
 
 enum PendingIo {
     Write { epoch: i32, write: WriteId, records: Vec<LogRecord> },
-    WriteMarker { epoch: i32, mark: MarkId, marker: TransactionMarker, partition: usize },
+    WriteMarker { mark: MarkId, marker: TransactionMarker, partition: usize },
 }
 
 pub(crate) struct Simulation {
@@ -184,8 +184,8 @@ impl Simulation {
                     self.pending_io.push(PendingIo::Write { epoch: self.epoch, write, records });
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
-                    let (epoch, partition) = (self.epoch, partition.partition as usize);
-                    self.pending_io.push(PendingIo::WriteMarker { epoch, mark, marker, partition });
+                    let partition = partition.partition as usize;
+                    self.pending_io.push(PendingIo::WriteMarker { mark, marker, partition });
                 }
                 TransactionEffect::Answer { request, answer: response } => {
                     let client_request =
@@ -426,7 +426,7 @@ impl Simulation {
     fn execute(&mut self, io: PendingIo) {
         match io {
             PendingIo::Write { epoch, write, records } => self.append(epoch, write, records),
-            PendingIo::WriteMarker { epoch, mark, marker, partition } => {
+            PendingIo::WriteMarker { mark, marker, partition } => {
                 let now = self.clock.timestamp();
                 let log = &mut self.partitions[partition];
                 let outcome = if log.has_leader {
@@ -435,28 +435,23 @@ impl Simulation {
                     MarkOutcome::Deleted
                 } else {
                     // The marker waits until the partition has a leader.
-                    self.pending_io.push(PendingIo::WriteMarker { epoch, mark, marker, partition });
+                    self.pending_io.push(PendingIo::WriteMarker { mark, marker, partition });
                     return;
                 };
                 // A retry or the network may duplicate the marker. Only from transaction version 2
                 // on can a late marker be distinguished from the next transaction's marker.
                 if self.version.raises_epoch() && self.fault_one_in(8) {
-                    self.pending_io.push(PendingIo::WriteMarker { epoch, mark, marker, partition });
+                    self.pending_io.push(PendingIo::WriteMarker { mark, marker, partition });
                 }
                 let outcome = if self.fault_one_in(8) { MarkOutcome::Lost } else { outcome };
-                if epoch == self.epoch {
-                    let outcomes = [(TOPIC, partition as i32, outcome)];
-                    self.call(|coordinator, env| coordinator.marked(mark, outcomes, env));
-                }
+                let outcomes = [(TOPIC, partition as i32, outcome)];
+                self.call(|coordinator, env| coordinator.marked(mark, outcomes, env));
             }
         }
     }
 
     /// Completes a write. After an error, the records may or may not be in the log.
     fn append(&mut self, epoch: i32, write: WriteId, records: Vec<LogRecord>) {
-        if epoch != self.epoch {
-            return;
-        }
         let (is_written, result) = match self.below(20) {
             0 if !self.are_faults_stopped => (false, Err(ErrorCode::NotEnoughReplicas)),
             1 if !self.are_faults_stopped => (true, Err(ErrorCode::NotEnoughReplicasAfterAppend)),
@@ -467,7 +462,8 @@ impl Simulation {
         let is_complete_record = records
             .iter()
             .any(|(_, value)| value.as_ref().is_some_and(|value| matches!(value[16], 4 | 5)));
-        if is_written {
+        // The log of a former leader is truncated, whatever result that leader reports.
+        if is_written && epoch == self.epoch {
             self.log.extend(records);
         }
         if self.bug == Bug::CompleteRecordResultIsLost && is_complete_record {
