@@ -40,7 +40,7 @@ pub struct Admission {
 }
 
 /// A verification guard that the coordinator has confirmed, for one producer in one partition and
-/// leader epoch. It becomes invalid when the producer's transaction ends.
+/// leader epoch. It becomes invalid when the producer's transaction ends, or the log is replaced.
 #[doc(alias = "VerificationGuard")]
 #[derive(Debug)]
 #[must_use = "the append has to present it"]
@@ -49,6 +49,9 @@ pub struct Admitted {
     leader_epoch: i32,
     producer: ProducerKey,
     guard: Guard,
+    /// When the verification began. A log that is rebuilt, or belongs to a re-created topic, repeats
+    /// the guards and possibly the leader epoch of the earlier log.
+    created: Timestamp,
 }
 
 impl Admission {
@@ -128,12 +131,14 @@ impl PartitionLog {
         let leader_epoch = self.leader_epoch().ok_or(LogError::NotLeader)?;
         let (ProducerKey { id, epoch }, epoch_bump) = (producer, support.epoch_bump());
         let guard = self.producers.start_verification(id, sequence, epoch, epoch_bump, now)?;
-        Ok(guard.map(|guard| Admission {
+        let verification = guard.and_then(|_| self.producers.verification(id));
+        Ok(verification.map(|verification| Admission {
             unconfirmed: Admitted {
                 partition: self.partition().clone(),
                 leader_epoch,
                 producer,
-                guard,
+                guard: verification.guard(),
+                created: verification.created(),
             },
             support,
             is_offset_commit: false,
@@ -164,14 +169,15 @@ impl PartitionLog {
         Err(LogError::NotAdmitted { code })
     }
 
-    /// Returns the verification guard, if `admitted` is for this producer, partition and leader
-    /// epoch.
+    /// Returns the verification guard, if `admitted` is for this producer's pending verification in
+    /// this partition and leader epoch.
     pub(super) fn verification_guard(
         &self,
         admitted: &Admitted,
         producer: ProducerKey,
     ) -> Option<Guard> {
         let is_match = admitted.producer == producer
+            && admitted.created == self.producers.verification(producer.id)?.created()
             && admitted.partition == *self.partition()
             && Some(admitted.leader_epoch) == self.leader_epoch();
         is_match.then_some(admitted.guard)

@@ -20,7 +20,7 @@ use crate::transaction_version::TransactionVersion;
 /// [`ProducerStates::begin`] creates it, [`ProducerStates::push`] validates each batch, and
 /// [`ProducerStates::commit`] applies the changes after the log write. It borrows nothing, so it
 /// may be held across a wait or moved to another thread. Dropping it leaves the producer state
-/// unchanged.
+/// unchanged. Drop it if the [`ProducerStates`] that began it is replaced.
 #[derive(Debug)]
 #[must_use = "an append that is not committed changes nothing"]
 #[doc(alias = "ProducerAppendInfo")]

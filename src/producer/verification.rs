@@ -17,6 +17,10 @@ use crate::time::Timestamp;
 
 /// A verification guard, which ties an append to one verification. Each verification of a partition
 /// has a different guard. Kafka: `VerificationGuard`.
+///
+/// A new [`ProducerStates`] repeats the guards of the one that it replaces, unless it gets another
+/// [first guard](super::ProducerConfig::with_first_guard). [`broker`](crate::broker) needs no such
+/// care.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[doc(alias = "VerificationGuard")]

@@ -83,6 +83,24 @@ fn a_verification_is_for_one_partition_and_leader_epoch() {
     }
 }
 
+/// The topic is deleted and created again, so the new log has the same name and leader epoch.
+#[test]
+fn a_verification_is_invalid_in_a_log_that_has_replaced_its_own() {
+    let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
+    let batch = validated(&bytes, 12);
+    for code in [ErrorCode::None, ErrorCode::InvalidTxnState] {
+        let stale = Replica::new("a").log.admission(&batch, NOW).unwrap().unwrap();
+        let mut replica = Replica::new("a");
+        let admission = replica.log.admission(&batch, NOW.saturating_add(1)).unwrap().unwrap();
+
+        let stale = replica.log.admit(stale, code).ok();
+        let appended = replica.append(&batch, stale).map_err(|error| error.code());
+        assert_eq!(appended, Err(ErrorCode::InvalidTxnState));
+        let admitted = replica.log.admit(admission, ErrorCode::None).unwrap();
+        assert_eq!(replica.append(&batch, Some(admitted)).unwrap().offsets, 0..1);
+    }
+}
+
 #[test]
 fn an_unverified_write_is_rejected() {
     let (mut cluster, producer) = cluster_with_producer();
