@@ -22,7 +22,8 @@ const SHUTDOWN_HEARTBEAT_DELAY_MS: u32 = 50;
 /// The lifecycle of one incarnation of a broker. The [module](super) has an example.
 ///
 /// After each call the host executes the effects that [`poll_effect`](Self::poll_effect) returns.
-/// At most one request is in flight. Each call costs O(directories).
+/// At most one request is in flight. Responses to the requests of a lifecycle that was started at
+/// an earlier time are ignored. Each call costs O(directories).
 #[derive(Clone, Debug)]
 #[doc(alias = "BrokerLifecycleManager")]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
@@ -38,6 +39,7 @@ pub struct BrokerLifecycle {
     /// without a delay.
     is_request_due: bool,
     in_flight: Option<InFlightRequest>,
+    next_request_id: RequestId,
     next_request_at: Option<Monotonic>,
     registration_deadline: Option<Monotonic>,
     metadata_offset: i64,
@@ -86,6 +88,7 @@ impl BrokerLifecycle {
             has_shutdown_response: false,
             is_request_due: false,
             in_flight: None,
+            next_request_id: RequestId::first_at(now),
             next_request_at: None,
             metadata_offset: -1,
             metadata_version: 0,
@@ -354,7 +357,7 @@ impl BrokerLifecycle {
             self.is_request_due = true;
             return;
         }
-        let request = RequestId(self.stats.registrations + self.stats.heartbeats);
+        let request = self.next_request_id.take_next();
         let Some(broker_epoch) = self.epoch.filter(|_| self.is_registered) else {
             self.stats.registrations += 1;
             self.in_flight = Some(InFlightRequest { request, offline_count: None });

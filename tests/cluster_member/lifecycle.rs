@@ -114,6 +114,38 @@ fn a_rejected_and_a_successful_broker_registration_are_logged() {
 }
 
 #[test]
+fn responses_to_an_earlier_incarnation_are_ignored() {
+    let next_request = |lifecycle: &mut BrokerLifecycle| {
+        let request = std::iter::from_fn(|| lifecycle.poll_effect()).find_map(|it| match it {
+            LifecycleEffect::Register { request } | LifecycleEffect::Heartbeat { request, .. } => {
+                Some(request)
+            }
+            _ => None,
+        });
+        request.unwrap()
+    };
+    let mut earlier = BrokerLifecycle::start(config(), START).unwrap();
+    let stale_registration = next_request(&mut earlier);
+    earlier.handle_registration_response(stale_registration, Ok(5), START);
+    let stale_heartbeat = next_request(&mut earlier);
+
+    let now = START.saturating_add(1);
+    let mut lifecycle = BrokerLifecycle::start(config(), now).unwrap();
+    let registration = next_request(&mut lifecycle);
+    lifecycle.handle_registration_response(stale_registration, Ok(5), now);
+    assert_eq!(lifecycle.epoch(), None);
+    lifecycle.handle_registration_response(registration, Ok(6), now);
+    assert_eq!(lifecycle.epoch(), Some(6));
+
+    let heartbeat = next_request(&mut lifecycle);
+    let caught_up = Ok(HeartbeatResponse::new(true, true, false));
+    lifecycle.handle_heartbeat_response(stale_heartbeat, caught_up, now);
+    assert_eq!(lifecycle.state(), BrokerState::Starting);
+    lifecycle.handle_heartbeat_response(heartbeat, caught_up, now);
+    assert_eq!(lifecycle.state(), BrokerState::Recovery);
+}
+
+#[test]
 fn unfencing_fencing_and_controlled_shutdown_are_logged() {
     let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
     lifecycle.handle_registration_response(RequestId(0), Ok(5), START);
