@@ -102,14 +102,20 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
+use core::hash::BuildHasher as _;
+use foldhash::fast::FixedState;
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 
 use super::group::error_response;
 use crate::error_code::ErrorCode;
 
-/// Identifies a [`Call`] within its [`Exchange`].
+/// Identifies a [`Call`] within its [`Exchange`]. The exchange of a request with another client
+/// address, client id, API or correlation id ignores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct CallId(usize);
+pub struct CallId {
+    request_fingerprint: u64,
+    index: usize,
+}
 
 type ResponseFn<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
 
@@ -119,7 +125,9 @@ type ResponseFn<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync
 /// order, so that markers for many partitions replicate concurrently.
 #[must_use = "the client waits for the response"]
 pub struct Exchange<R = ResponseKind> {
-    calls: VecDeque<(CallId, Call)>,
+    request_fingerprint: u64,
+    /// The calls to run, each with the index of its reply.
+    calls: VecDeque<(usize, Call)>,
     replies: Vec<Option<Reply>>,
     pending_replies: usize,
     respond: ResponseFn<R>,
@@ -138,7 +146,7 @@ impl Exchange {
         {
             return Ok(Self::from_response(response));
         }
-        Ok(match request {
+        let exchange = match request {
             RequestKind::JoinGroup(it) => members::join_group(it, context),
             RequestKind::SyncGroup(it) => members::sync_group(it, context),
             RequestKind::Heartbeat(it) => members::heartbeat(it, context),
@@ -160,7 +168,8 @@ impl Exchange {
             RequestKind::EndTxn(it) => transactions::end_txn(it, context),
             RequestKind::WriteTxnMarkers(it) => transactions::write_markers(&it, context),
             other => return Err(Box::new(other)),
-        })
+        };
+        Ok(exchange.of_request(context))
     }
 }
 
@@ -171,9 +180,9 @@ impl<R> Exchange<R> {
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
     ) -> Self {
-        let calls = calls.into_iter().enumerate().map(|(index, it)| (CallId(index), it.into()));
-        let calls: VecDeque<_> = calls.collect();
+        let calls: VecDeque<_> = calls.into_iter().map(Into::into).enumerate().collect();
         Self {
+            request_fingerprint: 0,
             replies: calls.iter().map(|_| None).collect(),
             pending_replies: calls.len(),
             calls,
@@ -194,16 +203,29 @@ impl<R> Exchange<R> {
         Self::from_calls(None::<Call>, |_, _| response)
     }
 
-    /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
-    pub fn next_call(&mut self) -> Option<(CallId, Call)> {
-        self.calls.pop_front()
+    /// Ties the ids of the calls to the request of `context`.
+    fn of_request(self, context: &Context<'_>) -> Self {
+        let Context { header, client_address, .. } = context;
+        let client = (client_address, header.client_id.as_deref());
+        let request = (client, header.request_api_key, header.correlation_id);
+        Self { request_fingerprint: FixedState::default().hash_one(request), ..self }
     }
 
-    /// Records the reply to a call. Later replies to the same call are ignored. O(1).
+    /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
+    pub fn next_call(&mut self) -> Option<(CallId, Call)> {
+        let (index, call) = self.calls.pop_front()?;
+        Some((CallId { request_fingerprint: self.request_fingerprint, index }, call))
+    }
+
+    /// Records the reply to a call. Later replies to the same call are ignored, and so are replies
+    /// to the calls of [another request](CallId). O(1).
     pub fn complete(&mut self, id: CallId, reply: Reply) {
-        let Some(slot @ None) = self.replies.get_mut(id.0) else { return };
+        if id.request_fingerprint != self.request_fingerprint {
+            return;
+        }
+        let Some(slot @ None) = self.replies.get_mut(id.index) else { return };
         match reply.into_next_call() {
-            Ok(call) => self.calls.push_back((id, call)),
+            Ok(call) => self.calls.push_back((id.index, call)),
             Err(reply) => {
                 *slot = Some(reply);
                 self.pending_replies -= 1;

@@ -25,13 +25,14 @@ impl Exchange<StreamsResponse> {
         if let Err(code) = authorize(&request, context) {
             return Self::from_response(request.error_response(code));
         }
-        match request {
+        let exchange = match request {
             StreamsRequest::Heartbeat(request) => heartbeat(*request, context),
             StreamsRequest::Describe(request) => describe(&request, context),
             StreamsRequest::TopologyDescriptionUpdate(request) => {
                 update_description(request, context)
             }
-        }
+        };
+        exchange.of_request(context)
     }
 }
 

@@ -9,9 +9,11 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 use host::{Host, PARTITIONS, log};
 use kafka_coordination::broker::{GroupShard, Shard as _};
 use kafka_coordination::group::GroupConfig;
+use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{
-    APIS, Exchange, FEATURES, Operation, Resource, api_versions_response, find_coordinator,
+    APIS, Context, Exchange, FEATURES, Operation, Reply, Resource, api_versions_response,
+    find_coordinator,
 };
 use kafka_coordination::wire::request_versions;
 use kafka_coordination::wire::transaction::AdmissionBatch;
@@ -19,7 +21,7 @@ use kafka_coordination::{ErrorCode, Timestamp, partition_of};
 use kafka_protocol::messages::{
     ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
     DescribeTransactionsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    ListTransactionsRequest, MetadataRequest, RequestKind, ResponseKind,
+    ListTransactionsRequest, MetadataRequest, RequestHeader, RequestKind, ResponseKind,
 };
 use requests::{
     add_offsets, add_partitions, consumer_join, end_txn, error_codes, group_requests,
@@ -49,6 +51,24 @@ fn committed_offsets(host: &mut Host, group: &str) -> Vec<i64> {
     let response = serve!(host, OffsetFetch, 9, offset_fetch(&[group]));
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|it| it.committed_offset).collect()
+}
+
+#[test]
+fn the_reply_to_a_call_of_an_earlier_request_is_ignored() {
+    let image = ClusterImage::new();
+    let [(mut earlier, _), (mut exchange, header)] = [7, 8].map(|correlation_id| {
+        let header = RequestHeader::default().with_correlation_id(correlation_id);
+        let context = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
+        (Exchange::new(init_producer_id(None).into(), &context).unwrap(), header)
+    });
+    let (stale, id) = (earlier.next_call().unwrap().0, exchange.next_call().unwrap().0);
+
+    exchange.complete(stale, Reply::producer_id(Ok(1)));
+    assert!(!exchange.is_complete());
+    exchange.complete(id, Reply::producer_id(Ok(2)));
+    let context = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
+    let ResponseKind::InitProducerId(response) = exchange.into_response(&context) else { panic!() };
+    assert_eq!(*response.producer_id, 2);
 }
 
 #[test]
