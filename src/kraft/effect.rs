@@ -47,10 +47,15 @@ pub struct ReadSnapshot {
 
 /// The correlation id of a request that the replica has sent. The host passes the response back
 /// with this id.
+///
+/// A replica that has restarted ignores the ids of its predecessor, unless both have sent the
+/// request in the same millisecond, epoch and role, and with the same log end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Correlation {
     pub(super) node: i32,
     pub(super) id: u64,
+    /// A hash of the time and the replica's state. `id` starts at 0 again after a restart.
+    pub(super) fingerprint: u64,
 }
 
 /// The response that the replica sends to an inbound request.
@@ -89,6 +94,10 @@ pub enum Reply {
 /// | [`Truncate`](Self::Truncate) | [`truncated`](crate::kraft::Replica::truncated) |
 /// | [`InstallSnapshot`](Self::InstallSnapshot) | [`snapshot_installed`](crate::kraft::Replica::snapshot_installed) |
 /// | [`Deliver`](Self::Deliver), [`LoadSnapshot`](Self::LoadSnapshot) | [`applied`](crate::kraft::Replica::applied) |
+///
+/// Report each completion once, in the order of the effects, and to the replica that has requested
+/// it. The reports carry no id: a `flushed` from before a truncation or a restart would count for
+/// the records that have taken those offsets since.
 ///
 /// Pass the response to a [`Send`](Self::Send), or the request's failure, to
 /// [`handle_response`](crate::kraft::Replica::handle_response).

@@ -82,8 +82,9 @@ pub enum TransitionError {
         /// The requested epoch.
         new: i32,
     },
-    /// The epoch is `i32::MAX`, and cannot be incremented. As in Kafka, a request from any peer can
-    /// raise the epoch to that value, so accept requests only from authorized replicas.
+    /// The epoch is `i32::MAX`, and cannot be incremented. A replica
+    /// [limits the epochs](crate::kraft::Replica#epochs-of-peers) that it adopts from its peers, so
+    /// it has started in that epoch or close to it.
     #[error("there is no epoch after {}", i32::MAX)]
     LastEpoch,
     /// The state allows no such transition.

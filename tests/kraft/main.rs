@@ -3,7 +3,7 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
@@ -37,6 +37,7 @@ mod auto_join_and_update;
 mod change_invariants;
 mod control_log;
 mod elections;
+mod epoch_limit;
 mod fetches;
 mod follower;
 mod format;
@@ -59,6 +60,7 @@ mod resignation;
 #[path = "../support/seed.rs"]
 mod seed;
 mod snapshots;
+mod stale_results;
 mod startup;
 mod state_machine;
 mod updating_voters;

@@ -1,7 +1,12 @@
 //! Voter changes across a leader change.
 
-use crate::quorum::{Quorum, SUPPORTS_ALL_VERSIONS, control_log, key, voter, voters};
-use kafka_coordination::ErrorCode;
+use crate::quorum::{
+    EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, control_log, key, voter, voters,
+};
+use kafka_coordination::kraft::log::LogVoters;
+use kafka_coordination::kraft::message::RemoveVoter;
+use kafka_coordination::kraft::voter_changes::ChangeEffect;
+use kafka_coordination::{ErrorCode, RequestId};
 
 // An uncommitted voter change of an earlier leader: NuRaft PR 67, raft-rs issue 221.
 #[test]
@@ -52,4 +57,48 @@ fn a_new_epoch_starts_with_no_change_in_progress() {
     assert_eq!(next.leader.voter_states().len(), 2);
     assert_eq!(next.leader.observer_states().len(), 0);
     assert!(!next.has_pending_change());
+}
+
+/// The leaders of two consecutive epochs, with three voters that have caught up.
+fn consecutive_leaders() -> [Quorum; 2] {
+    [EPOCH, EPOCH + 1].map(|epoch| {
+        let log = control_log(&[(2, voters([1, 2, 3]))]);
+        let mut quorum = Quorum::elected_in(epoch, voter(LEADER), log);
+        quorum.catch_up_all();
+        quorum
+    })
+}
+
+#[test]
+fn the_outcome_of_an_earlier_leaders_probe_is_ignored() {
+    let [mut earlier, mut quorum] = consecutive_leaders();
+    earlier.add_replica(key(5));
+    let stale = earlier.api_versions_requests[0].id;
+    quorum.catch_up(key(4));
+    quorum.add_replica(key(4));
+
+    let _ = quorum.complete_api_versions_with_id(stale, SUPPORTS_ALL_VERSIONS);
+    quorum.changes.probed_broker(stale, &quorum.leader, quorum.now);
+    assert_eq!(quorum.voter_ids(), [1, 2, 3]);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
+    assert_eq!(quorum.voter_ids(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn the_offset_of_an_earlier_leaders_append_is_ignored() {
+    let remove_voter = |quorum: &mut Quorum| {
+        let remove = RemoveVoter { cluster_id: None, voter: key(3) };
+        let log = LogVoters::from(&quorum.log);
+        quorum.changes.remove_voter(RequestId(1), &remove, &quorum.leader, log, quorum.now);
+        let Some(ChangeEffect::Append { id, .. }) = quorum.changes.poll_effect() else { panic!() };
+        id
+    };
+    let [mut earlier, mut quorum] = consecutive_leaders();
+    let (stale, append) = (remove_voter(&mut earlier), remove_voter(&mut quorum));
+
+    let before = quorum.changes.clone();
+    quorum.changes.appended(stale, 3, &quorum.leader);
+    assert_eq!(quorum.changes, before);
+    quorum.changes.appended(append, quorum.end_offset, &quorum.leader);
+    assert_ne!(quorum.changes, before);
 }

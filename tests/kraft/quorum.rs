@@ -116,10 +116,14 @@ impl Quorum {
 
     /// A leader that is elected with this log, and has appended the first batch of its epoch.
     pub(crate) fn elected(local: VoterNode, log: ControlLog) -> Self {
+        Self::elected_in(EPOCH, local, log)
+    }
+
+    pub(crate) fn elected_in(epoch: i32, local: VoterNode, log: ControlLog) -> Self {
         let now = Monotonic::from_millis(1_000_000);
         let election = Election {
             local,
-            epoch: EPOCH,
+            epoch,
             epoch_start_offset: log.next_offset(),
             voters: log.voters().clone(),
             kraft_version: log.kraft_version(),

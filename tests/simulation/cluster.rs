@@ -311,11 +311,11 @@ impl Cluster {
         }
         match event {
             Event::Timer { node } => self.fire_timer(node),
-            Event::Request { from, to, incarnation, correlation, request } => {
-                self.on_request(from, to, incarnation, correlation, request)
+            Event::Request { from, to, correlation, request } => {
+                self.on_request(from, to, correlation, request)
             }
-            Event::Response { from, to, incarnation, correlation, response } => {
-                self.on_response(from, to, incarnation, correlation, response)
+            Event::Response { from, to, correlation, response } => {
+                self.on_response(from, to, correlation, response)
             }
             Event::Flushed { node, incarnation, end_offset } => {
                 self.on_flushed(node, incarnation, end_offset)

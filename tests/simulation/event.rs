@@ -9,16 +9,10 @@ use std::collections::BTreeMap;
 pub(crate) enum Event {
     /// A node's deadline may be due.
     Timer { node: usize },
-    /// A request arrives. `incarnation` is the sender's.
-    Request { from: usize, to: usize, incarnation: u64, correlation: Correlation, request: Request },
-    /// A response arrives, for the incarnation of the node that sent the request.
-    Response {
-        from: usize,
-        to: usize,
-        incarnation: u64,
-        correlation: Correlation,
-        response: Response,
-    },
+    /// A request arrives.
+    Request { from: usize, to: usize, correlation: Correlation, request: Request },
+    /// A response arrives, also if the node has restarted since it sent the request.
+    Response { from: usize, to: usize, correlation: Correlation, response: Response },
     /// A node's log is durable up to `end_offset`.
     Flushed { node: usize, incarnation: u64, end_offset: i64 },
     /// A node that was down starts.

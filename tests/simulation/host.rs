@@ -244,9 +244,7 @@ impl Cluster {
         let pending = pending.ok_or_else(|| {
             format!("node {index} responds to {id:?} twice, or without a request")
         })?;
-        let (Some((from, incarnation, correlation)), Some(request)) =
-            (pending.sender, pending.request)
-        else {
+        let (Some((from, correlation)), Some(request)) = (pending.sender, pending.request) else {
             return Ok(());
         };
         let bug = self.bug_of(index);
@@ -257,7 +255,7 @@ impl Cluster {
         if !self.is_healed && self.rng.chance(self.scenario_config.response_error_rate) {
             inject_error(&mut result, &mut self.rng);
         }
-        self.respond(index, from, incarnation, correlation, &result);
+        self.respond(index, from, correlation, &result);
         Ok(())
     }
 }

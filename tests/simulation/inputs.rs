@@ -101,7 +101,6 @@ impl Cluster {
         &mut self,
         from: usize,
         to: usize,
-        incarnation: u64,
         correlation: Correlation,
         mut request: Request,
     ) -> Result<(), String> {
@@ -111,7 +110,7 @@ impl Cluster {
         let (now, node) = (self.now, &mut self.nodes[to]);
         if node.replica.is_none() {
             let error = ErrorCode::BrokerNotAvailable;
-            self.respond(to, from, incarnation, correlation, &Response::Failed(error));
+            self.respond(to, from, correlation, &Response::Failed(error));
             return Ok(());
         }
         if let Some(bug) = bug {
@@ -126,12 +125,12 @@ impl Cluster {
         let response = dispatch_request(node, id, &request, release, now);
         let received_at = node.clock(now);
         let pending = PendingRequest {
-            sender: Some((from, incarnation, correlation)),
+            sender: Some((from, correlation)),
             request: Some(request),
             received_at,
         };
         match response {
-            Some(response) => self.respond(to, from, incarnation, correlation, &response),
+            Some(response) => self.respond(to, from, correlation, &response),
             None => {
                 node.pending_requests.insert(id, pending);
             }
@@ -150,13 +149,12 @@ impl Cluster {
         &mut self,
         from: usize,
         to: usize,
-        incarnation: u64,
         correlation: Correlation,
         mut response: Response,
     ) -> Result<(), String> {
         let bug = self.bug_of(to);
         let (now, node) = (self.now, &mut self.nodes[to]);
-        if node.incarnation != incarnation || node.replica.is_none() {
+        if node.replica.is_none() {
             return Ok(());
         }
         let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
@@ -226,15 +224,15 @@ impl Cluster {
     ) -> Result<(), String> {
         let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
+        // A flush does not outlive a crash, which has lost its records.
         if node.incarnation != incarnation {
             return Ok(());
         }
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         // Records that were truncated meanwhile are not made durable.
-        let end_offset = end_offset.min(node.disk.end_offset());
         if bug != Some(InjectedBug::SkipsFlush) {
-            node.disk.flush(end_offset);
+            node.disk.flush(end_offset.min(node.disk.end_offset()));
         }
         replica.flushed(end_offset, &mut node.random, clock);
         self.execute_effects(index)

@@ -17,17 +17,16 @@ impl Cluster {
         request: Request,
     ) {
         self.trace_event(|_| format!("send    {from} -> {to}: {}", summary(&request)));
-        let incarnation = self.nodes[from].incarnation;
         // The older of the two nodes' software releases decides the request version.
         let release = self.nodes[from].release.min(self.nodes[to].release);
         let Some(request) = downgraded(request, release) else {
             // The request fails locally: the peer supports no version that can express it.
             let failed = Response::Failed(ErrorCode::UnsupportedVersion);
-            return self.respond(to, from, incarnation, correlation, &failed);
+            return self.respond(to, from, correlation, &failed);
         };
         for at in self.arrival_times(from, to) {
             let request = request.clone();
-            self.events.push(at, Event::Request { from, to, incarnation, correlation, request });
+            self.events.push(at, Event::Request { from, to, correlation, request });
         }
     }
 
@@ -35,13 +34,12 @@ impl Cluster {
         &mut self,
         from: usize,
         to: usize,
-        incarnation: u64,
         correlation: Correlation,
         response: &Response,
     ) {
         for at in self.arrival_times(from, to) {
             let response = response.clone();
-            self.events.push(at, Event::Response { from, to, incarnation, correlation, response });
+            self.events.push(at, Event::Response { from, to, correlation, response });
         }
     }
 

@@ -20,8 +20,8 @@ pub(crate) const LISTENER: &str = "CONTROLLER";
 /// A request that awaits a replica's response.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRequest {
-    /// The sender's index, its incarnation and the correlation id; `None` for the admin client.
-    pub(crate) sender: Option<(usize, u64, Correlation)>,
+    /// The sender's index and the correlation id; `None` for the admin client.
+    pub(crate) sender: Option<(usize, Correlation)>,
     /// The request; `None` for a voter change of the admin client.
     pub(crate) request: Option<Request>,
     /// The arrival time, on the replica's clock.

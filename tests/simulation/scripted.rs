@@ -53,7 +53,7 @@ impl Scenario {
 
     fn receive(&mut self, request: Request) {
         let correlation = self.in_flight_id();
-        self.cluster.on_request(PEER, self.node, 0, correlation, request).expect("it is valid");
+        self.cluster.on_request(PEER, self.node, correlation, request).expect("it is valid");
     }
 
     /// Receives a `BeginQuorumEpoch` without the leader's endpoints.
@@ -76,9 +76,8 @@ impl Scenario {
     }
 
     fn respond(&mut self, response: Response) {
-        let (incarnation, correlation) =
-            (self.cluster.nodes[self.node].incarnation, self.in_flight_id());
-        let handled = self.cluster.on_response(PEER, self.node, incarnation, correlation, response);
+        let correlation = self.in_flight_id();
+        let handled = self.cluster.on_response(PEER, self.node, correlation, response);
         handled.expect("it is valid");
     }
 

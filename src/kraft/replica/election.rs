@@ -1,5 +1,6 @@
 //! Elections: granting, requesting and counting votes, and the transitions that follow.
 
+use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::effect::Reply;
@@ -16,9 +17,10 @@ use alloc::vec::Vec;
 impl Replica {
     /// Handles a `Vote`.
     ///
-    /// The replica transitions to the request's epoch, if that is higher, even if it does not grant
-    /// the vote. It does so for a pre-vote too, and for a request that is addressed to another
-    /// directory id. A granted vote is durable before the response is sent.
+    /// The replica transitions to the request's epoch, if that is higher and
+    /// [within the limit](Self#epochs-of-peers), even if it does not grant the vote. It does so for
+    /// a pre-vote too, and for a request that is addressed to another directory id. A granted vote
+    /// is durable before the response is sent.
     pub fn handle_vote(
         &mut self,
         id: RequestId,
@@ -62,6 +64,9 @@ impl Replica {
         }
         if !is_pre_vote && Some(candidate.id) == self.config.quorum.local_id {
             return Ok(Err(ErrorCode::InvalidRequest));
+        }
+        if !self.admit_epoch(epoch, EpochSource::Request, context.now) {
+            return Ok(Err(ErrorCode::UnknownLeaderEpoch));
         }
         if epoch > self.quorum.epoch() {
             self.become_unattached(epoch, None, context)?;

@@ -1,5 +1,6 @@
 //! The follower: how a replica discovers its leader, fetches from it, and handles its responses.
 
+use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::effect::{ReplicaEffect, Reply};
@@ -17,6 +18,10 @@ use crate::random::Random;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use alloc::vec::Vec;
+
+/// The highest end offset of a snapshot that is fetched. No log grows that long, and half of the
+/// offsets are left after it.
+const MAX_SNAPSHOT_OFFSET: i64 = i64::MAX / 2;
 
 impl Replica {
     /// Handles a `BeginQuorumEpoch`. The replica follows the sender. A running fetch timeout is not
@@ -100,6 +105,9 @@ impl Replica {
         let names_local_replica = Some(leader_id) == self.config.quorum.local_id;
         if names_local_replica || self.contradicts_known_leader(Some(leader_id), epoch) {
             return Ok(Some(ErrorCode::InvalidRequest));
+        }
+        if !self.admit_epoch(epoch, EpochSource::Request, context.now) {
+            return Ok(Some(ErrorCode::UnknownLeaderEpoch));
         }
         let endpoints = self.resolve_leader_endpoints(leader_id, endpoints);
         self.maybe_transition(Some(leader_id), epoch, endpoints, context)?;
@@ -389,7 +397,10 @@ impl Replica {
             }
             self.truncate(self.log.truncation_offset(diverging))?;
         } else if let Some(snapshot) = fetched.snapshot {
-            let is_valid = snapshot.epoch >= 0 && snapshot.offset >= 0;
+            // `Deviation:` Kafka accepts any id. The replica would restart in the snapshot's epoch,
+            // and continue its log at the snapshot's offset.
+            let is_valid = (0..=self.quorum.epoch()).contains(&snapshot.epoch)
+                && (0..=MAX_SNAPSHOT_OFFSET).contains(&snapshot.offset);
             let is_new = !self.log.snapshots().contains(&snapshot);
             if !is_valid || is_new && !self.log.is_behind(snapshot) {
                 return Ok(Connection::BackOff);

@@ -1,5 +1,6 @@
 //! The leader: serving and delaying fetches, from its election to its resignation.
 
+use super::epoch_limit::EpochSource;
 use super::voter_changes::LeaderOnlyState;
 use super::writes::Accumulator;
 use super::{Context, Fatal, Replica};
@@ -261,6 +262,9 @@ impl Replica {
         if now.millis_since(first_rejected_at) < timeout_ms {
             self.rejected_fetches =
                 Some(RejectedFetches { epoch, first_rejected_at, last_rejected_at: now });
+            return Ok(());
+        }
+        if !self.admit_epoch(request.leader_epoch, EpochSource::Request, now) {
             return Ok(());
         }
         self.become_unattached(request.leader_epoch, None, context)?;

@@ -1,5 +1,6 @@
 //! A replica's lifecycle: start, timeouts, resignation and shutdown.
 
+use super::epoch_limit::EpochLimit;
 use super::leader::DelayedFetches;
 use super::listener::ListenerContext;
 use super::peers::Connections;
@@ -128,6 +129,7 @@ impl Replica {
         let mut replica = Self {
             config,
             quorum: started.quorum,
+            epoch_limit: EpochLimit::new(now),
             flushed_offset: end_offset,
             log,
             flush_requested_offset: end_offset,

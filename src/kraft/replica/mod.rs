@@ -8,6 +8,8 @@ mod peers;
 
 mod election;
 
+mod epoch_limit;
+
 mod follower;
 
 mod leader;
@@ -34,6 +36,7 @@ use crate::kraft::quorum::{QuorumState, TransitionError};
 use crate::random::Random;
 use crate::time::Monotonic;
 use alloc::collections::VecDeque;
+use epoch_limit::EpochLimit;
 use leader::{DelayedFetches, RejectedFetches};
 use lifecycle::Shutdown;
 use listener::ListenerContext;
@@ -97,6 +100,13 @@ struct Context<'a> {
 /// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. Pass in all
 /// received messages before calling `handle_timeout`: a timeout that is due takes effect even if an
 /// unprocessed response would have prevented it.
+///
+/// # Epochs of peers
+///
+/// A replica adopts any later epoch up to 2^30 from a request, and up to 1.5 × 2^30 from a response.
+/// Beyond that it adopts 10,000 epochs at once, and then about one per second, so that a faulty peer
+/// cannot use up the epochs. A request that is further ahead gets `UNKNOWN_LEADER_EPOCH`, and such a
+/// response counts as failed.
 ///
 /// # A host
 ///
@@ -250,6 +260,7 @@ struct Context<'a> {
 pub struct Replica {
     config: ReplicaConfig,
     quorum: QuorumState,
+    epoch_limit: EpochLimit,
     log: LogIndex,
     /// The offset up to which the log is durable, exclusive.
     flushed_offset: i64,

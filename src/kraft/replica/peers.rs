@@ -1,6 +1,7 @@
 //! Logic common to all RPCs: request validation, response building, the limit of one in-flight
 //! request per node, and handling of the epoch and leader in every response.
 
+use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::kraft::effect::{Correlation, Persist, ReplicaEffect, Reply};
@@ -13,13 +14,15 @@ use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
 use core::num::NonZeroU32;
+use foldhash::fast::FixedState;
 
 /// The state of a connection that is not idle.
 #[derive(Clone, Copy, Debug)]
 enum ConnectionState {
     /// A request waits for its response.
-    InFlight { id: u64, sent_at: Monotonic },
+    InFlight { correlation: Correlation, sent_at: Monotonic },
     /// The last request failed.
     BackingOff { failed_at: Monotonic },
 }
@@ -77,6 +80,7 @@ impl Connections {
         &mut self,
         to: Node,
         request: Request,
+        fingerprint: u64,
         effects: &mut VecDeque<ReplicaEffect>,
         now: Monotonic,
     ) -> SendOutcome {
@@ -84,9 +88,9 @@ impl Connections {
         if wait_ms > 0 {
             return SendOutcome { correlation: None, wait_ms };
         }
-        let correlation = Correlation { node: to.id, id: self.next_correlation_id };
+        let correlation = Correlation { node: to.id, id: self.next_correlation_id, fingerprint };
         self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
-        self.states.insert(to.id, ConnectionState::InFlight { id: correlation.id, sent_at: now });
+        self.states.insert(to.id, ConnectionState::InFlight { correlation, sent_at: now });
         effects.push_back(ReplicaEffect::Send { correlation, to, request });
         SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
     }
@@ -155,7 +159,7 @@ impl Connections {
 
     /// Whether the request with this correlation id is still in flight.
     fn is_response_expected(&self, correlation: Correlation) -> bool {
-        matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { id, .. }) if *id == correlation.id)
+        matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { correlation: sent, .. }) if *sent == correlation)
     }
 
     /// Sets the connection's state after a response, unless the response is no longer expected.
@@ -204,7 +208,7 @@ impl Replica {
     /// Handles the response to a request that was sent, or the request's failure.
     ///
     /// A response that is not expected any more is dropped: it came too late, or the replica has
-    /// changed its role since it sent the request.
+    /// changed its role or restarted since it sent the request.
     pub fn handle_response(
         &mut self,
         correlation: Correlation,
@@ -346,6 +350,9 @@ impl Replica {
         if epoch < local_epoch || error == ErrorCode::UnknownLeaderEpoch {
             return Err(EarlyExit::Handled(Connection::BackOff));
         }
+        if !self.admit_epoch(epoch, EpochSource::Response, context.now) {
+            return Err(EarlyExit::Handled(Connection::BackOff));
+        }
         if epoch > local_epoch
             || matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower)
         {
@@ -400,7 +407,13 @@ impl Replica {
         request: Request,
         context: &Context<'_>,
     ) -> SendOutcome {
-        self.connections.send(to, request, &mut self.effects, context.now)
+        let fingerprint = self.fingerprint(context.now);
+        self.connections.send(to, request, fingerprint, &mut self.effects, context.now)
+    }
+
+    /// The fingerprint in the correlation id of a request that is sent now.
+    pub(super) fn fingerprint(&self, now: Monotonic) -> u64 {
+        FixedState::default().hash_one((now, self.epoch(), self.role(), self.log.end()))
     }
 
     /// Returns a voter's address for the default listener, from the latest voter set.

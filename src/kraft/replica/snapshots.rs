@@ -150,7 +150,7 @@ impl Replica {
 
     /// Reports that the received snapshot is durable and, if it is ahead of the whole log, that the
     /// log now starts at the snapshot's end offset. `control_records` are the snapshot's control
-    /// records.
+    /// records. Ignored unless the replica [waits for](Self::waits_for) this snapshot.
     pub fn snapshot_installed(
         &mut self,
         snapshot: OffsetAndEpoch,
@@ -158,6 +158,9 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
+        if self.pending_log_change != Some(ReplicaEffect::InstallSnapshot(snapshot)) {
+            return tracing::debug!(?snapshot, "unexpected snapshot installation ignored");
+        }
         self.run_handler(now, random, |replica, context| {
             replica.log.add_snapshot(snapshot);
             if !replica.log.truncate_to_latest_snapshot() {

@@ -44,6 +44,7 @@ struct ReplicaSink<'a> {
     connections: &'a mut Connections,
     accumulator: &'a mut Accumulator,
     probe: &'a mut Option<Correlation>,
+    fingerprint: u64,
     now: Monotonic,
     /// Whether records could not be queued, in which case the leader resigns.
     has_failed: bool,
@@ -60,7 +61,7 @@ impl EffectSink for ReplicaSink<'_> {
         self.effects.push_back(ReplicaEffect::Reply { request, reply });
     }
 
-    fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
+    fn probe(&mut self, _epoch: i32, voter_id: i32, endpoint: Endpoint) -> bool {
         if let Some(previous_probe) = self.probe.take() {
             // The change that sent the previous probe has ended, so free its connection. The voter
             // may not even be reachable at the probed address.
@@ -69,12 +70,18 @@ impl EffectSink for ReplicaSink<'_> {
         // Each probed node id gets a connection entry, so prune the idle entries.
         self.connections.remove_idle(self.now);
         let node = Node::at(voter_id, &endpoint);
-        let sent = self.connections.send(node, Request::ApiVersions, self.effects, self.now);
+        let sent = self.connections.send(
+            node,
+            Request::ApiVersions,
+            self.fingerprint,
+            self.effects,
+            self.now,
+        );
         *self.probe = sent.correlation;
         self.probe.is_some()
     }
 
-    fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64> {
+    fn append(&mut self, _epoch: i32, records: Vec<ControlRecord>) -> Option<i64> {
         let appended = self.accumulator.append_control(records);
         self.has_failed |= appended.is_err();
         appended.ok()
@@ -196,6 +203,7 @@ impl Replica {
         now: Monotonic,
         action: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
     ) -> Option<T> {
+        let fingerprint = self.fingerprint(now);
         let Self {
             leader_state: Some(leader_state),
             quorum,
@@ -210,7 +218,8 @@ impl Replica {
         let EpochState::Leader(leader) = quorum.state_mut() else { return None };
         let LeaderOnlyState { accumulator, change_handler, probe } = leader_state;
         let has_failed = false;
-        let mut sink = ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
+        let mut sink =
+            ReplicaSink { effects, connections, accumulator, probe, fingerprint, now, has_failed };
         let result = action(change_handler, leader, LogVoters::from(&*control_log), &mut sink);
         if sink.has_failed {
             leader.request_resignation();
@@ -287,10 +296,18 @@ impl Replica {
         if let Some(LeaderOnlyState { mut accumulator, mut change_handler, mut probe }) =
             self.leader_state.take()
         {
+            let fingerprint = self.fingerprint(now);
             let (effects, connections) = (&mut self.effects, &mut self.connections);
             let (accumulator, probe, has_failed) = (&mut accumulator, &mut probe, false);
-            let mut sink =
-                ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
+            let mut sink = ReplicaSink {
+                effects,
+                connections,
+                accumulator,
+                probe,
+                fingerprint,
+                now,
+                has_failed,
+            };
             change_handler.close(leader, &mut sink);
         }
     }

@@ -358,8 +358,11 @@ impl Replica {
     }
 
     /// Reports that the log was truncated and ends at `end_offset`, which is at most the requested
-    /// offset.
+    /// offset. Ignored unless the replica [waits for](Self::waits_for) a truncation.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
+        if !matches!(self.pending_log_change, Some(ReplicaEffect::Truncate { .. })) {
+            return tracing::debug!(end_offset, "unexpected truncation ignored");
+        }
         self.run_handler(now, random, |replica, context| {
             let (old_end_offset, previous_voters) =
                 (replica.log.end_offset(), replica.control_log.voters().clone());

@@ -31,11 +31,11 @@ pub(in crate::kraft) trait EffectSink {
     );
 
     /// Probes a voter: sends it an `ApiVersions` request. Returns whether that is possible now.
-    fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool;
+    fn probe(&mut self, epoch: i32, voter_id: i32, endpoint: Endpoint) -> bool;
 
     /// Queues one control batch for the log. Returns the offset of its last record, if it is known
     /// yet.
-    fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64>;
+    fn append(&mut self, epoch: i32, records: Vec<ControlRecord>) -> Option<i64>;
 }
 
 /// The leader state and the time against which a request is validated.
@@ -464,7 +464,7 @@ impl ChangeHandler {
     ) {
         let id = probed.voter_id();
         self.begin_change(request, listener, ChangeStage::Probing(probed), view.now);
-        if !sink.probe(id, endpoint) {
+        if !sink.probe(view.leader.epoch(), id, endpoint) {
             self.finish_change(Err(ChangeError::Unreachable { id }), view.leader, sink);
         }
     }
@@ -507,7 +507,7 @@ impl ChangeHandler {
         }
         let level = level.map(ControlRecord::KRaftVersion);
         let records = level.into_iter().chain(voters.map(ControlRecord::Voters)).collect();
-        if let Some(offset) = sink.append(records).filter(|_| has_voters) {
+        if let Some(offset) = sink.append(leader.epoch(), records).filter(|_| has_voters) {
             self.appended(offset, leader, sink);
         }
     }

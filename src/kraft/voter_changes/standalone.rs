@@ -66,13 +66,20 @@ impl ChangeConfig {
     }
 }
 
-/// Identifies a probe, an `ApiVersions` request to a voter, when its outcome is reported.
+/// Identifies a probe, an `ApiVersions` request to a voter, when its outcome is reported. The
+/// leader of another epoch ignores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ProbeId(u64);
+pub struct ProbeId(EffectId);
 
-/// Identifies an append when its outcome is reported.
+/// Identifies an append when its outcome is reported. The leader of another epoch ignores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct AppendId(u64);
+pub struct AppendId(EffectId);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct EffectId {
+    epoch: i32,
+    sequence: u64,
+}
 
 /// An action that the host executes for a voter change. Execute the effects in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,10 +166,10 @@ impl EffectQueue {
         }
     }
 
-    fn new_id(&mut self) -> u64 {
-        let id = self.next_id;
-        self.next_id = id.wrapping_add(1);
-        id
+    fn new_id(&mut self, epoch: i32) -> EffectId {
+        let sequence = self.next_id;
+        self.next_id = sequence.wrapping_add(1);
+        EffectId { epoch, sequence }
     }
 }
 
@@ -177,15 +184,15 @@ impl EffectSink for EffectQueue {
         self.effects.push_back(ChangeEffect::Answer { request, result, leader });
     }
 
-    fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
-        let id = ProbeId(self.new_id());
+    fn probe(&mut self, epoch: i32, voter_id: i32, endpoint: Endpoint) -> bool {
+        let id = ProbeId(self.new_id(epoch));
         self.pending_probe = Some(id);
         self.effects.push_back(ChangeEffect::Probe { id, voter_id, endpoint });
         true
     }
 
-    fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64> {
-        let id = AppendId(self.new_id());
+    fn append(&mut self, epoch: i32, records: Vec<ControlRecord>) -> Option<i64> {
+        let id = AppendId(self.new_id(epoch));
         if records.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
             self.pending_append = Some(id);
         }

@@ -5,7 +5,7 @@ use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::message::{Answer, Node, Request};
 use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{
-    Correlation, ElectionState, Fatal, ReplicaEffect, ReplicaRole, Reply, TransitionError,
+    Correlation, ElectionState, Fatal, ReplicaEffect, ReplicaRole, Reply,
 };
 
 impl Host<'_> {
@@ -158,6 +158,8 @@ impl Host<'_> {
         let (state, log) = (replica.inspect().state(), replica.log());
         let after = observe(replica);
         assert!(after.epoch >= before.epoch, "the epoch went back");
+        assert!(after.epoch < i32::MAX / 8 * 7, "the epochs are almost used up");
+        assert!(log.last_fetched_epoch() <= after.epoch, "the log is in a later epoch");
         let leads = matches!(state.kind(), ReplicaRole::Leader | ReplicaRole::Resigned);
         if after.epoch == before.epoch && after.transition_count != before.transition_count {
             assert!(
@@ -230,12 +232,7 @@ impl Host<'_> {
             self.disk.snapshots
         );
         match replica.fatal() {
-            None
-            | Some(
-                Fatal::Diverged { .. }
-                | Fatal::Unauthorised
-                | Fatal::Transition(TransitionError::LastEpoch),
-            ) => {}
+            None | Some(Fatal::Diverged { .. } | Fatal::Unauthorised) => {}
             Some(other) => panic!("{other:?}"),
         }
         self.is_stopped |= replica.fatal().is_some();

@@ -336,9 +336,20 @@ impl<'a> Host<'a> {
         self.now = self.now.saturating_add(self.input.byte().into());
         let started = Replica::start(self.config.clone(), storage, &mut self.input, self.now);
         self.replica = started.expect("it starts on its own disk");
-        self.completions.clear();
-        self.sent.clear();
-        self.stale_requests.clear();
+        // The new replica gets the results that the old one was waiting for.
+        self.stale_requests.append(&mut self.sent);
+        for completion in std::mem::take(&mut self.completions) {
+            let (random, now) = (&mut self.input, self.now);
+            match completion {
+                Completion::Flushed(end) => self.replica.flushed(end, random, now),
+                Completion::Truncated(end) => self.replica.truncated(end, random, now),
+                Completion::Installed(id) => {
+                    self.replica.snapshot_installed(id, Vec::new(), random, now);
+                }
+                // The state machine has lost what it had applied.
+                Completion::Applied(_) => {}
+            }
+        }
         self.pending_requests.clear();
         (self.next_delivery_offset, self.reported_high_watermark, self.notified_epoch) =
             (None, 0, 0);
