@@ -80,6 +80,11 @@ impl Storage {
         ReadRecords { size_bytes: records.len() as u32, records, end_offset }
     }
 
+    /// The offsets of the batch that contains `offset`, or of the next batch.
+    pub(crate) fn find_batch(&self, offset: i64) -> Option<Range<i64>> {
+        self.batches_from(offset).first().map(|(id, _)| id.base_offset..id.end_offset)
+    }
+
     /// Stores the log start offset, and deletes the batches and checkpoints that precede the last
     /// checkpoint at or below that offset.
     pub(crate) fn set_start_offset(&mut self, start_offset: i64) {

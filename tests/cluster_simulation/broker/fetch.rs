@@ -143,9 +143,11 @@ impl Broker {
             return FetchResult::failed(ErrorCode::NotLeaderOrFollower);
         };
         let pending = self.replication.read(log, origin, params, cx.now);
-        log.read(pending, |offsets| {
+        let storage = &self.disk.logs[&id];
+        let find_batch = |offset| storage.find_batch(offset);
+        log.read_batches(pending, usize::MAX, find_batch, |offsets, max_bytes| {
             cx.coverage.reach_if(log.leader_epoch().is_none(), RareState::ConsumerReadFromFollower);
-            self.disk.logs[&id].read(offsets, params.max_bytes as usize)
+            storage.read(offsets, max_bytes)
         })
     }
 
