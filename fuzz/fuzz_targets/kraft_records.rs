@@ -70,6 +70,7 @@ fn check_batches(input: &[u8]) {
         && let Ok(records) = snapshot.control_records()
     {
         assert!(matches!(records.first(), Some(ControlRecord::SnapshotHeader { .. })));
+        assert_eq!(records.last(), Some(&ControlRecord::SnapshotFooter));
         let before = log.clone();
         if log.load_snapshot(10, records).is_err() {
             assert_eq!(log, before);

@@ -8,9 +8,9 @@ use crate::quorum::{uuid, uuid_string, voters};
 use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
-    ControlBatch, ControlMessage, ControlRecordType, KRaftVersionRecord, LeaderChangeMessage,
-    MetadataBatch, MetadataBatches, RecordError, SnapshotFooterRecord, SnapshotHeader,
-    SnapshotHeaderRecord, SnapshotReader, VotersRecord, encode_snapshot_footer,
+    BatchError, ControlBatch, ControlMessage, ControlRecordType, KRaftVersionRecord,
+    LeaderChangeMessage, MetadataBatch, MetadataBatches, RecordError, SnapshotFooterRecord,
+    SnapshotHeader, SnapshotHeaderRecord, SnapshotReader, VotersRecord, encode_snapshot_footer,
     encode_snapshot_header,
 };
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
@@ -95,7 +95,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                     if !expected.is_null() {
                         check_eq("result", expected, &result)?;
                     }
-                    check_batches(scenario, snapshot)?;
+                    check_snapshot_batches(scenario, snapshot)?;
                 }
                 Err(error) => {
                     check_eq("result", &Value::Null, scenario.value("result")?)?;
@@ -282,6 +282,24 @@ fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
 /// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
 fn integer_json(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
+}
+
+/// Like [`check_batches`], but a snapshot that Kafka reads to its end must also end with its footer.
+fn check_snapshot_batches(
+    scenario: &Fields<'_>,
+    snapshot: SnapshotReader<'_>,
+) -> Result<(), String> {
+    let expected = scenario.list("batches")?;
+    let last = expected.last().and_then(|batch| batch["control_records"].as_array()?.last());
+    let mut batches: Vec<_> = snapshot.collect();
+    let read_size: usize = batches.iter().flatten().map(|batch| batch.bytes.len()).sum();
+    let ends_with_footer = last.is_some_and(|record| record["type"] == "SNAPSHOT_FOOTER")
+        && read_size == from_hex(scenario.string("bytes")?)?.len();
+    if scenario.value("error")?.is_null() && !ends_with_footer {
+        pins::report_deviation("snapshot without its footer");
+        check_eq("last item", &Some(BatchError::NoFooter), &batches.pop().and_then(Result::err))?;
+    }
+    check_batches(scenario, batches.into_iter())
 }
 
 fn check_batches<'a, E: ToString>(

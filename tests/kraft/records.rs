@@ -7,8 +7,8 @@ use kafka_coordination::kraft::log::{
     BatchError, ControlBatch, ControlMessage, ControlRecord, ControlRecordType, EncodeError,
     InvalidControlRecord, LeaderChange, LeaderChangeMessage, MetadataBatches,
     MetadataSnapshotError, RecordEndpoint, RecordError, RecordVoter, SnapshotHeader,
-    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_snapshot_header,
-    encode_voters,
+    SnapshotReader, VotersRecord, encode_control_batch, encode_data_batch, encode_snapshot_footer,
+    encode_snapshot_header, encode_voters,
 };
 use kafka_coordination::kraft::voters::{
     KRaftVersion, ListenerName, ReplicaKey, UnknownKRaftVersion, VoterSet,
@@ -72,6 +72,37 @@ fn a_snapshot_starts_with_its_header() {
         open(&corrupted),
         Err(MetadataSnapshotError::Batch(error @ BatchError::Checksum { .. })) if error.is_corrupt()
     ));
+}
+
+#[test]
+fn a_snapshot_ends_with_its_footer() {
+    let now = Timestamp::from_millis(1);
+    let (kraft_version, voters) = (KRaftVersion::V1, Some(voters([1])));
+    let header = SnapshotHeader { last_contained_log_timestamp: now, kraft_version, voters };
+    let (mut snapshot, mut data) = (Vec::new(), Vec::new());
+    let offset = encode_snapshot_header(&header, 0, now, &mut snapshot).unwrap();
+    let header_size = snapshot.len();
+    for offset in [offset, offset + 1] {
+        encode_data_batch(offset, 0, now, [b"value"], &mut data).unwrap();
+    }
+    snapshot.extend(&data);
+    encode_snapshot_footer(offset + 2, 0, now, &mut snapshot).unwrap();
+
+    // The number of control records, and of batches.
+    let read = |bytes: &[u8]| {
+        let reader = SnapshotReader::open(bytes).unwrap();
+        let batches: Vec<_> = reader.clone().collect();
+        assert!(batches.iter().filter(|it| it.is_err()).count() <= 1, "an error is the last item");
+        let batches: Result<Vec<_>, _> = batches.into_iter().collect();
+        (reader.control_records().ok().map(|it| it.len()), batches.ok().map(|it| it.len()))
+    };
+    assert_eq!(read(&snapshot), (Some(4), Some(4)));
+    for end in header_size..snapshot.len() {
+        assert_eq!(read(&snapshot[..end]), (None, None), "cut at {end}");
+    }
+    for end in 1..=data.len() {
+        assert_eq!(read(&[&snapshot, &data[..end]].concat()), (None, None), "{end} more bytes");
+    }
 }
 
 #[test]

@@ -139,11 +139,7 @@ impl Snapshots {
 fn control_records(path: &Path) -> io::Result<Vec<ControlRecord>> {
     let bytes = fs::read(path).map_err(files::with_path(path))?;
     let records = SnapshotReader::open(&bytes).and_then(SnapshotReader::control_records);
-    let records = records.map_err(|error| files::invalid(path, error))?;
-    match records.last() {
-        Some(ControlRecord::SnapshotFooter) => Ok(records),
-        _ => Err(files::invalid(path, "a snapshot that does not end with its footer")),
-    }
+    records.map_err(|error| files::invalid(path, error))
 }
 
 pub(super) fn file_name(id: OffsetAndEpoch) -> String {

@@ -46,6 +46,11 @@ impl<'a> MetadataBatches<'a> {
         Self { rest: bytes }
     }
 
+    /// Whether no bytes are left, not even a truncated batch.
+    pub(super) const fn is_at_end(&self) -> bool {
+        self.rest.is_empty()
+    }
+
     fn read(&mut self) -> Result<Option<MetadataBatch<'a>>, BatchError> {
         let (bytes, rest) = match split_first_batch(self.rest) {
             Ok(split) => split,
@@ -398,13 +403,17 @@ pub enum BatchError {
     /// A record cannot be read.
     #[error(transparent)]
     Record(#[from] RecordError),
+    /// The batches of a snapshot do not end with a `SnapshotFooterRecord`: the file is truncated,
+    /// or has bytes after its footer.
+    #[error("a snapshot that does not end with its footer")]
+    NoFooter,
 }
 
 impl BatchError {
     /// Whether the bytes are corrupt, rather than intact but invalid. Kafka returns
     /// `CORRUPT_MESSAGE` for these errors.
     pub const fn is_corrupt(&self) -> bool {
-        matches!(self, Self::Length { .. } | Self::Checksum { .. })
+        matches!(self, Self::Length { .. } | Self::Checksum { .. } | Self::NoFooter)
             || matches!(self, Self::Magic { magic } if *magic < 0 || *magic > MAGIC)
     }
 }

@@ -39,10 +39,15 @@ pub fn encode_snapshot_footer(
 
 /// Reads the batches of a snapshot file, including the header and the footer. Kafka:
 /// `RecordsSnapshotReader`.
+///
+/// `Deviation:` if the file does not end with its footer, the last item is
+/// [`BatchError::NoFooter`]. Kafka reads a truncated snapshot as if it were complete.
 #[derive(Clone, Debug)]
 pub struct SnapshotReader<'a> {
     last_contained_log_timestamp: Timestamp,
     batches: MetadataBatches<'a>,
+    /// Whether the file's last item was returned: the footer, or an error.
+    is_finished: bool,
 }
 
 impl<'a> SnapshotReader<'a> {
@@ -56,7 +61,7 @@ impl<'a> SnapshotReader<'a> {
         match first.control_records.as_deref() {
             Some([ControlMessage::SnapshotHeader(header), ..]) => {
                 let last_contained_log_timestamp = header.last_contained_log_timestamp;
-                Ok(Self { last_contained_log_timestamp, batches })
+                Ok(Self { last_contained_log_timestamp, batches, is_finished: false })
             }
             _ => Err(MetadataSnapshotError::NoHeader),
         }
@@ -68,11 +73,10 @@ impl<'a> SnapshotReader<'a> {
     }
 
     /// Reads to the end, and returns all control records. For data batches only the checksums are
-    /// verified. As in Kafka, a truncated snapshot is no error: check that the last record is the
-    /// footer.
+    /// verified.
     ///
     /// # Errors
-    /// [`MetadataSnapshotError`].
+    /// [`MetadataSnapshotError`], also if the snapshot does not end with its footer.
     pub fn control_records(self) -> Result<Vec<ControlRecord>, MetadataSnapshotError> {
         let mut records = Vec::new();
         for batch in self {
@@ -88,7 +92,15 @@ impl<'a> Iterator for SnapshotReader<'a> {
     type Item = Result<MetadataBatch<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.batches.next()
+        if self.is_finished {
+            return None;
+        }
+        let item = self.batches.next().unwrap_or(Err(BatchError::NoFooter));
+        self.is_finished = item.as_ref().ok().is_none_or(|batch| {
+            let last = batch.control_records.as_ref().and_then(|records| records.last());
+            matches!(last, Some(ControlMessage::SnapshotFooter(_))) && self.batches.is_at_end()
+        });
+        Some(item)
     }
 }
 
