@@ -75,7 +75,7 @@ pub struct AcceptedIsr {
 /// A proposal stays here even if its partition changes role or is removed, and blocks newer
 /// proposals. So if a partition has both a pending ISR change and an entry here, they are the same
 /// proposal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct AlterPartitionQueue {
     proposals: BTreeMap<TopicIdPartition, QueuedProposal>,
     in_flight: Option<RequestId>,
@@ -91,6 +91,11 @@ struct QueuedProposal {
 }
 
 impl AlterPartitionQueue {
+    /// Creates an empty queue whose requests have the ids after `last_request_id`.
+    pub(super) const fn new(last_request_id: u64) -> Self {
+        Self { proposals: BTreeMap::new(), in_flight: None, last_request_id, retry_at: None }
+    }
+
     pub(super) fn poll_request(
         &mut self,
         broker_id: i32,
@@ -99,7 +104,7 @@ impl AlterPartitionQueue {
         if self.proposals.is_empty() || self.in_flight.is_some() || self.retry_at.is_some() {
             return None;
         }
-        self.last_request_id += 1;
+        self.last_request_id = self.last_request_id.wrapping_add(1);
         let id = RequestId(self.last_request_id);
         self.in_flight = Some(id);
         let partitions = self.proposals.values_mut().map(|queued| {
@@ -119,7 +124,7 @@ impl AlterPartitionQueue {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { last_request_id: self.last_request_id, ..Self::default() };
+        *self = Self::new(self.last_request_id);
     }
 
     pub(super) const fn deadline(&self) -> Option<Monotonic> {

@@ -19,6 +19,7 @@ use core::mem;
 #[must_use = "fetching from this leader stalls until it is passed to `finish_fetch` or `fail_fetch`"]
 pub struct PendingFetch {
     leader_id: i32,
+    manager_created: Monotonic,
 }
 
 impl PendingFetch {
@@ -323,7 +324,12 @@ impl ReplicaManager {
         let fetcher = fetcher.filter(|fetcher| fetcher.can_fetch())?;
         fetcher.begin_request(leader_id, &mut self.partitions);
         let partitions = FetchPartitions { partitions: &self.partitions, fetcher };
-        Some((PendingFetch { leader_id }, partitions))
+        Some((PendingFetch { leader_id, manager_created: self.cx.created }, partitions))
+    }
+
+    /// Whether this manager has begun the fetch, and not a manager that it has replaced.
+    pub(crate) fn has_begun(&self, fetch: &PendingFetch) -> bool {
+        fetch.manager_created == self.cx.created
     }
 
     /// Ends a fetch that got a response with this top-level `error`, after its partitions have been
@@ -334,7 +340,7 @@ impl ReplicaManager {
     pub fn finish_fetch(&mut self, fetch: PendingFetch, error: ErrorCode, now: Monotonic) {
         if error == ErrorCode::FetchSessionTopicIdError {
             self.fail_fetch(fetch, now);
-        } else {
+        } else if self.has_begun(&fetch) {
             self.end_request(fetch);
         }
     }
@@ -342,6 +348,9 @@ impl ReplicaManager {
     /// Ends a fetch that could not be sent or got no response. All partitions that are fetched from
     /// its leader back off. O(partitions that are fetched from that leader).
     pub fn fail_fetch(&mut self, fetch: PendingFetch, now: Monotonic) {
+        if !self.has_begun(&fetch) {
+            return;
+        }
         tracing::warn!(leader = fetch.leader_id, "fetch request failed");
         self.expire_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);

@@ -226,6 +226,9 @@ impl ReplicaManager {
         corruption: Option<RecordBatchError>,
         now: Monotonic,
     ) -> Option<LogUpdate> {
+        if !self.has_begun(fetch) {
+            return None;
+        }
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
         match (response.error, response.diverging_epoch.filter(|it| it.epoch != -1)) {

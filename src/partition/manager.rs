@@ -11,6 +11,7 @@ use super::log::LogState;
 use super::purgatory::Purgatory;
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
+use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 use alloc::vec::Vec;
@@ -21,7 +22,8 @@ use core::mem;
 /// The [module](super) describes how a host drives it. A host may split its partitions among
 /// several managers. They share no state: call [`update_broker`](Self::update_broker) and
 /// [`record_fetch_request`](Self::record_fetch_request) on every manager. Each manager sends its
-/// own requests.
+/// own requests. A manager ignores the keys, requests and pending operations of one that was
+/// created at another time.
 #[derive(Debug)]
 pub struct ReplicaManager {
     pub(super) partitions: PartitionTable,
@@ -33,6 +35,7 @@ pub struct ReplicaManager {
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) config: ReplicationConfig,
+    pub(super) created: Monotonic,
     pub(super) broker_id: i32,
     pub(super) broker_epoch: i64,
     pub(super) is_shutting_down: bool,
@@ -92,18 +95,19 @@ impl ReplicaManager {
         config.validate()?;
         let cx = Context {
             config,
+            created: now,
             broker_id,
             broker_epoch: NO_BROKER_EPOCH,
             is_shutting_down: false,
             brokers: Brokers::default(),
             purgatory: Purgatory::default(),
             lag_check: LagCheck::new(config.replica_lag_time_max_ms, now),
-            alter_partition: AlterPartitionQueue::default(),
+            alter_partition: AlterPartitionQueue::new(RequestId::first_at(now).0),
             fetchers: Fetchers::default(),
             effects: EffectQueue::default(),
             stats: ReplicationStats::default(),
         };
-        Ok(Self { partitions: PartitionTable::default(), cx })
+        Ok(Self { partitions: PartitionTable::new(now), cx })
     }
 
     /// Sets this broker's epoch, once it has registered. The controller accepts no ISR change

@@ -5,6 +5,7 @@ use super::leader::LeaderState;
 use super::log::{Changes, LogState};
 use super::replica::RemoteReplica;
 use crate::slab::Slab;
+use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 use core::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
@@ -161,6 +162,13 @@ pub(super) struct PartitionTable {
 }
 
 impl PartitionTable {
+    /// Creates an empty table. Its first generation depends on the time, so that the keys of an
+    /// earlier table match nothing.
+    #[allow(clippy::cast_possible_truncation, reason = "any bits of a hash will do")]
+    pub(super) fn new(now: Monotonic) -> Self {
+        Self { generation: FixedState::default().hash_one(now) as u32, ..Self::default() }
+    }
+
     /// Adds a partition that is not in the table.
     pub(super) fn insert(
         &mut self,

@@ -105,7 +105,7 @@ pub(crate) type Response = Result<Reply, ErrorCode>;
 #[derive(Debug)]
 pub(crate) enum Event {
     Request(ReplyTo, Request),
-    /// A correlation id and its response. A node uses the first response, and ignores duplicates.
+    /// A correlation id and its response. Each request also gets the error of its timeout.
     Response(u64, Response),
     Timer,
     /// The metadata log has batches that a broker has not read.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `kafka_defects` | scenarios in which Kafka has a defect that the crate fixes |
 //! | `host_errors` | invalid input, late results and limits |
+//! | `stale_results` | results for a partition that was reopened, or a manager that was replaced |
 //! | `broker_layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | work per operation, allocations and memory use |
 //! | `monitoring` | `tracing` events |
@@ -39,3 +40,4 @@ mod properties;
 mod replicating_broker;
 #[path = "../support/seed.rs"]
 mod seed;
+mod stale_results;

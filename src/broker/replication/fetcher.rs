@@ -181,6 +181,7 @@ impl Replication {
         topics: impl IntoIterator<Item = AnsweredTopic<'t, P>>,
     ) -> bool {
         let session = self.sessions.get_mut(&fetch.leader_id());
+        let session = session.filter(|_| self.manager.has_begun(&fetch.pending));
         fetch.verdict = session.map(|session| session.handle_response(head, topics));
         fetch.verdict.is_some_and(ResponseVerdict::is_processable)
     }
@@ -238,7 +239,9 @@ impl Replication {
     /// Ends a fetch that could not be sent or got no response. Its partitions back off, and the
     /// next request is a full fetch. O(partitions that are fetched from that leader).
     pub fn fail_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
-        self.reset_session(fetch.leader_id());
+        if self.manager.has_begun(&fetch.pending) {
+            self.reset_session(fetch.leader_id());
+        }
         self.manager.fail_fetch(fetch.pending, now);
     }
 

@@ -369,8 +369,7 @@ impl Broker {
                 self.check_loaded_records_committed(id, cx);
                 let topic = self.loader.image().topic_by_name(&partition.topic).unwrap();
                 let target = TopicIdPartition::new(topic.id(), partition.partition);
-                let epoch = self.coordinators.shards[&id].leader_epoch;
-                let in_flight = InFlightRequest::Marker { shard: id, epoch, mark, partition };
+                let in_flight = InFlightRequest::Marker { shard: id, mark, partition };
                 self.send(
                     self.leader_of(target),
                     Request::WriteMarker { id: target, marker },
@@ -392,15 +391,11 @@ impl Broker {
     pub(super) fn handle_marker_response(
         &mut self,
         id: TopicIdPartition,
-        epoch: i32,
         mark: MarkId,
         partition: &TopicPartition,
         response: &Response,
         cx: &mut Context,
     ) {
-        if self.coordinators.shards.get(&id).is_none_or(|it| it.leader_epoch != epoch) {
-            return;
-        }
         cx.coverage.reach_if(response.is_err(), RareState::MarkerRetried);
         let outcome = match response {
             Ok(_) => MarkOutcome::Answered(ErrorCode::None),

@@ -56,7 +56,27 @@ enum InFlightRequest {
     Fetch(ReplicaFetch),
     ListOffsets(ReplicaListOffsets),
     Verification(ReplyTo, Write, Admission),
-    Marker { shard: TopicIdPartition, epoch: i32, mark: MarkId, partition: TopicPartition },
+    Marker { shard: TopicIdPartition, mark: MarkId, partition: TopicPartition },
+}
+
+impl InFlightRequest {
+    /// Copies the request, if the host can report a second result for it: a response after the
+    /// timeout, or the timeout after a response. The other requests hold a value that the first
+    /// result consumes.
+    fn for_second_result(&self, cx: &Context) -> Option<Self> {
+        match *self {
+            Self::Register(request) => Some(Self::Register(request)),
+            Self::Heartbeat(request) => Some(Self::Heartbeat(request)),
+            Self::AlterPartition(ref request) => Some(Self::AlterPartition(request.clone())),
+            // A second result may complete the transaction while a retry of the marker is in
+            // flight. Only transaction version 2 rejects that retry in the next transaction.
+            Self::Marker { shard, mark, ref partition } => {
+                let is_safe = cx.scenario.transaction_version.raises_epoch();
+                is_safe.then(|| Self::Marker { shard, mark, partition: partition.clone() })
+            }
+            Self::Fetch(_) | Self::ListOffsets(_) | Self::Verification(..) => None,
+        }
+    }
 }
 
 /// An `acks=all` write that waits for replication.
@@ -192,7 +212,9 @@ impl Broker {
     pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
-                *self = Self::start(self.id, mem::take(&mut self.disk), cx);
+                // The new state machines get the responses to the requests of the old ones.
+                let in_flight = mem::take(&mut self.in_flight);
+                *self = Self { in_flight, ..Self::start(self.id, mem::take(&mut self.disk), cx) };
                 self.inject_stale_broker_epoch(cx);
             }
             return;
@@ -212,6 +234,7 @@ impl Broker {
             }
             Event::Response(id, response) => {
                 let Some(in_flight) = self.in_flight.remove(&id) else { return };
+                self.in_flight.extend(in_flight.for_second_result(cx).map(|it| (id, it)));
                 self.receive(in_flight, response, cx);
             }
             Event::Timer => {
@@ -393,8 +416,8 @@ impl Broker {
                     self.respond(reply_to, Err(error), cx);
                 }
             }
-            InFlightRequest::Marker { shard, epoch, mark, partition } => {
-                self.handle_marker_response(shard, epoch, mark, &partition, &response, cx);
+            InFlightRequest::Marker { shard, mark, partition } => {
+                self.handle_marker_response(shard, mark, &partition, &response, cx);
             }
         }
     }
