@@ -14,10 +14,12 @@ use kafka_coordination::metadata::record::{
 use kafka_coordination::partition::{Acks, FetchedPartition};
 use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
 use kafka_coordination::transaction::{
-    InitProducerId, TransactionConfig, TransactionEnv, TransactionOutput, TransactionResponse,
+    AddPartitions, InitProducerId, TopicPartitions, TransactionConfig, TransactionEnv,
+    TransactionOutput, TransactionResponse,
 };
 use kafka_coordination::{
-    ErrorCode, Monotonic, OffsetAndEpoch, RequestId, Timestamp, TopicPartition, TransactionVersion,
+    ErrorCode, Monotonic, OffsetAndEpoch, RequestId, Timestamp, TopicName, TopicPartition,
+    TransactionVersion,
 };
 
 const TIME: Timestamp = Timestamp::from_millis(0);
@@ -310,7 +312,7 @@ fn a_leader_appends_no_batch_larger_than_a_segment() {
 }
 
 #[test]
-fn a_gap_at_the_end_of_the_readable_offsets_does_not_complete_a_fetch() {
+fn a_read_completes_its_fetch_only_if_a_limit_keeps_a_batch_out() {
     let mut broker = Broker::new("orders", 1, 1);
     (0..3).for_each(|_| produce(&mut broker, &non_idempotent_batch()));
     let origin = FetchOrigin::follower(18, 2, BROKER_EPOCH);
@@ -391,6 +393,58 @@ fn the_transaction_coordinator_writes_nothing_under_min_isr() {
         panic!("InitProducerId does not fail immediately");
     };
     assert_eq!((error.code(), log.end_offset()), (ErrorCode::CoordinatorNotAvailable, 0));
+}
+
+#[test]
+fn a_coordinator_writes_no_batch_larger_than_a_segment() {
+    let topic = CoordinatorType::Transaction.topic();
+    let mut broker = Broker::new(topic, 1, 1);
+    broker.apply(&[config(2, topic, "segment.bytes", "1048576"), partition_change(None, &[1])]);
+    let mut shard =
+        TransactionShard::new(TransactionConfig::default().with_batch_max_bytes(2 << 20), 0);
+    let version = TransactionVersion::V2;
+    let env = &mut TransactionEnv {
+        now: NOW,
+        time: TIME,
+        transaction_version: version,
+        producer_id: &mut Some(Ok(7)),
+    };
+    let mut poll = |shard: &mut TransactionShard, env: &mut TransactionEnv<'_>| {
+        let log = &mut broker.logs[0];
+        let output = shard.poll(log, env, |_| Ok(()));
+        broker.replication.sync(log, NOW);
+        match output.or_else(|| shard.poll(log, env, |_| Ok(())))? {
+            TransactionOutput::Respond { response, .. } => Some((response, log.end_offset())),
+            output => panic!("{output:?}"),
+        }
+    };
+    assert_eq!(poll(&mut shard, env), None);
+    let init = InitProducerId {
+        transactional_id: "a",
+        timeout_ms: 1_000,
+        enable_two_phase_commit: false,
+        keep_prepared: false,
+        expected: None,
+    };
+    shard.coordinator().init_producer_id(RequestId(1), &init, env);
+    let Some((TransactionResponse::InitProducerId(Ok(producer)), 1)) = poll(&mut shard, env) else {
+        panic!("the producer is not initialized");
+    };
+    let names: Vec<TopicName> = (0..5_000).map(|it| format!("{it:0240}").as_str().into()).collect();
+    let topics: Vec<_> =
+        names.iter().map(|topic| TopicPartitions { topic, partitions: &[0] }).collect();
+    for (count, error, end_offset) in
+        [(5_000, Some(ErrorCode::UnknownServerError), 1), (4_000, None, 2)]
+    {
+        let partitions = &topics[..count];
+        let add =
+            AddPartitions { transactional_id: "a", producer, partitions, client_version: version };
+        shard.coordinator().add_partitions(RequestId(2), &add, env);
+        let Some((TransactionResponse::AddPartitions(result), end)) = poll(&mut shard, env) else {
+            panic!("AddPartitionsToTxn gets no response");
+        };
+        assert_eq!((result.err().map(|it| it.code()), end), (error, end_offset));
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The encoding of a `Fetch` response without copies, against the encoding of `kafka-protocol`.
 
 use crate::seed;
+use alloc::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::fetch::encode_response_vectored;
 use kafka_coordination::wire::{Preamble, WireError, decode_fetch_response};
@@ -13,7 +14,6 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
-use std::collections::BTreeMap;
 use uuid::Uuid;
 
 fn preamble(api_key: u8, version: i16) -> Preamble {

@@ -6,6 +6,8 @@
     reason = "a test may fail by panicking"
 )]
 
+extern crate alloc;
+
 mod altered;
 mod dispatch;
 mod fetch_encoding;
