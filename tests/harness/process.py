@@ -8,6 +8,8 @@ import threading
 import time
 from pathlib import Path
 
+from logs import watch
+
 _processes = []
 
 
@@ -22,10 +24,10 @@ class Silent(Died):
 class Process:
     """A child whose output arrives as a queue of lines; its standard error goes to a log file.
 
-    With `logged`, its standard output does too.
+    With `logged`, its standard output does too. `is_server` marks a broker or a controller, whose warnings all count.
     """
 
-    def __init__(self, name, command, log, directory=None, logged=False):
+    def __init__(self, name, command, log, directory=None, logged=False, is_server=False):
         self.name = name
         self._log = log
         self._logged = logged
@@ -39,6 +41,7 @@ class Process:
                 text=True,
                 bufsize=1,
             )
+        watch(log, is_server)
         self.pid = self._child.pid
         _processes.append(self)
         self._lines = queue.Queue()

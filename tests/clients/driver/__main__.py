@@ -1,13 +1,17 @@
 """Installs the clients, runs the scenarios, and reports the results."""
 
 import argparse
+import multiprocessing
 import os
 import shutil
 import sys
+from contextlib import redirect_stdout
+from functools import partial
 
 import command_line
 import compatibility
 import exactly_once
+import expected
 import groups
 import hosts
 import killed
@@ -25,6 +29,7 @@ from client_report import ClientReport
 from kafka import KafkaNode
 from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, OLD_KINDS, WORK
 from launcher import Launcher
+from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
 
@@ -68,8 +73,47 @@ def main():
         except (Died, Failed, Missing) as error:
             report.fail(name, error)
         finally:
+            check_logs(report, expected.of_clients(name))
             kill_all()
+            forget_logs()
 
+    memory = partial(in_memory, run_scenario, commands, options.record, is_example)
+    files = partial(with_files, run_scenario, kinds, options, program)
+    # Kafka's node has one directory, and an external broker one set of topics.
+    if is_example:
+        side_by_side(report, memory, files)
+    else:
+        memory()
+        files()
+    report.close(options.outcomes)
+    return 1 if report.failed else 0
+
+
+def side_by_side(report, first, second):
+    """Runs `second` in a child process, since scenarios spend most of their time waiting. Prints its output last."""
+    output, (receiver, sender) = LOGS / "output.txt", multiprocessing.Pipe(duplex=False)
+
+    def run_child():
+        limit(RUN_SECONDS)
+        report.reset()
+        with output.open("w") as file, redirect_stdout(file):
+            second()
+        sender.send(report)
+
+    child = multiprocessing.get_context("fork").Process(target=run_child, daemon=True)
+    child.start()
+    sender.close()
+    first()
+    try:
+        report.merge(receiver.recv())
+    except EOFError:
+        report.fail("the scenarios with files", "their process has ended early")
+    print(output.read_text(), end="", flush=True)
+
+
+def in_memory(run_scenario, commands, record, is_example):
+    """The scenarios whose broker has no data directory."""
+    kinds = [kind for kind in commands if kind in KINDS]
     for kind in kinds:
         run_scenario(f"life-{kind.name}", scenarios.life, kind)
     for kind in (JAVA, CONFLUENT, *OLD_KINDS):
@@ -87,7 +131,15 @@ def main():
     if FRANZ_GO in kinds:
         run_scenario("own-tests", own_tests.franz_go, flags=SHORT_INTERVALS[1:])
     if JAVA in kinds:
-        run_scenario("tools", tools.tools, options.record, flags=SHORT_INTERVALS)
+        run_scenario("tools", tools.tools, record, flags=SHORT_INTERVALS)
+    if kinds and is_example:
+        for code in (71, 70):
+            run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])
+
+
+def with_files(run_scenario, kinds, options, program):
+    """The scenarios that use DATA or other files in WORK, and those of the small example brokers."""
+    is_example = program is not None
     if kinds and not options.against:
         run_scenario("transactions", exactly_once.transactions, kinds, flags=(*storage_flags(), LOSSES))
         if JAVA in kinds:
@@ -103,8 +155,6 @@ def main():
     if is_example:
         run_scenario("command-line", command_line.command_line, program, flags=(*storage_flags(), "--topic=demo:3"))
     if kinds and is_example:
-        for code in (71, 70):
-            run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])
         run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, flags=(*storage_flags(), LOSSES))
     # These small example brokers rely on topic auto-creation, which franz-go does not request.
     host_clients = [kind for kind in kinds if kind != FRANZ_GO]
@@ -123,8 +173,6 @@ def main():
                 return hosts.Host(build("exactly_once"), log)
 
             run_scenario("host-exactly-once", transform.transform, transformers, start=one_file)
-    report.close(options.outcomes)
-    return 1 if report.failed else 0
 
 
 def arguments():

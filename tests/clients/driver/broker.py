@@ -19,7 +19,8 @@ class Broker:
 
     def start(self, *flags):
         """Starts the broker, on the same port as before. These flags apply to this run only."""
-        self.process = Process("the broker", [*self._command, *flags, "--listen", self.address], self._log)
+        command = [*self._command, *flags, "--listen", self.address]
+        self.process = Process("the broker", command, self._log, is_server=True)
         self.address = self._await(r"127\.0\.0\.1:\d+")[0]
 
     def crash(self):

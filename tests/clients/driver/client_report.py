@@ -9,6 +9,10 @@ from report import Report
 
 class ClientReport(Report):
     def __init__(self):
+        self.reset()
+
+    def reset(self):
+        """Forgets all results."""
         super().__init__()
         self._seen = {}
         self._scenario = "installation"
@@ -42,11 +46,23 @@ class ClientReport(Report):
             if not seen["apis"]:
                 continue
             software = f"{seen['name']} {seen['version']}" if seen["name"] else "without a name"
-            total = self._seen.setdefault(software, {"apis": defaultdict(set), "id": 0, "name": 0})
-            for api, versions in seen["apis"].items():
-                total["apis"][api].update(versions)
-            total["id"] += seen["sessions_by_id"]
-            total["name"] += seen["sessions_by_name"]
+            self._add_usage(software, seen["apis"], seen["sessions_by_id"], seen["sessions_by_name"])
+
+    def _add_usage(self, software, apis, sessions_by_id, sessions_by_name):
+        total = self._seen.setdefault(software, {"apis": defaultdict(set), "id": 0, "name": 0})
+        for api, versions in apis.items():
+            total["apis"][api].update(versions)
+        total["id"] += sessions_by_id
+        total["name"] += sessions_by_name
+
+    def merge(self, other):
+        """Adds the results of other scenarios."""
+        self.passed += other.passed
+        self.failed += other.failed
+        self.skipped += other.skipped
+        self._outcomes |= other._outcomes
+        for software, total in other._seen.items():
+            self._add_usage(software, total["apis"], total["id"], total["name"])
 
     def close(self, outcomes=None):
         """Prints the totals, and writes the outcomes to the file `outcomes`, if given."""

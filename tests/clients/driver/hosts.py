@@ -30,7 +30,7 @@ class Host:
         self.start()
 
     def start(self):
-        self._process = Process("the host", self._command, self._log)
+        self._process = Process("the host", self._command, self._log, is_server=True)
         while not re.search("listening", self._process.until(time.monotonic() + 10)):
             pass
 

@@ -40,7 +40,7 @@ class KafkaNode:
         """Starts the node, on the same port as before."""
         # The node logs to standard error, which is appended to the same file across restarts.
         before = self._starts()
-        self.process = Process("Kafka", self._command, self._log)
+        self.process = Process("Kafka", self._command, self._log, is_server=True)
         deadline = time.monotonic() + START_SECONDS
         while self._starts() == before:
             if time.monotonic() > deadline or not self.process.running():

@@ -12,6 +12,7 @@ import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
+import org.slf4j.LoggerFactory;
 
 public final class Words {
     private static KafkaStreams count(String broker, Path directory, String protocol, String guarantee) {
@@ -50,7 +51,7 @@ public final class Words {
             }
         });
         streams.setUncaughtExceptionHandler(error -> {
-            error.printStackTrace();
+            LoggerFactory.getLogger(Words.class).error("exception in a client", error);
             return StreamThreadExceptionResponse.REPLACE_THREAD;
         });
         return streams;

@@ -10,14 +10,17 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import expected
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
 from faults import FAULTS, checker, faults, memory, shutdowns
 from joining import metadata, refusals
+from logs import check_logs, forget_logs
 from migration import migration
 from moves import coordinators, leaders, racks, recreation, streams
 from network import Network
 from nodes import Configs, Site
+from partitions import partitions
 from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
@@ -40,13 +43,15 @@ BROKER: Configs = {
     "group.initial.rebalance.delay.ms": 0,
     "log.cleaner.backoff.ms": 1000,
     "log.segment.bytes": 1 << 20,
+    # A follower asks for more than a segment of one partition.
+    "replica.fetch.max.bytes": 10 << 20,
 }
 REPLICATED: Configs = {"num.partitions": 3, "default.replication.factor": 3, "min.insync.replicas": 2}
 
 
 def main() -> int:
     options = arguments()
-    limit(1800 + 60 * options.faults)
+    limit(1800 + 60 * options.faults + 5 * options.moves)
     report = Report()
     try:
         java.install()
@@ -82,15 +87,20 @@ def main() -> int:
                 scenario(report, cluster)
             except (Died, Missing, java.Failed, OSError) as error:
                 report.fail(name, error)
+            check_logs(report, expected.of_cluster(name))
             print(f"     {time.monotonic() - began:.0f} s", flush=True)
             if report.failed > failed:
                 print(f"     the logs are in {directory}", flush=True)
                 kill_all()
+                forget_logs()
                 cluster = None
         kill_all()
+        forget_logs()
 
-    shared = [metadata, leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
-    scenarios: dict[str, Scenario] = {scenario.__name__: scenario for scenario in shared}
+    # These come first, since they expect nothing that a stopped node makes others log.
+    undisturbed = {"metadata": metadata, "partitions": partial(partitions, moves=options.moves, seed=options.seed)}
+    shared = [leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
+    scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})
     report.close()
@@ -102,7 +112,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="see README.md (default: all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
     parser.add_argument("--faults", type=int, default=len(FAULTS), metavar="N", help="default: one of each kind")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of the faults")
+    parser.add_argument("--moves", type=int, default=40, metavar="N", help="of single leaders in `partitions` (40)")
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of faults and moves")
     parser.add_argument("--controllers", type=int, default=1, choices=(1, 3), help="with 3, failovers are faults too")
     return parser.parse_args()
 

@@ -108,14 +108,15 @@ class Cluster:
     def topic_ids(self) -> dict[str, str]:
         return dict(re.findall(r"Topic: (\S+)\s+TopicId: (\S+)", self.tool("topics", "--describe")))
 
-    def reassign(self, replicas: list[int], *topics: str) -> None:
-        """Moves all partitions of these topics to these brokers, and makes the first one their leader."""
-        partitions = [{"topic": topic, "partition": index} for topic, index in self.metadata().of(*topics)]
+    def reassign(self, replicas: list[int], *topics: str, only: int | None = None) -> None:
+        """Moves the partitions of these topics, or `only` that one, to these brokers. The first becomes the leader."""
+        keys = [key for key in self.metadata().of(*topics) if only in (None, key[1])]
+        partitions = [{"topic": topic, "partition": index} for topic, index in keys]
         plan = self.json_file({"version": 1, "partitions": [it | {"replicas": replicas} for it in partitions]})
         self.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan)
 
         def states() -> list[wire.Partition]:
-            return list(self.await_in_sync().of(*topics).values())
+            return [state for key, state in self.await_in_sync().partitions.items() if key in keys]
 
         wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
         if any(it.leader != replicas[0] for it in states()):

@@ -20,6 +20,7 @@ from checker import (
 )
 from cluster import INTERNAL, Cluster
 from nodes import WAIT_SECONDS, Broker, ExampleBroker, Node, wait
+from partitions import move_partition, start_mixed_load, stop_mixed_load
 from process import Died
 from report import Report
 
@@ -100,7 +101,12 @@ def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
         controller.process.signal(signal.SIGCONT)
 
 
-FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link]
+def move_partitions(cluster: Cluster, _: Broker, rng: random.Random) -> None:
+    for number in range(4):
+        move_partition(cluster, "mixed", rng, is_copied=number == 0)
+
+
+FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link, move_partitions]
 
 
 def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
@@ -113,6 +119,7 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
     load("produce", "producer", "numbers")
     load("produce", "updates", "updated")
     load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
+    start_mixed_load(cluster, "mixed", partitions=4, period=200)
     kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
     for number in range(1, count + 1):
         cluster.await_progress("producer", "copier")
@@ -121,10 +128,12 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
         fault, broker = remaining.pop(), rng.choices(cluster.brokers, [1, 3, 3])[0]
         if rng.random() < 0.5:
             cluster.move_leadership(broker, "numbers", "numbers-copied", "updated", *INTERNAL)
-        print(f"     {number}: {fault.__name__}{'' if fault is fail_over else f' {broker.id}'}", flush=True)
+        target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
+        print(f"     {number}: {fault.__name__}{target}", flush=True)
         fault(cluster, broker, rng)
         cluster.await_in_sync()
     cluster.await_progress("producer", "copier")
+    stop_mixed_load(report, cluster, "mixed")
     check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
     load("stop", "copier")
     updates = int(load("stop", "updates")["done"])

@@ -100,5 +100,10 @@ class Load:
     def read(self, topic: str) -> list[tuple[int, str, int]]:
         """The partition, key and value of each committed record."""
         self("read", topic, self._file)
-        lines = map(str.split, self._file.read_text().splitlines())
-        return [(int(partition), key, int(value)) for partition, key, value in lines]
+        return records(self._file)
+
+
+def records(file: Path) -> list[tuple[int, str, int]]:
+    """The partition, key and number of each record that a client has listed in this file."""
+    lines = map(str.split, file.read_text().splitlines())
+    return [(int(partition), key, int(value)) for partition, key, value in lines]

@@ -73,7 +73,7 @@ class Node:
 
     def start(self) -> None:
         self._starts = self.logged().count(self.STARTED)
-        self.process = Process(f"node {self.id}", self.command(), self.log, logged=True)
+        self.process = Process(f"node {self.id}", self.command(), self.log, logged=True, is_server=True)
 
     def wait_started(self) -> None:
         def has_started() -> bool:

@@ -2,6 +2,8 @@
 // line in response: `ok` with KEY=VALUE pairs, or `error` with a reason.
 //
 //   produce NAME TOPIC [KEY=VALUE...]        an idempotent producer of the numbers 0, 1, ...
+//   mixed NAME TOPIC PERIOD                  the same, with every PERIODth record padded to between 10 B and 900 kB
+//   follow NAME TOPIC FILE                   a consumer of all partitions without a group, which writes as `read` does
 //   copy NAME FROM TO [KEY=VALUE...]         an exactly-once loop, which aborts and repeats every tenth transaction
 //   consume NAME TOPIC [KEY=VALUE...]        a member of the group NAME, which commits what it has read
 //   streams NAME FROM TO DIRECTORY           Kafka Streams in a streams group, exactly once
@@ -9,6 +11,8 @@
 //   status NAME | stop NAME
 //   servers HOST:PORT,...                    the bootstrap servers of later clients
 //   read TOPIC FILE                          writes PARTITION KEY VALUE of each committed record
+//
+// Every exception is logged as an error, where the driver finds it.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -20,8 +24,11 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
+import java.util.Random;
 import java.util.concurrent.ConcurrentSkipListMap;
+import java.util.function.LongFunction;
 import java.util.stream.Collectors;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -34,10 +41,15 @@ import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 public final class Load {
     private static final Duration POLL = Duration.ofMillis(200);
+    private static final Logger LOG = LoggerFactory.getLogger(Load.class);
     private static final int KEYS = 16;
+    private static final int SMALLEST = 10;
+    private static final int LARGEST = 900_000;
     private static volatile String servers;
 
     private interface Work {
@@ -55,7 +67,7 @@ public final class Load {
                 try {
                     work.run(this);
                 } catch (Exception error) {
-                    error.printStackTrace();
+                    LOG.error("exception in a client", error);
                     status.put("died", error.getClass().getSimpleName());
                 }
             });
@@ -104,14 +116,63 @@ public final class Load {
         return new ProducerRecord<>(topic, "key-" + number % KEYS, Long.toString(number));
     }
 
+    private static void send(Task task, KafkaProducer<String, String> producer,
+        LongFunction<ProducerRecord<String, String>> records) throws InterruptedException {
+        for (long number = 0; task.running; number++) {
+            producer.send(records.apply(number), (written, error) -> {
+                if (error == null) {
+                    task.add("done", 1);
+                } else {
+                    LOG.error("exception in a client", error);
+                }
+            });
+            task.add("sent", 1);
+            Thread.sleep(10);
+        }
+    }
+
     private static void produce(Task task, String topic, List<String> given) throws InterruptedException {
         try (KafkaProducer<String, String> producer = producer(given)) {
-            for (long number = 0; task.running; number++) {
-                producer.send(numbered(topic, number), (written, error) -> {
-                    task.add(error == null ? "done" : "errors", 1);
-                });
-                task.add("sent", 1);
-                Thread.sleep(10);
+            send(task, producer, number -> numbered(topic, number));
+        }
+    }
+
+    /** Begins with three of the largest records in each partition, so that a new replica is segments behind. */
+    private static void mixed(Task task, String topic, int period) throws InterruptedException {
+        try (KafkaProducer<String, String> producer = producer(List.of("buffer.memory=" + (48 << 20)))) {
+            int partitions = producer.partitionsFor(topic).size();
+            Random random = new Random(0);
+            send(task, producer, number -> {
+                boolean isInitial = number < 3L * partitions;
+                int partition = isInitial ? (int) (number % partitions) : random.nextInt(partitions);
+                double exponent = isInitial ? 1 : number % period == 0 ? random.nextDouble() : 0;
+                int size = (int) (SMALLEST * Math.pow((double) LARGEST / SMALLEST, exponent));
+                String value = Long.toString(number);
+                return new ProducerRecord<>(topic, partition, "key-" + partition,
+                    value + " ".repeat(Math.max(0, size - value.length())));
+            });
+        }
+    }
+
+    private static List<TopicPartition> assignAll(KafkaConsumer<String, String> consumer, String topic) {
+        List<TopicPartition> partitions =
+            consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList();
+        consumer.assign(partitions);
+        return partitions;
+    }
+
+    private static String line(ConsumerRecord<String, String> record) {
+        return record.partition() + " " + record.key() + " " + record.value().strip();
+    }
+
+    private static void follow(Task task, String topic, String file) throws Exception {
+        try (KafkaConsumer<String, String> consumer = consumer(null, List.of("isolation.level=read_uncommitted"));
+            PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
+            assignAll(consumer, topic);
+            while (task.running) {
+                ConsumerRecords<String, String> records = consumer.poll(POLL);
+                records.forEach(it -> out.println(line(it)));
+                task.add("done", records.count());
             }
         }
     }
@@ -141,8 +202,7 @@ public final class Load {
                 }
             } catch (KafkaException | IllegalStateException error) {
                 // The next producer ends the open transaction, and the next consumer starts at the committed offsets.
-                error.printStackTrace();
-                task.add("restarts", 1);
+                LOG.error("exception in a client", error);
             }
         }
     }
@@ -158,8 +218,7 @@ public final class Load {
                         task.add("done", records.count());
                     }
                 } catch (KafkaException error) {
-                    error.printStackTrace();
-                    task.add("errors", 1);
+                    LOG.error("exception in a client", error);
                 }
                 task.status.put("member", consumer.groupMetadata().memberId());
                 task.status.put("epoch", consumer.groupMetadata().generationId());
@@ -181,7 +240,7 @@ public final class Load {
             "transaction.timeout.ms=60000", "default.key.serde=" + serde, "default.value.serde=" + serde);
         try (KafkaStreams streams = new KafkaStreams(builder.build(), config)) {
             streams.setUncaughtExceptionHandler(error -> {
-                error.printStackTrace();
+                LOG.error("exception in a client", error);
                 task.status.put("died", error.getClass().getSimpleName());
                 return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
             });
@@ -208,12 +267,10 @@ public final class Load {
     private static void read(String topic, String file) throws Exception {
         try (KafkaConsumer<String, String> consumer = consumer(null, List.of());
             PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
-            List<TopicPartition> partitions =
-                consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList();
-            consumer.assign(partitions);
+            List<TopicPartition> partitions = assignAll(consumer, topic);
             Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
             while (partitions.stream().anyMatch(it -> consumer.position(it) < ends.get(it))) {
-                consumer.poll(POLL).forEach(it -> out.println(it.partition() + " " + it.key() + " " + it.value()));
+                consumer.poll(POLL).forEach(it -> out.println(line(it)));
             }
         }
     }
@@ -224,6 +281,8 @@ public final class Load {
         Work work;
         switch (command) {
             case "produce" -> work = task -> produce(task, words.get(0), rest);
+            case "mixed" -> work = task -> mixed(task, words.get(0), Integer.parseInt(words.get(1)));
+            case "follow" -> work = task -> follow(task, words.get(0), words.get(1));
             case "copy" -> work = task -> copy(task, name, words.get(0), words.get(1), rest);
             case "consume" -> work = task -> consume(task, name, words.get(0), rest);
             case "streams" -> work = task -> streams(task, name, words);
@@ -262,7 +321,7 @@ public final class Load {
             try {
                 System.out.println("ok " + execute(tasks, words.get(0), words.get(1), words.subList(2, words.size())));
             } catch (Exception error) {
-                error.printStackTrace();
+                LOG.error("exception in a client", error);
                 System.out.println("error " + error.toString().replace('\n', ' '));
             }
         }

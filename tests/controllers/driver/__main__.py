@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+import expected
 import java
 from admin import Refused
 from cluster import Cluster
@@ -15,6 +16,7 @@ from example import SNAPSHOT_RECORDS, ExampleController
 from identity import bootstrap, identities, new_uuid, static
 from kafka import KafkaController
 from leads import leads
+from logs import check_logs, forget_logs
 from membership import membership
 from mixed import mixed
 from observer import observer
@@ -52,7 +54,9 @@ def main():
         except (Died, java.ToolFailed, Refused) as error:
             report.fail(name, error)
         finally:
+            check_logs(report, expected.CONTROLLERS)
             kill_all()
+            forget_logs()
         if report.failed > failed:
             print(f"     what the nodes wrote is in {directory}", flush=True)
         else:

@@ -43,7 +43,7 @@ class ExampleController(Node):
 
     def start(self):
         command = [str(word) for word in [*self._command, "--listen", self.identity.address, *self._format_flags]]
-        self._process = Process(f"node {self.id}", command, self.log, logged=True)
+        self._process = Process(f"node {self.id}", command, self.log, logged=True, is_server=True)
         self._format_flags = []
 
     def fill(self, cluster):

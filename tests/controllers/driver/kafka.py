@@ -41,7 +41,8 @@ class KafkaController(Node):
 
     def start(self):
         self._starts_before = self.log.read_text(errors="replace").count(STARTED) if self.log.exists() else 0
-        self._process = Process(f"controller {self.id}", java.command("kafka.Kafka", self.properties), self.log)
+        command = java.command("kafka.Kafka", self.properties)
+        self._process = Process(f"controller {self.id}", command, self.log, is_server=True)
 
     def fill(self, cluster):
         """Writes records until there is a snapshot."""

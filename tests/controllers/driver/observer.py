@@ -69,7 +69,7 @@ def start_broker(cluster: Cluster, broker: int, port: int) -> Path:
     }
     file, log = data.with_suffix(".properties"), data.with_suffix(".log")
     file.write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
-    Process(f"broker {broker}", java.command("kafka.Kafka", file), log)
+    Process(f"broker {broker}", java.command("kafka.Kafka", file), log, is_server=True)
     return log
 
 

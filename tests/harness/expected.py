@@ -1,0 +1,180 @@
+"""The warnings, errors and exceptions that a scenario may log, by cause.
+
+Each is a regular expression that is searched for in an entry, its stack trace included, and has its reason above it.
+"""
+
+# How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
+LOST_IN_JAVA = r"[^\n]*\njava\.(io\.IOException: Connection to |net\.SocketTimeoutException)"
+LOST_IN_RUST = r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response)"
+
+KAFKA_NODES = [
+    # Every controller logs its election as a warning.
+    r"Performing controller activation",
+    # Kafka's brokers get the same configs as the example brokers, which use these two.
+    r"(num\.partitions|default\.replication\.factor) is defined in broker",
+    # The nodes start together, so a controller may not listen yet.
+    r"\[(RaftManager|NodeToControllerChannelManager) .* could not be established",
+    # A JVM that competes for two cores is slow.
+    r"EventPerformanceMonitor .* Exceptionally slow controller event",
+    # Kafka logs this for each replica that it gets of a topic that exists already.
+    r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
+]
+
+# The brokers of a cluster apply each change of the metadata at slightly different times.
+METADATA_CHANGES = [
+    # A follower knows a new topic before its leader does, or a deleted one for longer.
+    r"Received (UNKNOWN_TOPIC_ID|UNKNOWN_TOPIC_OR_PARTITION|INCONSISTENT_TOPIC_ID) from the leader",
+    # A fenced follower waits for the new leader epoch. Kafka logs any other cause of a failure as an error first.
+    r"ReplicaFetcher .* Partition \S+ marked as failed",
+    r'not fetching until the next leader epoch .* reason="the leader has a newer epoch"',
+    # A new leader's high watermark is the one it had as a follower, a fetch behind that of the old leader.
+    r"Non-monotonic update of high watermark",
+    # A replica has fetched just before it was reassigned.
+    r"The replica state of replica ID:\[\d+\] doesn't exist in the leader node",
+    # The first of several batches in flight arrives just before the broker leads. The producer retries all of them.
+    r"Error processing append operation[^\n]*\n\S+\.OutOfOrderSequenceException",
+    # A leader has appended in an epoch in which nothing was replicated, or nothing at all.
+    r"New epoch entry .* caused truncation of conflicting entries",
+    r"Based on replica's leader epoch, leader replied with epoch \d+ unknown to the replica",
+    # A coordinator's partition moves during a write. The client retries at the next coordinator.
+    r"(the log has refused a write|transaction record refused).* code=NOT_(LEADER_OR_FOLLOWER|COORDINATOR)",
+    r"The coordinator failed to write an epoch fence transition",
+    r"coordinator fenced transactional_id=",
+    # A former leader applies a change while its coordinator loads.
+    r"Attempted to load transaction metadata from \S+, but found no log",
+    r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
+]
+
+STOPPED_BROKERS = [
+    # Its peers lose their connections, and cannot connect until it is back.
+    r"Connection to node \S+ \S+ could not be established",
+    r"Error in response for fetch request" + LOST_IN_JAVA,
+    r"Error when sending leader epoch request" + LOST_IN_JAVA,
+    r"AddPartitionsToTxnRequest failed for node .* with a network exception",
+    r"cannot fetch from broker \d+: " + LOST_IN_RUST,
+    r"broker \d+ gets no requests for transactions: " + LOST_IN_RUST,
+    # This line has no cause, which one of the lines above states.
+    r"fetch request failed leader=",
+    # A restarted broker waits until its previous session has expired.
+    r'api="BrokerRegistration" error=DUPLICATE_BROKER_REGISTRATION',
+    # Kafka closes some clients twice when it shuts down.
+    r"Attempting to close NetworkClient that has already been closed",
+    # A kill can interrupt a write.
+    r"bytes of a torn write are removed",
+    # Writes wait for a follower that is still in the ISR, or find too few replicas in it.
+    r"transaction record not committed in time",
+    r"(the log has refused a write|transaction record refused|marker refused).*NOT_ENOUGH_REPLICAS",
+    r"marker refused .*(NotEnoughReplicas|RequestTimedOut)",
+    r"Error processing append operation[^\n]*\n\S+\.NotEnoughReplicasException",
+]
+
+STOPPED_CONTROLLERS = [
+    # Requests to the active controller fail until there is another.
+    r"a request to the controller failed .*error=(NOT_CONTROLLER|REQUEST_TIMED_OUT|NETWORK_EXCEPTION)",
+    r"cannot fetch the metadata log from \S+: " + LOST_IN_RUST,
+    r"Unable to send broker heartbeat for \d+\. Retrying",
+    r"sent a heartbeat request but received error (NOT_CONTROLLER|REQUEST_TIMED_OUT)",
+    r"Timed out when requesting AllocateProducerIds",
+    r"RegistrationResponseHandler: channel manager timed out",
+    # A leader that is replaced resigns.
+    r"Renouncing the leadership due to a metadata log event",
+    # Kafka closes some clients twice when it shuts down.
+    r"Attempting to close NetworkClient that has already been closed",
+    # A leader that shuts down waits for a successor, which a quorum without a majority does not elect.
+    r"Graceful shutdown timed out|Graceful shutdown of RaftClient failed",
+]
+
+DAMAGED_LOGS = [
+    # Recovery truncates what the driver has damaged, and rebuilds what depends on it.
+    r"After an unclean shutdown, \d+ bytes are cut there",
+    r"It is (replaced, and kept as|rebuilt from the log)",
+    r"Found invalid messages in log segment|Corruption found in segment|Found a corrupted index file",
+    r"Could not find offset index file|Found an orphaned index file",
+    # The high watermark of the checkpoint is beyond what is left, or beyond that of the new leader.
+    r"Truncating \S+ to offset \d+ below high watermark",
+]
+
+# A broker that was suspended or cut off acts on what it knew before, and a client that waits for it times out.
+STALE_BROKERS = [
+    # The controller rejects a request of an earlier epoch.
+    r"Broker had a stale broker epoch|Controller returned an unexpected top-level error .*: NOT_CONTROLLER",
+    r"AlterPartition failed .*(StaleBrokerEpoch|NotController|RequestTimedOut|NetworkException|None)",
+    r"controller event queue overloaded",
+    # The copy loop loses its membership or its transaction, and starts again with new clients.
+    r"exception in a client\n\S+\.(CommitFailed|Timeout|ProducerFenced|InvalidProducerEpoch)Exception",
+    r"exception in a client\n(?s:.*)Caused by: \S+\.(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
+    r"Error processing append operation[^\n]*\n\S+\.InvalidProducerEpochException",
+]
+
+# A new replica starts at the leader's log start offset. Kafka then deletes index files that it has not created.
+RAISED_LOG_START = [
+    r"Truncate fully and reset fetch offset for partition trimmed-0",
+    r"Failed atomic move of \S+/trimmed-0/\S+index to[^\n]*\njava\.nio\.file\.NoSuchFileException",
+]
+
+# What a scenario of `tests/cluster` provokes, and checks itself.
+PROVOKED_IN_CLUSTER = {
+    "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
+    "recreation": STOPPED_CONTROLLERS,
+    "memory": [r"the replica large-0 does not fit"],
+    "checker": DAMAGED_LOGS,
+    "faults": [*STOPPED_CONTROLLERS, *DAMAGED_LOGS, *STALE_BROKERS],
+    "refusals": [
+        r"the registration timed out",
+        r"cannot fetch the metadata log from \S+: (Connection refused|this is not the listener of a controller)",
+        r"shutting down: (the cluster has ACLs|broker 30 was unregistered)",
+    ],
+    "migration": RAISED_LOG_START,
+}
+
+
+def of_cluster(scenario: str) -> list[str]:
+    """The scenarios that come before any broker stops expect no failed connection."""
+    stopped = [] if scenario in ("metadata", "partitions") else STOPPED_BROKERS
+    return [*KAFKA_NODES, *METADATA_CHANGES, *stopped, *PROVOKED_IN_CLUSTER.get(scenario, [])]
+
+
+CONTROLLERS = [
+    *KAFKA_NODES,
+    *STOPPED_CONTROLLERS,
+    # The Admin client asks a controller that has not loaded any metadata yet.
+    r"apiKey=DESCRIBE_CLUSTER.*\n\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
+    # The example controller has no metadata image, so as a leader it does not serve registrations.
+    r"UnsupportedVersionException: The node does not support CONTROLLER_REGISTRATION",
+]
+
+CLIENTS = [
+    # With `--kafka`.
+    *KAFKA_NODES,
+    # kafka-python gives its commit before a rebalance only what is left of the poll's 5 ms.
+    r"Traceback.*\n.*in _on_join_prepare_async\n(  .*\n)*kafka\.errors\.KafkaTimeoutError",
+]
+
+# The broker is killed, or drops responses and closes their connections.
+LOST_CONNECTIONS = [
+    r"Traceback.*\n(  .*\n)+(ConnectionResetError|BrokenPipeError)",
+    r"bytes of a torn write are removed",
+]
+
+# What a scenario of `tests/clients` provokes, and checks itself.
+PROVOKED_BY_CLIENTS = {
+    # The transcripts have each error that a tool prints, and `--timeout-ms` ends a consumer with one.
+    "tools": [
+        r"^ERROR org\.apache\.kafka\.tools\.TopicCommand - ",
+        r"terminating consumer process: \n\S+\.TimeoutException",
+        r"DeleteRecords request .* failed due to an unexpected error OFFSET_OUT_OF_RANGE",
+    ],
+    "transactions": LOST_CONNECTIONS,
+    "killed": LOST_CONNECTIONS,
+    "streams": LOST_CONNECTIONS,
+    "streams-group": LOST_CONNECTIONS,
+    "streams-barrier": [*LOST_CONNECTIONS, r"plugin call stalled"],
+    "command-line": [r"connection closed: (received an HTTP request|received a TLS handshake|API key \d+ is not)"],
+    "idempotent": LOST_CONNECTIONS,
+    "host-memory": LOST_CONNECTIONS,
+    "host-objects": LOST_CONNECTIONS,
+}
+
+
+def of_clients(scenario: str) -> list[str]:
+    return [*CLIENTS, *PROVOKED_BY_CLIENTS.get(scenario, [])]
