@@ -262,6 +262,7 @@ impl StaticConfig {
 
     pub(crate) fn replication(&self) -> ReplicationConfig {
         let mut config = ReplicationConfig::default();
+        self.read_into("log.segment.bytes", &mut config.log_segment_bytes);
         self.read_into("min.insync.replicas", &mut config.min_insync_replicas);
         self.read_into("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);
         self.read_into("replica.fetch.max.bytes", &mut config.replica_fetch_max_bytes);

@@ -205,6 +205,20 @@ async fn a_batch_larger_than_a_segment_is_refused() {
 }
 
 #[tokio::test]
+async fn log_segment_bytes_limits_a_batch_but_the_size_of_the_brokers_own_segments_does_not() {
+    for (arguments, expected) in [
+        (["--config", "log.segment.bytes=1048576"], ErrorCode::RecordListTooLarge),
+        (["--segment-bytes", "1M"], ErrorCode::None),
+    ] {
+        let mut cluster = Cluster::start(&[&arguments]).await;
+        let topic = cluster.create(&[0], &[("max.message.bytes", "5000000")]);
+        let mut client = cluster.nodes[0].client().await;
+        let (error, _) = send(&mut client, &topic, batch(&[1], 1 << 20).unwrap(), None).await;
+        assert_eq!(error, expected.code());
+    }
+}
+
+#[tokio::test]
 async fn a_fetch_does_not_wait_for_bytes_that_its_limits_keep_out() {
     let mut cluster = Cluster::start(&[&[]]).await;
     let topic = cluster.create(&[0], &[]);
