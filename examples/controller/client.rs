@@ -57,6 +57,10 @@ impl Client {
         if header.correlation_id != self.correlation_id {
             return Err("the response belongs to another request".into());
         }
-        Ok(R::Response::decode(&mut response, version)?)
+        let body = R::Response::decode(&mut response, version)?;
+        if !response.is_empty() {
+            return Err("the response has trailing bytes".into());
+        }
+        Ok(body)
     }
 }
