@@ -9,17 +9,30 @@
 //!
 //! # Where to start
 //!
-//! Each state machine is useful alone. Its module page has a runnable example, with [`ManualClock`]
-//! and [`SeededRandom`] in place of a broker's clock and secure random generator.
+//! A broker starts at [`broker`] and [`wire::dispatch`]: copy `examples/exactly_once.rs`, a complete
+//! broker in one file. [`broker`] joins partition logs and the coordinators of groups and
+//! transactions. [`wire::dispatch`] serves their requests from raw frames, beside any codec.
+//!
+//! ```toml
+//! [dependencies]
+//! kafka-coordination = { version = "0.1", features = ["wire"] }
+//! ```
+//!
+#![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: #features")]
+//!
+//! # The state machines
+//!
+//! Each state machine is also useful alone. Its module page has a runnable example, with
+//! [`ManualClock`] and [`SeededRandom`] in place of a broker's clock and secure random generator.
 //!
 //! | module | decides | start at | Kafka's classes |
 //! | --- | --- | --- | --- |
 //! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
 //! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
-//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
 //! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
-//! | [`group`] | the members of a group, their assignments and committed offsets, and when a metadata change rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
+//! | [`group`] | the members of classic, consumer and streams groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
 //! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
+//! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
 #![cfg_attr(
     feature = "cluster",
     doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) | `BrokerLifecycleManager` |"
@@ -29,10 +42,7 @@
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
 //!
-//! For exactly-once, start at the module `broker`. It wires `producer`,
-//! `transaction` and `group` together.
-//!
-//! The other modules hold or convert data, and have no coordination logic:
+//! The other modules hold or convert data:
 //!
 //! | module | |
 //! | --- | --- |
@@ -40,7 +50,7 @@
 //! | [`group_record`] | reads and writes the records of groups in `__consumer_offsets` |
 #![cfg_attr(
     feature = "wire",
-    doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first |"
+    doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first. Its `dispatch` also authorizes requests, and routes them to the coordinators |"
 )]
 //!
 //! # Calling conventions
@@ -85,9 +95,9 @@
 //! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
 //!   also [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases can
 //!   read the output of earlier releases.
-//! - `wire`: conversions to and from the crate `kafka-protocol`, of the version in this crate's
-//!   `Cargo.toml`. A host with another version, or with message types of its own, disables the
-//!   feature and constructs the state machines' request types directly.
+//! - `wire`: `wire::dispatch`, and conversions to and from the crate `kafka-protocol` 0.18. A host
+//!   with another codec passes raw frames to `wire::decode_request`, and sends the bytes of
+//!   `wire::encode_response`. Without the feature it constructs the request types itself.
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -145,6 +155,6 @@ pub use topic::{
 pub use transaction_version::TransactionVersion;
 
 /// The examples in the README compile and run.
-#[cfg(doctest)]
+#[cfg(all(doctest, feature = "wire"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -15,7 +15,12 @@
 //! A shard is the coordinator for one partition of an internal topic. Keep the shard under the lock
 //! of that partition's log, and look it up with [`Coordinators`](crate::Coordinators). Both shard
 //! types implement [`Shard`], so one event loop can drive both. With the feature `wire`,
-//! `wire::dispatch` turns requests into calls to the shards.
+//! [`wire::dispatch`] turns requests into calls to the shards.
+//!
+//! `examples/exactly_once.rs` is a complete broker on this layer, in one file.
+//!
+#![cfg_attr(feature = "wire", doc = "[`wire::dispatch`]: crate::wire::dispatch")]
+#![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: crate#features")]
 //!
 //! # A produced batch
 //!
@@ -53,12 +58,63 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! # A committed offset
+//!
+//! ```
+//! use kafka_coordination::broker::{GroupShard, PartitionLog};
+//! use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
+//! use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput};
+//! use kafka_coordination::metadata::ClusterImage;
+//! use kafka_coordination::{
+//!     Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
+//! };
+//!
+//! // The broker leads a partition of `__consumer_offsets`. It is empty, so nothing is replayed.
+//! let partition = TopicPartition::new("__consumer_offsets", 0);
+//! let log = &mut PartitionLog::new(partition, Default::default());
+//! log.set_leader_epoch(Some(0));
+//! let mut shard = GroupShard::new(GroupConfig::default(), 0);
+//! let env = &mut GroupEnv {
+//!     now: Monotonic::from_millis(0),
+//!     time: Timestamp::from_millis(1_700_000_000_000),
+//!     image: &ClusterImage::new(),
+//!     random: &mut SeededRandom::new(7),
+//! };
+//! assert!(shard.poll(log, env, |_| Ok(())).is_none());
+//!
+//! // `wire::dispatch` makes this call for an OffsetCommit request.
+//! let offsets = &[OffsetToCommit {
+//!     topic: "orders",
+//!     topic_id: TopicId::from_u128(1),
+//!     partition: 0,
+//!     offset: 42,
+//!     leader_epoch: None,
+//!     metadata: "",
+//! }];
+//! let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
+//! let commit = CommitOffsets { group_id: "billing", caller, retention_ms: None, offsets };
+//! shard.coordinator().commit_offsets(RequestId(1), &commit, env);
+//!
+//! // The shard appends its batch to the log. The response waits for the high watermark.
+//! let mut stored = Vec::new();
+//! let output = shard.poll(log, env, |batch| {
+//!     stored.push(batch.parts().concat());
+//!     Ok(())
+//! });
+//! assert_eq!((output, stored.len()), (None, 1));
+//! log.advance_high_watermark(log.end_offset());
+//! let output = shard.poll(log, env, |_| Ok(()));
+//! assert!(matches!(output, Some(GroupOutput::Respond { request: RequestId(1), .. })));
+//! ```
+//!
 //! # What the host does
 //!
 //! | when | call |
 //! | --- | --- |
 //! | `Produce` | [`validate`](LogValidator::validate), [`admission`](PartitionLog::admission); if the batch needs verification, [`TransactionShard::admit`] and [`PartitionLog::admit`]; then [`append`](PartitionLog::append) |
 //! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission); if the request needs verification, the same two `admit` calls; then [`stage_offsets`](GroupShard::stage_offsets) |
+//! | another request of groups or transactions | the calls that [`wire::dispatch`] makes of it, or a method of the shard's [`coordinator`](GroupShard::coordinator); then [`poll`](Shard::poll) the shard until `None` |
+//! | a shard's [`next_deadline`](Shard::next_deadline) is reached | [`handle_timeout`](Shard::handle_timeout), then poll the shard |
 //! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
 //! | a transaction marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
 //! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay); after a truncation, [`restore`](PartitionLog::restore) the log first |
@@ -67,26 +123,26 @@
 //! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard until `None`, replay the log into a new shard, and call [`end_replay`](Shard::end_replay) |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
 //! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard's [`coordinator`](GroupShard::coordinator) |
-//!
-//! `tests/cluster_simulation/broker` is a complete host.
 #![cfg_attr(
     feature = "cluster",
     doc = "
 # In a cluster
 
-With the feature `cluster`, each broker has one [`Replication`], which handles follower appends,
-leader changes and the high watermark. It turns metadata updates into steps for the host, serves and
-sends replica fetches, and truncates logs. A single node is a cluster of one broker.
+With the feature `cluster`, [`replication`] handles follower appends, leader changes and the high
+watermark. It turns metadata updates into steps for the host, serves and sends replica fetches, and
+truncates logs. A single node is a cluster of one broker.
 "
 )]
+
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub mod replication;
 
 mod admission;
 mod batch;
 mod groups;
 mod internal_topics;
 mod log;
-#[cfg(feature = "cluster")]
-mod replication;
 mod shard;
 mod topology;
 mod transactions;
@@ -100,12 +156,10 @@ pub use log::{
     AbortedTransaction, Appended, Checkpoint, CheckpointError, Fetched, IsolationLevel,
     PartitionLog,
 };
+// The released paths. If they were hidden, the API check would no longer follow these items.
 #[cfg(feature = "cluster")]
-pub use replication::{
-    FetchOrigin, FetchResult, FetchedRecords, FollowerUpdate, ListOffsetsQuery, LogStorage,
-    MetadataStep, PartitionChange, PendingRead, ReadRecords, ReplicaChange, ReplicaError,
-    ReplicaFetch, ReplicaListOffsets, Replication, ReplicationEffect, UpdatedLog,
-};
+#[doc(no_inline)]
+pub use replication::*;
 pub use shard::Shard;
 pub use topology::{GetCall, PluginCall};
 pub use transactions::TransactionShard;

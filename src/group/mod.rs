@@ -6,6 +6,9 @@
 //! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
 //! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
+//! A [`GroupShard`](crate::broker::GroupShard) joins the coordinator to its log, and makes most of
+//! the calls on this page. Start there, unless the host has a log of its own kind.
+//!
 //! # Example: the first member joins a classic group
 //!
 //! ```
@@ -61,7 +64,8 @@
 //! for (key, value) in &log {
 //!     groups.replay(key, value.as_deref())?;
 //! }
-//! groups.loaded(env);
+//! let end_offset = log.len() as i64;
+//! groups.loaded_at(end_offset, end_offset, env);
 //!
 //! // A client joins. It receives a member id, and re-joins with that id.
 //! let metadata = Bytes::from_static(b"what the client subscribes to");
@@ -121,8 +125,8 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded_at`](GroupCoordinator::loaded_at) ([`loaded`](GroupCoordinator::loaded) if the log has no other replicas). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
-//! | a group has config overrides | [`configure`](GroupCoordinator::configure), before `loaded` and at each change |
+//! | the broker is elected for a partition | [`new`](GroupCoordinator::new), [`replay_at`](GroupCoordinator::replay_at) for each record ([`replay`](GroupCoordinator::replay) if the log is never compacted), [`loaded_at`](GroupCoordinator::loaded_at). Records of a transactional batch go to [`replay_staged`](GroupCoordinator::replay_staged), the end of a transaction to [`replay_end`](GroupCoordinator::replay_end) |
+//! | a group has config overrides | [`configure`](GroupCoordinator::configure), before `loaded_at` and at each change |
 //! | a classic member sends a request | [`join`](GroupCoordinator::join), [`sync`](GroupCoordinator::sync), [`heartbeat`](GroupCoordinator::heartbeat), [`leave`](GroupCoordinator::leave) |
 //! | a member of a consumer group (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
 //! | a Kafka Streams application sends a heartbeat (KIP-1071) | [`streams_heartbeat`](GroupCoordinator::streams_heartbeat); see [`streams`] |
@@ -138,9 +142,11 @@
 //! | the outcome of an append is unknown | [`close`](GroupCoordinator::close), then load the partition into a new coordinator |
 //! | another broker is elected | [`close`](GroupCoordinator::close), then execute the remaining outputs |
 //!
-//! Continue the replay if a `replay` method returns an error; after `loaded` these methods do
-//! nothing. The coordinator does not validate producer epochs or transaction coordinator epochs:
-//! the log does, and rejects the write.
+//! Continue the replay if a `replay` method returns an error; after the load these methods do
+//! nothing. Each `handle_timeout` handles one deadline: call it until the next is in the future.
+//! Without `image_changed` for each change of the metadata, consumer groups can miss new
+//! partitions, and the offsets of deleted topics stay. A host that does not resolve regular
+//! expressions rejects them, with [`TopicExpression::compiles`].
 //!
 //! Batches of this log may be compressed (Kafka's `offsets.topic.compression.codec`). The host
 //! decompresses them before it replays their records.
@@ -154,6 +160,34 @@
 //! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
 //! consumer-protocol members can share a group, which migrates online between the two group types.
 //! [`MigrationPolicy`] controls which migrations are allowed. They need no action by the host.
+//!
+//! # Writes
+//!
+//! The coordinator asks for one write at a time. Its [kind](GroupWrite::kind) says how it goes into
+//! the log:
+//!
+//! | kind | batch | the log checks, with [`Origin::Coordinator`](crate::producer::Origin::Coordinator) |
+//! | --- | --- | --- |
+//! | `Plain` | [`encode_records`](crate::producer::encode_records) | nothing |
+//! | `Transactional` | the same, marked as transactional, with the producer's id and epoch | the producer's epoch, and the guard of the verification |
+//! | `Marker` | [`encode_marker`](crate::producer::encode_marker). It has no records, but takes one offset | the epochs of the producer and of the transaction coordinator |
+//!
+//! The coordinator checks none of these epochs, so a log without
+//! [`ProducerStates`](crate::producer::ProducerStates) lets a fenced producer commit offsets. The
+//! log needs two values that a [`GroupWrite`] lacks: save the guard at `stage_offsets`, and the
+//! transaction version at `end_transaction`, and look them up by producer id at the append.
+//!
+//! Pass markers for `__consumer_offsets` to `end_transaction`. The coordinator does not see a
+//! marker that the host appends itself, so the offsets would stay pending until the next load.
+//!
+//! | the write | the host calls |
+//! | --- | --- |
+//! | is in the log | `appended` with its first offset, and `committed` whenever the high watermark moves. Responses wait for both |
+//! | is not in the log, and never will be | `appended` with the error code. The coordinator rolls back the write and all later ones |
+//! | may be in the log or not | `close`. When the write can no longer reach the log, the host loads the partition into a new coordinator |
+//!
+//! A broker that has become a follower truncates its log, and its high watermark then passes
+//! another leader's records: `close` the coordinator before that high watermark is reported.
 //!
 //! # Limitations shared with Kafka
 //!
