@@ -6,7 +6,7 @@ use super::{Journal, UndoLog, WriteFailure};
 use crate::error_code::ErrorCode;
 use crate::group::heap::HeapSize;
 use crate::group::runtime::timers::Deadline;
-use crate::group::runtime::{GroupWrite, GroupWriteKind, Timers};
+use crate::group::runtime::{GroupWrite, GroupWriteKind, Timers, Usage};
 use crate::time::{Monotonic, Timestamp};
 
 /// A store that counts its changes, and how many of them are committed.
