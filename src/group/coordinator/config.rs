@@ -209,6 +209,20 @@ impl GroupConfig {
         self
     }
 
+    /// The limit on the size of the compacted log, beyond which no group, member or offset is
+    /// added. By default there is none.
+    ///
+    /// A host whose log has a size limit sets this one below it: a full log stops all groups. The
+    /// [memory limit](Self::with_bytes_max) does not ensure that, since each record repeats the
+    /// group id and the topic name. The size is estimated for the worst case, in which each offset
+    /// has a batch and a transaction marker of its own. Existing groups have a reserve of an
+    /// eighth, as for memory.
+    #[must_use]
+    pub const fn with_log_bytes_max(mut self, bytes: usize) -> Self {
+        self.offsets.limits.max.log_bytes = bytes;
+        self
+    }
+
     /// The memory limit for uncommitted writes. Beyond it, joins and commits are rejected until the
     /// log catches up. By default 64 MiB.
     #[must_use]

@@ -162,7 +162,7 @@ impl GroupCoordinator {
                 _ = self.update_classic(key, env, |mut handle| handle.resume_downgrade());
             }
         }
-        self.runtime.quota.loaded_bytes = self.quota().used.bytes;
+        self.runtime.quota.loaded = self.quota().used;
         self.finish_operation(None, env);
         let deleted = core::mem::take(&mut self.deleted_topics);
         self.delete_topics(&deleted, env);

@@ -45,7 +45,7 @@ pub(super) enum Kind {
 impl Group {
     /// The estimated quota usage of a group without members or offsets.
     pub(super) const fn new_usage(id: &str) -> Usage {
-        Usage { groups: 1, bytes: size_of::<Self>() + heap::allocation(id.len()), ..Usage::NONE }
+        Usage { groups: 1, ..Usage::bytes(size_of::<Self>() + heap::allocation(id.len())) }
     }
 
     /// The memory that does not change with the group's state: its id, and its slot in the table.

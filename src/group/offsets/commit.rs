@@ -6,7 +6,7 @@ use super::pages::{OffsetMetadata, PAGE_BYTES, Slot};
 use super::request::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
 };
-use super::store::{GroupKey, Key, OffsetStore, PENDING_OFFSET_BYTES};
+use super::store::{GroupKey, Key, OffsetStore, PENDING_OFFSET_BYTES, log_bytes};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
 use crate::codec::{Text, check_string_len};
 use crate::error_code::ErrorCode;
@@ -73,7 +73,7 @@ impl OffsetStore {
             Usage::NONE
         } else {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
-            Usage { groups: 1, bytes, ..Usage::NONE }
+            Usage { groups: 1, ..Usage::bytes(bytes) }
         };
         let check_limits = |group| {
             context.quota.check(self.added_usage(commit, group, producer_id.is_some()) + new_group)
@@ -148,7 +148,7 @@ impl OffsetStore {
             for offset in chunk {
                 let partition = offset.partition;
                 let metadata_bytes = OffsetMetadata::bytes(offset.metadata.len(), expires);
-                added.bytes += metadata_bytes;
+                added = added + Usage::bytes(metadata_bytes);
                 match keys
                     .and_then(|(group, topic)| self.committed(Key { group, topic, partition }))
                 {
@@ -162,13 +162,15 @@ impl OffsetStore {
                     }
                 }
             }
+            let records = if is_transactional { chunk.len() } else { added.offsets - before };
+            added.log_bytes += records * log_bytes(commit.group_id.as_bytes(), name.as_bytes());
             if added.offsets > before {
                 added.bytes += PAGE_BYTES + name.len();
             }
         }
         let key_bytes = heap::long_key_bytes(commit.group_id.as_bytes());
         added.bytes += added.offsets * (size_of::<Slot>() + key_bytes);
-        added.bytes -= freed;
+        (added.bytes, added.log_bytes) = (added.bytes - freed, added.log_bytes - freed);
         if is_transactional {
             added.bytes += commit.offsets.len() * (PENDING_OFFSET_BYTES + key_bytes);
         }

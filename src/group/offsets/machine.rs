@@ -170,7 +170,7 @@ impl Offsets {
         if self.runtime.end_load() {
             self.runtime.journal.store.loaded();
             self.runtime.journal.finish(GroupWriteKind::Plain, Timestamp::default());
-            self.runtime.quota.loaded_bytes = self.runtime.journal.store.usage().bytes;
+            self.runtime.quota.loaded = self.runtime.journal.store.usage();
             for (name, id, time) in core::mem::take(&mut self.deleted_topics) {
                 self.delete_topics(&[(&name, id)], Monotonic::default(), time);
             }

@@ -259,7 +259,7 @@ pub(super) struct MetadataTable {
     shared: HashTable<(TopicId, u32)>,
     hasher: FixedState,
     /// The sum of [`unshared_bytes`](OffsetMetadata::unshared_bytes) over all offsets.
-    unshared_bytes: usize,
+    pub(super) unshared_bytes: usize,
 }
 
 impl HeapSize for MetadataTable {

@@ -51,6 +51,12 @@ pub enum GroupLimit {
         /// The limit.
         max: usize,
     },
+    /// [`with_log_bytes_max`](crate::group::GroupConfig::with_log_bytes_max).
+    #[error("the coordinator has reached its limit of {max} bytes for the records of its log")]
+    LogBytes {
+        /// The limit.
+        max: usize,
+    },
 }
 
 impl GroupLimit {
@@ -73,24 +79,29 @@ pub(in crate::group) struct Usage {
     pub(in crate::group) offsets: usize,
     /// Excluding uncommitted writes.
     pub(in crate::group) bytes: usize,
+    /// An upper estimate of the size of the compacted log.
+    pub(in crate::group) log_bytes: usize,
 }
 
 impl Usage {
-    pub(in crate::group) const NONE: Self = Self { groups: 0, members: 0, offsets: 0, bytes: 0 };
+    pub(in crate::group) const NONE: Self =
+        Self { groups: 0, members: 0, offsets: 0, bytes: 0, log_bytes: 0 };
 
+    /// Memory of a group or its members, whose records are no larger than that memory.
     pub(in crate::group) const fn bytes(bytes: usize) -> Self {
-        Self { bytes, ..Self::NONE }
+        Self { bytes, log_bytes: bytes, ..Self::NONE }
     }
 
     /// The usage of a coordinator, from that of its groups and of its offset store, and the memory
     /// of its timers and subscriptions.
     pub(in crate::group) const fn total(groups: Self, store: Self, other_bytes: usize) -> Self {
-        Self { offsets: store.offsets, bytes: groups.bytes + store.bytes + other_bytes, ..groups }
+        let bytes = groups.bytes + store.bytes + other_bytes;
+        Self { offsets: store.offsets, bytes, log_bytes: groups.bytes + store.log_bytes, ..groups }
     }
 
     /// One member of this size.
     pub(in crate::group) const fn member(bytes: usize) -> Self {
-        Self { members: 1, bytes, ..Self::NONE }
+        Self { members: 1, ..Self::bytes(bytes) }
     }
 }
 
@@ -103,6 +114,7 @@ impl Add for Usage {
             members: self.members + other.members,
             offsets: self.offsets + other.offsets,
             bytes: self.bytes + other.bytes,
+            log_bytes: self.log_bytes + other.log_bytes,
         }
     }
 }
@@ -121,6 +133,7 @@ impl Default for Limits {
                 members: 1_000_000,
                 offsets: 20_000_000,
                 bytes: 1 << 30,
+                log_bytes: usize::MAX,
             },
             pending_bytes_max: 64 << 20,
         }
@@ -133,8 +146,8 @@ pub(in crate::group) struct Quota {
     pub(in crate::group) limits: Limits,
     pub(in crate::group) used: Usage,
     pub(in crate::group) pending_bytes: usize,
-    /// The bytes in use when the partition was loaded, which may be above the limit.
-    pub(in crate::group) loaded_bytes: usize,
+    /// The usage when the partition was loaded, which may be above the limits.
+    pub(in crate::group) loaded: Usage,
 }
 
 /// The bytes by which existing groups may exceed a limit of `bytes`.
@@ -150,18 +163,19 @@ impl Quota {
     }
 
     /// Checks that the usage added by a request is within the limits. A request that adds no group,
-    /// member or offset may exceed the byte limit by an eighth, so that existing groups can still
+    /// member or offset may exceed the byte limits by an eighth, so that existing groups can still
     /// rebalance and commit when new groups are rejected.
     pub(in crate::group) fn check(&self, added: Usage) -> Result<(), GroupLimit> {
         let Limits { max, pending_bytes_max } = self.limits;
         let exceeds =
             |used: usize, added: usize, max| added > 0 && used.saturating_add(added) > max;
-        let bytes_max = if added == Usage::bytes(added.bytes) {
-            let base = max.bytes.max(self.loaded_bytes);
-            base.saturating_add(headroom(base))
-        } else {
-            max.bytes
+        let only_grows = (added.groups, added.members, added.offsets) == (0, 0, 0);
+        let with_headroom = |max: usize, loaded: usize| {
+            let base = max.max(loaded);
+            if only_grows { base.saturating_add(headroom(base)) } else { max }
         };
+        let bytes_max = with_headroom(max.bytes, self.loaded.bytes);
+        let log_bytes_max = with_headroom(max.log_bytes, self.loaded.log_bytes);
         if exceeds(self.used.groups, added.groups, max.groups) {
             Err(GroupLimit::Groups { max: max.groups })
         } else if exceeds(self.used.members, added.members, max.members) {
@@ -170,6 +184,8 @@ impl Quota {
             Err(GroupLimit::Offsets { max: max.offsets })
         } else if exceeds(self.used.bytes, added.bytes, bytes_max) {
             Err(GroupLimit::Bytes { max: max.bytes })
+        } else if exceeds(self.used.log_bytes, added.log_bytes, log_bytes_max) {
+            Err(GroupLimit::LogBytes { max: max.log_bytes })
         } else if self.pending_bytes > pending_bytes_max {
             Err(GroupLimit::PendingBytes { max: pending_bytes_max })
         } else {

@@ -69,7 +69,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
             status: Status::Loading,
             log_end_offset: None,
             commit_timeout_ms,
-            quota: Quota { limits, used: Usage::NONE, pending_bytes: 0, loaded_bytes: 0 },
+            quota: Quota { limits, used: Usage::NONE, pending_bytes: 0, loaded: Usage::NONE },
             journal,
             timers: Timers::new(),
             effects: VecDeque::new(),

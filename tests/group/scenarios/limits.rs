@@ -372,3 +372,32 @@ fn the_keys_of_a_group_with_a_long_id_count_against_the_memory_limit() {
     let members = names("m", 1_000).iter().take_while(join).count();
     assert!((MAX / 2..=MAX + MAX / 8).contains(&(3 * members * group_id.len())), "{members}");
 }
+
+#[test]
+fn the_log_limit_counts_names_and_metadata_for_each_offset_and_is_freed_by_deletions() {
+    let (long_name, long_metadata) = ("t".repeat(249), "m".repeat(1_000));
+    for (topic, metadata, producer_id) in
+        [(&*long_name, "", None), ("a", &*long_metadata, None), (&*long_name, "", Some(1))]
+    {
+        let max = 100_000;
+        let mut host = Host::new(GroupConfig::default().with_log_bytes_max(max));
+        let offsets = (0..20).map(|it| OffsetToCommit { metadata, ..offset(topic, it) });
+        let offsets: Vec<_> = offsets.collect();
+        let fill = |host: &mut Host| {
+            let mut results =
+                (0..100).map(|it| host.commit_offsets(&format!("g{it}"), producer_id, &offsets));
+            results.position(|code| code == ErrorCode::PolicyViolation).unwrap()
+        };
+        let groups = fill(&mut host);
+        let sizes =
+            host.log.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
+        assert!((max / 3..max).contains(&sizes.sum::<usize>()));
+        if producer_id.is_none() {
+            assert_eq!(host.commit_offsets("g0", None, &offsets), ErrorCode::None);
+        }
+        let ids: Vec<_> = (0..groups).map(|it| format!("g{it}")).collect();
+        let ids: Vec<_> = ids.iter().map(String::as_str).collect();
+        host.call(|it, env| it.delete_groups(REQUEST, &ids, env));
+        assert_eq!(fill(&mut host), groups);
+    }
+}

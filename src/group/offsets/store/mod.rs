@@ -89,6 +89,14 @@ const fn topic_bytes(name: &[u8]) -> usize {
     heap::allocation(name.len()) + heap::tree::<u32>(0)
 }
 
+/// The most that an offset takes in a compacted log, apart from its metadata.
+pub(super) const fn log_bytes(group_id: &[u8], topic: &[u8]) -> usize {
+    // The record without its names has up to 80 bytes. Compaction keeps the header of its batch and
+    // the batch with its transaction marker, and a log has an index entry for each of the two.
+    const OVERHEAD_BYTES: usize = 80 + 61 + 78 + 2 * 48;
+    OVERHEAD_BYTES + group_id.len() + topic.len()
+}
+
 pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), Slot)>()
     + heap::tree_entry::<(Key, i64)>()
     + heap::tree_entry::<u32>();
@@ -126,6 +134,8 @@ pub(in crate::group) struct OffsetStore {
     offsets: usize,
     /// The memory of names and pages, and of [long keys](heap::long_key_bytes).
     bytes: usize,
+    /// The [`log_bytes`] of all committed and pending offsets.
+    log_bytes: usize,
 }
 
 impl OffsetStore {
@@ -146,6 +156,7 @@ impl OffsetStore {
             sequence: 0,
             offsets: 0,
             bytes: 0,
+            log_bytes: 0,
         }
     }
 
@@ -160,6 +171,7 @@ impl OffsetStore {
             members: 0,
             offsets: self.offsets + self.pending.len(),
             bytes: self.bytes + tables + self.offset_metadata.heap_size() + pending + ROOT_BYTES,
+            log_bytes: self.log_bytes + self.offset_metadata.unshared_bytes,
         }
     }
 
@@ -425,21 +437,30 @@ impl OffsetStore {
             topic.groups.insert(key.group);
         }
         if had_offset == slot.is_vacant() {
-            self.update_offset_counts(key.group, had_offset);
+            self.update_offset_counts(key, had_offset);
         }
     }
 
     /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
     /// the next expiration.
     #[cold]
-    fn update_offset_counts(&mut self, group_key: GroupKey, is_removed: bool) {
-        let Some(group) = self.groups.existing_mut(group_key) else { return };
+    fn update_offset_counts(&mut self, key: Key, is_removed: bool) {
+        self.update_key_bytes(key, is_removed);
+        let Some(group) = self.groups.existing_mut(key.group) else { return };
         group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
-        let key_bytes = heap::long_key_bytes(&group.name);
-        self.bytes = if is_removed { self.bytes - key_bytes } else { self.bytes + key_bytes };
         if group.offsets == 0 {
-            self.schedule_expiration(group_key, NEXT_EXPIRATION);
+            self.schedule_expiration(key.group, NEXT_EXPIRATION);
+        }
+    }
+
+    /// Updates the sizes that depend on the names of an added or deleted offset.
+    fn update_key_bytes(&mut self, key: Key, is_removed: bool) {
+        let OffsetCommitKey { group_id, topic, .. } = self.resolve_key(key);
+        let (group_id, topic) = (group_id.as_bytes(), topic.as_bytes());
+        let (memory, log) = (heap::long_key_bytes(group_id), log_bytes(group_id, topic));
+        for (sum, bytes) in [(&mut self.bytes, memory), (&mut self.log_bytes, log)] {
+            *sum = if is_removed { *sum - bytes } else { *sum + bytes };
         }
     }
 
@@ -529,19 +550,17 @@ impl OffsetStore {
 
     /// Like `set_pending`, but adds no undo entry. Returns the previous slot.
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
-        let key_bytes =
-            self.groups.get(key.group).map_or(0, |group| heap::long_key_bytes(&group.name));
         let vacant = Slot::vacant(key.partition);
         if !slot.is_vacant() {
             return self.pending.insert((producer_id, key), slot).unwrap_or_else(|| {
-                self.bytes += key_bytes;
+                self.update_key_bytes(key, false);
                 self.pending_index.insert((key, producer_id));
                 self.retain(key);
                 vacant
             });
         }
         let Some(before) = self.pending.remove(&(producer_id, key)) else { return vacant };
-        self.bytes -= key_bytes;
+        self.update_key_bytes(key, true);
         self.pending_index.remove(&(key, producer_id));
         if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
             self.schedule_expiration(key.group, NEXT_EXPIRATION);

@@ -99,7 +99,7 @@ impl OffsetStore {
         let after = core::mem::replace(current, before);
         self.offset_metadata.release(after.metadata);
         if after.is_vacant() != before.is_vacant() {
-            self.update_offset_counts(key.group, before.is_vacant());
+            self.update_offset_counts(key, before.is_vacant());
         }
         self.schedule_expiration(key.group, self.slot_due_time(&before));
         if !keeps_slot {
