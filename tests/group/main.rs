@@ -20,6 +20,8 @@ mod deviations;
 #[path = "../support/events.rs"]
 mod events;
 mod hash;
+#[path = "../support/late_writes.rs"]
+mod late_writes;
 mod limits;
 #[allow(
     clippy::assigning_clones,

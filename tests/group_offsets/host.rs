@@ -2,6 +2,7 @@
 //! and checks the invariants after each step.
 
 use crate::compaction::compacted;
+use crate::late_writes::WriteHistory;
 use crate::model::{Entry, Model, PartitionKey};
 use crate::operation::{GroupKind, Operation, PartitionOffset};
 use kafka_coordination::group::offsets::{
@@ -45,6 +46,7 @@ pub(crate) struct Host {
     log_end_offset: i64,
     high_watermark: i64,
     in_flight: Option<(GroupWriteId, Vec<Entry>)>,
+    writes: WriteHistory,
     /// Whether the state machine has buffered records that were not polled yet.
     has_buffered_records: bool,
     pub(crate) groups: BTreeMap<&'static str, GroupKind>,
@@ -68,6 +70,7 @@ impl Host {
             log_end_offset: 0,
             high_watermark: 0,
             in_flight: None,
+            writes: WriteHistory::default(),
             has_buffered_records: false,
             groups: BTreeMap::new(),
             time: 1_000,
@@ -224,6 +227,9 @@ impl Host {
 
     fn complete_write(&mut self, succeeds: bool) {
         let Some((write, entries)) = self.in_flight.take() else { return };
+        for id in self.writes.earlier_ids() {
+            self.state_machine.appended(id, Err(ErrorCode::NotLeaderOrFollower));
+        }
         if succeeds {
             self.state_machine.appended(write, Ok(self.log_end_offset));
             for entry in entries {
@@ -245,6 +251,7 @@ impl Host {
                     if self.in_flight.is_some() {
                         return Err("two writes are in flight".into());
                     }
+                    self.writes.push(&write);
                     self.in_flight = Some((write.id(), entries_of(&write)));
                 }
                 OffsetsEffect::Answer { request, answer: response } => {

@@ -32,6 +32,8 @@ mod expiration;
 mod faults;
 mod host;
 mod invariants;
+#[path = "../support/late_writes.rs"]
+mod late_writes;
 mod limits;
 mod model;
 mod operation;

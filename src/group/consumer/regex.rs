@@ -133,10 +133,14 @@ impl ConsumerGroupMut<'_> {
             let Some(entry) = self.group.regex_entry(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
+            let (version, time) = (resolved.image_offset, resolved.started);
+            // Either alone can go back: clocks do, and so do the offsets of a host that restarts.
+            if entry.resolution.as_ref().is_some_and(|it| it.version > version && it.time >= time) {
+                continue;
+            }
             let topics = sorted_topics(topics);
             let before = entry.resolution.as_ref().map(|resolution| &resolution.topics);
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
-            let (version, time) = (resolved.image_offset, resolved.started);
             let resolution = ResolvedRegex { topics, version, time };
             if self.check_resolution_memory(regex, &resolution) {
                 resolutions.push((regex, resolution, is_changed));

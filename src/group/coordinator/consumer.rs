@@ -196,6 +196,9 @@ impl GroupCoordinator {
     /// match each regex, or `None` on failure. Members get the result with their next heartbeats.
     /// If the resolution or its write fails, the group retries in 10 seconds at the earliest.
     ///
+    /// A late result, such as one that a previous coordinator has requested, never replaces a newer
+    /// one. A failure is ignored unless a resolution is running.
+    ///
     /// O(matching topics), and O(n log n) in the new topic names.
     pub fn resolved(
         &mut self,
@@ -203,8 +206,8 @@ impl GroupCoordinator {
         resolved: Option<&ResolvedExpressions<'_>>,
         env: &mut GroupEnv<'_>,
     ) {
-        self.per_type.resolutions.running.remove(group_id);
-        if self.runtime.check_available().is_err() {
+        let was_running = self.per_type.resolutions.running.remove(group_id);
+        if self.runtime.check_available().is_err() || resolved.is_none() && !was_running {
             return;
         }
         let Some(mut group) = self.find_modern::<Consumer>(group_id, env) else { return };

@@ -149,13 +149,13 @@ pub struct GroupCoordinator {
     /// The subscribed topics of all groups.
     subscriptions: Subscriptions,
     /// The last write that was created before the latest metadata image change.
-    last_write_before_image: GroupWriteId,
+    last_write_before_image: u64,
     load_state: LoadState,
     /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
     /// be committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
     /// The last write with offset tombstones for deleted topics.
-    last_topic_deletion: GroupWriteId,
+    last_topic_deletion: u64,
     /// Groups that are new or may have become empty, to be registered for offset expiration.
     emptied_groups: Vec<GroupKey>,
     next_expiration: Option<Deadline>,
@@ -177,10 +177,10 @@ impl GroupCoordinator {
             created_groups: 0,
             rolled_back_groups: Vec::new(),
             subscriptions: Subscriptions::new(hash_seed),
-            last_write_before_image: GroupWriteId(0),
+            last_write_before_image: 0,
             load_state: LoadState::default(),
             deleted_topics: Vec::new(),
-            last_topic_deletion: GroupWriteId(0),
+            last_topic_deletion: 0,
             emptied_groups: Vec::new(),
             next_expiration: None,
             expiration_cursor: None,
@@ -219,8 +219,8 @@ impl GroupCoordinator {
     /// rejected the write. An error means that none of its records is or will be in the log.
     ///
     /// If the outcome is unknown, [close](Self::close) the coordinator. Once the write can no
-    /// longer reach the log, load the partition into a new coordinator. Discard a late result of
-    /// the old write, because the new coordinator reuses the write ids.
+    /// longer reach the log, load the partition into a new coordinator. A repeated result, and a
+    /// late result of [another coordinator's write](GroupWriteId), are ignored.
     pub fn appended(
         &mut self,
         write: GroupWriteId,

@@ -207,7 +207,7 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), GroupRecordError> {
-        if !self.runtime.is_replaying() {
+        if !self.runtime.begin_replay() {
             return Ok(());
         }
         let record =

@@ -115,7 +115,7 @@ impl GroupCoordinator {
         self.complete_deferred(env);
         self.rolled_back_groups.clear();
         sort_by_key(&mut summaries, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
-        let has_new_image = write <= self.last_write_before_image;
+        let has_new_image = write.sequence <= self.last_write_before_image;
         for (key, summary) in summaries {
             match self.groups.kind(key) {
                 Some(Kind::Classic(_)) => {

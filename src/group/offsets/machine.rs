@@ -73,7 +73,7 @@ impl<U: HeapSize, T, E> Runtime<U, T, E, OffsetStore> {
         producer_id: i64,
         is_committed: bool,
     ) {
-        if self.is_replaying() {
+        if self.begin_replay() {
             self.journal.store.end_transaction(producer_id, is_committed);
             self.journal.store.clear_undo_log();
         }
@@ -152,7 +152,7 @@ impl Offsets {
     /// the record's batch, if the batch is transactional. Only offset records and group tombstones
     /// have an effect. O(bytes).
     pub fn replay(&mut self, record: &GroupRecord<'_>, producer_id: Option<i64>) {
-        if self.runtime.is_replaying() {
+        if self.runtime.begin_replay() {
             self.runtime.journal.store.replay(record, producer_id);
         }
     }
@@ -433,7 +433,8 @@ impl Offsets {
 
     /// Reports the result of an append: the offset of its first record, or the log's error code. An
     /// error means that none of the records is or will be in the log. If the outcome is unknown,
-    /// [close](Self::close) this instance and reload the partition.
+    /// [close](Self::close) this instance and reload the partition. A repeated result, and a late
+    /// result of [another instance's write](GroupWriteId), are ignored.
     pub fn appended(&mut self, write: GroupWriteId, result: Result<i64, ErrorCode>) {
         if let Some(rollback) = self.runtime.journal.appended(write, result) {
             for DeletedGroup(group_id) in rollback.undo {

@@ -7,7 +7,9 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::hash::BuildHasher;
 use core::mem;
+use foldhash::fast::FixedState;
 use tracing::warn;
 
 use super::limits::Usage;
@@ -171,8 +173,10 @@ pub(in crate::group) struct Journal<U, T, S> {
     writes: VecDeque<PendingWrite>,
     /// How many of `writes` are appended.
     appended: usize,
-    /// The host has polled the next write, and has not reported the result of its append.
-    is_in_flight: bool,
+    /// The next write, if the host has polled it and has not reported the result of its append.
+    in_flight: Option<GroupWriteId>,
+    /// How many records and markers the load has replayed.
+    pub(super) replayed: u64,
     /// The ids of the last write that was created, and of the last write that was committed.
     last_created: u64,
     last_committed: u64,
@@ -197,7 +201,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             last_split_point: Mark::default(),
             writes: VecDeque::new(),
             appended: 0,
-            is_in_flight: false,
+            in_flight: None,
+            replayed: 0,
             last_created: 0,
             last_committed: 0,
             high_watermark: 0,
@@ -278,7 +283,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         let size = records.size();
         // A transaction marker has no records, and takes one offset.
         let offsets = i64::try_from(size.count).unwrap_or(i64::MAX).max(1);
-        if self.writes.len() > self.appended + usize::from(self.is_in_flight)
+        if self.writes.len() > self.appended + usize::from(self.in_flight.is_some())
             && let Some(last) = self.writes.back_mut()
             && (kind, last.kind) == (GroupWriteKind::Plain, GroupWriteKind::Plain)
             && last.records.size().plus(size).batch_bytes() <= self.max_batch_bytes
@@ -351,22 +356,25 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.undo.drain(self.undo.len() - undo.entries..).rev().collect()
     }
 
-    /// Returns the id of the last write that was created.
-    pub(crate) const fn last_write(&self) -> GroupWriteId {
-        GroupWriteId(self.last_created)
+    /// Returns the sequence number of the last write that was created.
+    pub(crate) const fn last_write(&self) -> u64 {
+        self.last_created
     }
 
     /// Whether this write or an earlier one is neither committed nor rolled back.
-    pub(crate) fn is_pending(&self, id: GroupWriteId) -> bool {
-        self.writes.front().is_some_and(|first| first.id <= id.0)
+    pub(crate) fn is_pending(&self, sequence: u64) -> bool {
+        self.writes.front().is_some_and(|first| first.id <= sequence)
     }
 
     /// Returns the next write to append, or `None` while another write is in flight.
     pub(crate) fn poll_write(&mut self) -> Option<GroupWrite> {
-        let next = self.writes.get_mut(self.appended).filter(|_| !self.is_in_flight)?;
-        self.is_in_flight = true;
+        let next = self.writes.get_mut(self.appended).filter(|_| self.in_flight.is_none())?;
+        let contents = (self.replayed, next.kind, next.timestamp, &next.records);
+        let fingerprint = FixedState::default().hash_one(contents);
+        let id = GroupWriteId { sequence: next.id, fingerprint };
+        self.in_flight = Some(id);
         Some(GroupWrite {
-            id: GroupWriteId(next.id),
+            id,
             kind: next.kind,
             timestamp: next.timestamp,
             records: mem::take(&mut next.records),
@@ -380,9 +388,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         id: GroupWriteId,
         result: Result<i64, ErrorCode>,
     ) -> Option<Rollback<U>> {
-        let write = self.writes.get_mut(self.appended);
-        let write = write.filter(|write| self.is_in_flight && write.id == id.0)?;
-        self.is_in_flight = false;
+        self.in_flight.take_if(|in_flight| *in_flight == id)?;
+        let write = self.writes.get_mut(self.appended)?;
         let code = match result {
             Ok(first_offset) => {
                 write.end_offset = first_offset.saturating_add(write.end_offset);
@@ -399,9 +406,11 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             self.write_bytes -= write.record_bytes + write.undo.bytes;
             undo.extend(write.undo);
         }
-        let first_failed = self.deferred.partition_point(|it| it.operation.last_write < id.0);
+        let first_failed =
+            self.deferred.partition_point(|it| it.operation.last_write < id.sequence);
         self.failed.extend(self.deferred.drain(first_failed..).map(|deferred| {
-            let is_in_write = deferred.operation.first_write.is_some_and(|first| first <= id.0);
+            let is_in_write =
+                deferred.operation.first_write.is_some_and(|first| first <= id.sequence);
             let failure = if is_in_write && !is_shared {
                 WriteFailure::Rejected(code)
             } else {
@@ -446,7 +455,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// Drops all pending writes and fails all deferred events, when the partition is unloaded.
     pub(crate) fn close(&mut self) {
         self.writes.clear();
-        (self.appended, self.is_in_flight, self.write_bytes) = (0, false, 0);
+        (self.appended, self.in_flight, self.write_bytes) = (0, None, 0);
         self.undo.clear();
         self.start_operation();
         self.failed.extend(self.deferred.drain(..).map(|it| (it.event, WriteFailure::Closed)));

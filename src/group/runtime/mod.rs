@@ -89,8 +89,14 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     }
 
     /// Whether the log is still being read. The load may continue until the log is committed.
-    pub(super) const fn is_replaying(&self) -> bool {
+    const fn is_replaying(&self) -> bool {
         self.is_loading() && self.log_end_offset.is_none()
+    }
+
+    /// Counts the next record or marker of the log. Returns whether it is to be replayed.
+    pub(super) fn begin_replay(&mut self) -> bool {
+        self.journal.replayed += u64::from(self.is_replaying());
+        self.is_replaying()
     }
 
     /// Ends the replay at the log end offset. Returns whether the replay was in progress.

@@ -10,8 +10,16 @@ use crate::group_record::{
 use crate::time::Timestamp;
 
 /// Identifies a write to `__consumer_offsets`.
+///
+/// Writes of different coordinators of a partition have different ids, unless they are the same
+/// write: the same records with the same timestamp, at the same position after the same log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct GroupWriteId(pub(in crate::group) u64);
+pub struct GroupWriteId {
+    /// Counts the writes of one coordinator.
+    pub(in crate::group) sequence: u64,
+    /// A hash of the write, and of the length of the log that its coordinator has loaded.
+    pub(super) fingerprint: u64,
+}
 
 /// The batch type of a write: non-transactional, transactional, or a transaction marker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -41,7 +49,7 @@ pub enum GroupWriteKind {
 }
 
 /// Records in log order, in one buffer. Each is prefixed with the lengths of its key and value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Records {
     bytes: Vec<u8>,
     count: usize,

@@ -12,6 +12,7 @@ mod failover;
 mod host;
 mod identifiers;
 mod large_groups;
+mod late_results;
 mod limits;
 mod loading;
 mod memory;

@@ -7,6 +7,7 @@ mod requests;
 
 use crate::classic::checker::Checker;
 use crate::classic::snapshot::{CallSummary, Snapshot};
+use crate::late_writes::WriteHistory;
 use bytes::Bytes;
 use kafka_coordination::group::{
     ClassicGroupError, ClassicGroupState, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
@@ -104,6 +105,7 @@ pub(crate) struct Simulation {
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     high_watermark: usize,
     in_flight: Option<GroupWrite>,
+    writes: WriteHistory,
     /// The time since which writes have been pending.
     writes_pending_since: Option<i64>,
     /// Groups whose last record may differ from their live state.
@@ -150,6 +152,7 @@ impl Simulation {
             log: Vec::new(),
             high_watermark: 0,
             in_flight: None,
+            writes: WriteHistory::default(),
             writes_pending_since: None,
             maybe_unpersisted: BTreeSet::new(),
             failovers: 0,
@@ -192,6 +195,7 @@ impl Simulation {
             match effect {
                 GroupEffect::Append(write) => {
                     assert!(self.in_flight.is_none(), "only one write may be in flight");
+                    self.writes.push(&write);
                     self.in_flight = Some(write);
                     self.writes_pending_since.get_or_insert(self.now);
                 }
@@ -375,7 +379,13 @@ impl Simulation {
             self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
         }
         let call = CallSummary { renews_sessions: write_error.is_some(), ..CallSummary::default() };
-        self.call(call, |it, env| it.appended(write.id(), result, env));
+        let late = self.writes.earlier_ids();
+        self.call(call, |it, env| {
+            for id in late {
+                it.appended(id, Err(ErrorCode::NotLeaderOrFollower), env);
+            }
+            it.appended(write.id(), result, env);
+        });
     }
 
     fn replicate(&mut self) {

@@ -7,6 +7,7 @@ mod checks;
 mod convergence;
 mod requests;
 
+use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::{Client, RebalanceProtocol, SUBSCRIPTIONS, matching_topics};
 use crate::mixed_protocols::snapshot::{
@@ -124,6 +125,7 @@ pub(crate) struct Simulation {
     /// The groups as replayed from the log.
     log_replay: GroupCoordinator,
     in_flight: Option<GroupWrite>,
+    writes: WriteHistory,
     /// The time since which writes have been pending.
     writes_pending_since: Option<i64>,
     /// Whether the current call rolls back a failed write.
@@ -172,6 +174,7 @@ impl Simulation {
             uncommitted_end_offsets: Vec::new(),
             high_watermark: 0,
             in_flight: None,
+            writes: WriteHistory::default(),
             writes_pending_since: None,
             is_rolling_back: false,
             maybe_unpersisted: BTreeSet::new(),
@@ -234,6 +237,7 @@ impl Simulation {
             match effect {
                 GroupEffect::Append(write) => {
                     assert!(self.in_flight.is_none(), "one write at a time");
+                    self.writes.push(&write);
                     self.in_flight = Some(write);
                     self.writes_pending_since.get_or_insert(self.now);
                 }
@@ -502,7 +506,13 @@ impl Simulation {
         let is_kept = write_error.is_none() || self.fault == Fault::KeepsFailedWrite;
         let result = if is_kept { Ok(offset) } else { Err(write_error.unwrap_or(ErrorCode::None)) };
         self.is_rolling_back = write_error.is_some();
-        self.call(|it, env| it.appended(write.id(), result, env));
+        let late = self.writes.earlier_ids();
+        self.call(|it, env| {
+            for id in late {
+                it.appended(id, Err(ErrorCode::NotLeaderOrFollower), env);
+            }
+            it.appended(write.id(), result, env);
+        });
         self.is_rolling_back = false;
     }
 

@@ -8,6 +8,7 @@ mod requests;
 
 use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, without_timers};
 use super::client::{Client, SOURCE_TOPIC};
+use crate::late_writes::WriteHistory;
 use crate::mixed_protocols::{Record, compacted, replayed};
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
@@ -153,6 +154,7 @@ pub(super) struct Simulation {
     log_replay: (GroupCoordinator, Groups),
     committed_replay: (GroupCoordinator, Groups),
     in_flight: Option<GroupWrite>,
+    writes: WriteHistory,
     clients: Vec<Client>,
     /// The last value used for a request id or member id.
     last_id: u64,
@@ -201,6 +203,7 @@ impl Simulation {
             uncommitted_end_offsets: Vec::new(),
             high_watermark: 0,
             in_flight: None,
+            writes: WriteHistory::default(),
             clients: clients.collect(),
             last_id: CLIENTS.len() as u64,
             open_requests: BTreeSet::new(),
@@ -308,7 +311,10 @@ impl Simulation {
                 recorded_outputs.push(format!("{output:?}"));
             }
             match output {
-                GroupOutput::Append(write) => assert!(self.in_flight.replace(write).is_none()),
+                GroupOutput::Append(write) => {
+                    self.writes.push(&write);
+                    assert!(self.in_flight.replace(write).is_none());
+                }
                 GroupOutput::Respond { request, response } => {
                     assert!(self.open_requests.remove(&request.0), "one response to each request");
                     responses.push((request.0, response));
@@ -458,7 +464,13 @@ impl Simulation {
         }
         let kind = if result.is_ok() { CallKind::Other } else { CallKind::RollbackOrLoad };
         let result = if self.fault == Fault::KeepsFailedWrite { Ok(()) } else { result };
-        self.call(kind, |it, env| it.appended(write.id(), result.map(|()| start as i64), env));
+        let late = self.writes.earlier_ids();
+        self.call(kind, |it, env| {
+            for id in late {
+                it.appended(id, Err(ErrorCode::NotLeaderOrFollower), env);
+            }
+            it.appended(write.id(), result.map(|()| start as i64), env);
+        });
     }
 
     /// Commits the oldest appended write.
