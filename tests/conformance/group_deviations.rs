@@ -30,8 +30,7 @@ impl Driver {
         let sender = group.members.iter().find(|member| step["member_id"] == member.member_id);
         if step["op"] == "sync"
             && step["protocol_name"].as_str().is_some_and(|name| Some(name) != group.protocol)
-            && sender
-                .is_some_and(|member| member.owes_sync && has_not_joined_since_load(member, steps))
+            && sender.is_some_and(|member| may_have_lost_generation(member, steps))
         {
             return Some("sync_for_a_lost_generation");
         }
@@ -58,13 +57,21 @@ impl Driver {
     }
 }
 
-/// Whether a static member was loaded from the log, and has sent no `JoinGroup` since.
-fn has_not_joined_since_load(member: &InspectedClassicMember<'_>, steps: &[Value]) -> bool {
-    let is_own_join = |step: &Value| {
-        step["op"] == "join" && step["group_instance_id"].as_str() == member.instance_id
-    };
-    let last = steps.iter().rfind(|step| step["op"] == "load" || is_own_join(step));
-    member.instance_id.is_some() && last.is_some_and(|step| step["op"] == "load")
+/// Whether the sender of the last step, a `SyncGroup`, may have received its protocol name from an
+/// earlier coordinator: this one has not sent it the generation, and the group was loaded or a
+/// `JoinGroup` has listed the name.
+fn may_have_lost_generation(member: &InspectedClassicMember<'_>, steps: &[Value]) -> bool {
+    let Some(sync) = steps.last() else { return false };
+    let since_load = steps.rsplit(|step| step["op"] == "load").next().unwrap_or_default();
+    let mut responses = since_load.iter().flat_map(|step| array_items(&expected(step)["answers"]));
+    let was_sent_generation = responses.any(|response| {
+        response["error"] == "NONE"
+            && response["member_id"] == member.member_id
+            && response["generation_id"] == sync["generation_id"]
+    });
+    let mut protocols = since_load.iter().flat_map(|join| array_items(&join["protocols"]));
+    let is_loaded = since_load.len() < steps.len();
+    !was_sent_generation && (is_loaded || protocols.any(|it| it["name"] == sync["protocol_name"]))
 }
 
 /// Whether a member has joined with an owned partition that is not in its assignment.
@@ -128,7 +135,7 @@ pub(crate) fn clear_stale_assignments(response: &mut Value) {
 }
 
 /// Returns the expected outputs of a step once the labelled defects are fixed.
-fn expected(step: &Value) -> &Value {
+pub(crate) fn expected(step: &Value) -> &Value {
     step.get("expect_fixed").unwrap_or_else(|| &step["expect"])
 }
 

@@ -1,6 +1,7 @@
 //! Streams groups: the streams part of Kafka's `GroupMetadataManager`, driven step by step.
 
 mod config;
+mod deviations;
 mod pure_functions;
 mod requests;
 mod state;
@@ -13,6 +14,7 @@ use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{from_hex, hex};
 use config::{AssignorCalls, config_of, overrides_of};
+use deviations::Repetitions;
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, GroupWrite,
@@ -56,6 +58,7 @@ struct Replay {
     /// The expected group states and timer deadlines, accumulated over the steps so far.
     groups: Map<String, Value>,
     deadlines: Map<String, Value>,
+    repetitions: Repetitions,
 }
 
 impl Replay {
@@ -76,6 +79,7 @@ impl Replay {
             request: RequestId(0),
             groups: Map::new(),
             deadlines: Map::new(),
+            repetitions: Repetitions::default(),
         };
         replay.with_coordinator(GroupCoordinator::loaded);
         Ok(replay)
@@ -92,15 +96,30 @@ impl Replay {
                 array_items(scenario.value("known_windows")?)
                     .try_for_each(|it| str_of(it).map(pins::report_deviation))?;
             }
-            let result = if self.is_own_instance_id_unreleased(step) {
-                self.clone().pin_static_rejoin(step)
-            } else {
-                self.step(step).and_then(|outputs| compare_or_pin(&outputs, || None))
-            };
+            let result = self.compare_step(step).or_else(pins::step_error);
             result.map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
         }
         scenario.find("known_windows");
         Ok(Outcome::MatchesKafka)
+    }
+
+    fn compare_step(&mut self, step: &Value) -> Result<(), String> {
+        if !pins::has_diverged() {
+            if self.is_own_instance_id_unreleased(step) {
+                let is_accepted =
+                    self.clone().pin_if_accepted(step, "static_member_refused_for_itself")?;
+                return check_eq("the static member is accepted", &true, &is_accepted);
+            }
+            if self.is_fenced_retry(step)
+                && self.clone().pin_if_accepted(step, "retry_without_task_lists_fenced")?
+            {
+                return Ok(());
+            }
+        }
+        let deviation = self.possible_deviation(step);
+        let mut outputs = self.step(step)?;
+        self.repetitions.apply(step, &mut outputs);
+        compare_or_pin(&outputs, || deviation)
     }
 
     /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
@@ -117,16 +136,21 @@ impl Replay {
             })
     }
 
-    /// Runs a static member's join that Kafka wrongly rejects on a copy of the coordinator, and
-    /// pins its outputs (stores them for comparison with later runs). The rejected join changed
-    /// nothing in Kafka, so the comparison continues with the original coordinator.
-    fn pin_static_rejoin(mut self, step: &Value) -> Result<(), String> {
-        pins::report_deviation("static_member_refused_for_itself");
-        for (what, expected, actual) in self.step(step)? {
-            check_eq("rejected as in Kafka", &false, &(what == "response" && expected == actual))?;
+    /// Runs a request that Kafka may wrongly reject on a copy of the coordinator. If the response
+    /// is not Kafka's, pins the outputs (stores them for comparison with later runs) and returns
+    /// `true`. The rejected request changed nothing in Kafka, so the comparison continues with the
+    /// original coordinator.
+    fn pin_if_accepted(mut self, step: &Value, rule: &str) -> Result<bool, String> {
+        let outputs = self.step(step)?;
+        if outputs.iter().any(|(what, expected, actual)| *what == "response" && expected == actual)
+        {
+            return Ok(false);
+        }
+        pins::report_deviation(rule);
+        for (what, _, actual) in outputs {
             pins::record_output(what, actual);
         }
-        Ok(())
+        Ok(true)
     }
 
     fn with_coordinator<T>(

@@ -244,6 +244,8 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
     pub(in crate::group) runtime: &'c mut dyn ClassicRuntime,
     /// Groups that may have become empty, to be registered for offset expiration.
     pub(in crate::group) emptied_groups: &'c mut Vec<GroupKey>,
+    /// The reason that the client has given in its `JoinGroup` (KIP-800).
+    pub(in crate::group) client_reason: Option<&'c str>,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,
 }

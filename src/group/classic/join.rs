@@ -10,6 +10,7 @@ use uuid::fmt::Hyphenated;
 use super::group::{ClassicConfig, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
 use super::members::Awaiting;
 use super::protocols::Protocol;
+use super::rebalance::Cause;
 use super::request::{ClassicGroupError, JoinAnswer, JoinGroup};
 use super::sync::ClassicEvent;
 use crate::codec::MAX_STRING_LEN;
@@ -190,15 +191,16 @@ impl ClassicGroupMut<'_> {
         self.group.leader.get_or_insert(key);
         self.group.members.set_awaiting_join(key, Some(Awaiting::new(request)));
         self.set_session_timer(key, NEW_MEMBER_JOIN_TIMEOUT_MS);
-        self.rebalance_or_end_join("a new member has joined");
+        let cause = Cause::joining(id, join, self.client_reason);
+        self.rebalance_or_end_join("a new member has joined", Some(cause));
         ClassicEvent::Awaiting { key, request }
     }
 
-    pub(super) fn rebalance_or_end_join(&mut self, reason: &'static str) {
+    pub(super) fn rebalance_or_end_join(&mut self, reason: &'static str, cause: Option<Cause<'_>>) {
         if self.group.state == ClassicGroupState::PreparingRebalance {
             self.try_complete_join_phase();
         } else {
-            self.rebalance(reason);
+            self.rebalance(reason, cause);
         }
     }
 
@@ -220,16 +222,20 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
         if is_unchanged {
-            let response = self.group.join_response(key, is_leader);
+            let response = self.group.admit(key, is_leader);
             self.respond_to_join(Awaiting::new(request), response);
             return None;
         }
         self.update_member(key, request, join);
-        self.rebalance_or_end_join(if is_leader {
+        let reason = if is_leader {
             "the leader has rejoined"
         } else {
             "a member has rejoined with other metadata"
-        });
+        };
+        self.rebalance_or_end_join(
+            reason,
+            Some(Cause::joining(join.member_id, join, self.client_reason)),
+        );
         Some(ClassicEvent::Awaiting { key, request })
     }
 
@@ -292,7 +298,8 @@ impl ClassicGroupMut<'_> {
             || self.group.select_protocol() != self.group.protocol
             || self.group.rejoin_needs_rebalance(key, &old_protocols)
         {
-            self.rebalance_or_end_join("a static member has rejoined, and needs a new assignment");
+            let reason = "a static member has rejoined, and needs a new assignment";
+            self.rebalance_or_end_join(reason, Some(Cause::joining(&id, join, self.client_reason)));
             return Some(ClassicEvent::Awaiting { key, request });
         }
         self.write_group();
@@ -335,7 +342,7 @@ impl ClassicGroupMut<'_> {
             }
             // Rebalance, so that the next generation's record persists the new member id.
             (None, Err(_)) if self.group.state == ClassicGroupState::Stable => {
-                self.rebalance("the rejoin of a static member was not written");
+                self.rebalance("the rejoin of a static member was not written", None);
             }
             (None, _) => {}
         }
@@ -347,7 +354,7 @@ impl ClassicGroupMut<'_> {
             // The leader takes part in the rebalance that has begun meanwhile.
             return;
         }
-        let mut response = self.group.join_response(rejoin.key, skip_assignment);
+        let mut response = self.group.admit(rejoin.key, skip_assignment);
         response.skip_assignment = skip_assignment;
         if !rejoin.can_skip_assignment {
             // Without `SkipAssignment`, send the old leader id, so that the member does not assign.

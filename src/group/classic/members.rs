@@ -53,8 +53,11 @@ pub(in crate::group) struct Member {
     pub(super) sync: Option<Awaiting>,
     /// The member's first `JoinGroup` has no response yet.
     pub(in crate::group) is_new: bool,
-    /// The member was loaded from a record, and has not rejoined since.
-    pub(super) is_loaded: bool,
+    /// The member comes from a record or from a consumer group, and has not rejoined since.
+    pub(in crate::group) is_inherited: bool,
+    /// The generation of the last successful `JoinGroup` response that this group has for the
+    /// member.
+    pub(super) joined_generation: Option<i32>,
     /// The member has not sent the `SyncGroup` of this generation.
     is_sync_pending: bool,
 }
@@ -80,7 +83,8 @@ impl Member {
             join: None,
             sync: None,
             is_new: false,
-            is_loaded: false,
+            is_inherited: false,
+            joined_generation: None,
             is_sync_pending: false,
         }
     }
@@ -423,7 +427,7 @@ impl Members {
     ) -> Option<Awaiting> {
         self.set_timeouts(key, (join.session_timeout_ms, join.rebalance_timeout()));
         let member = self.slots.get_mut(key)?.member.as_deref_mut()?;
-        (member.synced_assignment, member.is_loaded) = (None, false);
+        (member.synced_assignment, member.is_inherited) = (None, false);
         if !member.has_same_protocols(join.protocols) {
             self.bytes -= member.metadata_bytes();
             self.protocols.replace(&mut member.protocols, join.protocols);

@@ -75,6 +75,7 @@ pub(super) use group::{
 pub(super) use join::{MEMBER_ID_REQUIRED_VERSION, SKIP_ASSIGNMENT_VERSION, check_first_member};
 pub(super) use members::{Awaiting, Member};
 pub(super) use protocols::{Protocol, ProtocolCounts, protocols_bytes};
+pub(super) use rebalance::Cause;
 pub(super) use record::load_classic_group;
 pub(super) use request::rebalance_timeout;
 pub(super) use sync::ClassicEvent;

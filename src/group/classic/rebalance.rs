@@ -1,6 +1,7 @@
 //! Rebalances, from the trigger (`LeaveGroup` or a timeout) to the `JoinGroup` responses that begin
 //! a new generation. Also `Heartbeat`, whose response notifies members of a rebalance.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::info;
@@ -11,10 +12,39 @@ use super::group::{
 use super::members::{Awaiting, Member};
 use super::protocols::elect_protocol;
 use super::request::{
-    ClassicGroupError, Heartbeat, JoinAnswer, JoinedMember, LeaveAnswer, LeaveGroup, LeavingMember,
+    ClassicGroupError, Heartbeat, JoinAnswer, JoinGroup, JoinedMember, LeaveAnswer, LeaveGroup,
+    LeavingMember,
 };
 use crate::group::runtime::MemberKey;
 use crate::request_id::RequestId;
+
+/// The member whose request or removal causes a rebalance, for the log.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::group) struct Cause<'a> {
+    pub(in crate::group) member: &'a str,
+    pub(in crate::group) client_id: &'a str,
+    pub(in crate::group) client_host: &'a str,
+    /// The reason in the client's request (KIP-800).
+    pub(in crate::group) client_reason: Option<&'a str>,
+}
+
+impl<'a> Cause<'a> {
+    pub(in crate::group) const fn joining(
+        member: &'a str,
+        join: &JoinGroup<'a>,
+        client_reason: Option<&'a str>,
+    ) -> Self {
+        Self { member, client_id: join.client_id, client_host: join.client_host, client_reason }
+    }
+
+    fn removed((id, member): &'a RemovedMember, client_reason: Option<&'a str>) -> Self {
+        let (client_id, client_host) = (&*member.client_id, &*member.client_host);
+        Self { member: id, client_id, client_host, client_reason }
+    }
+}
+
+/// A member that was removed from its group, with its id.
+type RemovedMember = (Arc<str>, Box<Member>);
 
 impl ClassicGroup {
     /// The protocol that the members would select now. O(protocols of all members).
@@ -30,7 +60,7 @@ impl ClassicGroup {
 
     /// The `JoinGroup` response for a member of the current generation. Set `with_members` only for
     /// the leader.
-    pub(in crate::group) fn join_response(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
+    pub(super) fn join_response(&self, key: MemberKey, with_members: bool) -> JoinAnswer {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members = Vec::new();
         if with_members {
@@ -51,6 +81,14 @@ impl ClassicGroup {
             member_id: self.members.slot(key).map(|slot| slot.id.clone()),
             members,
         }
+    }
+
+    /// Like `join_response`, and remembers that the member was sent the generation's protocol.
+    pub(in crate::group) fn admit(&mut self, key: MemberKey, with_members: bool) -> JoinAnswer {
+        if let Some(member) = self.members.member_mut(key) {
+            member.joined_generation = Some(self.generation);
+        }
+        self.join_response(key, with_members)
     }
 
     /// Removes all awaiting requests, and fails them through `respond`.
@@ -93,8 +131,17 @@ impl ClassicGroupMut<'_> {
 
     /// Transitions to `PreparingRebalance`, and logs `reason`. O(1) if all members had synced, else
     /// O(members).
-    pub(in crate::group) fn rebalance(&mut self, reason: &'static str) {
-        info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
+    pub(in crate::group) fn rebalance(&mut self, reason: &'static str, cause: Option<Cause<'_>>) {
+        info!(
+            group = self.id,
+            generation = self.group.generation,
+            reason,
+            member = cause.map(|it| it.member),
+            client_id = cause.map(|it| it.client_id),
+            client_host = cause.map(|it| it.client_host),
+            client_reason = cause.and_then(|it| it.client_reason),
+            "preparing a rebalance"
+        );
         if self.group.state == ClassicGroupState::CompletingRebalance {
             self.clear_assignments(ClassicGroupError::Rebalancing);
         }
@@ -214,7 +261,7 @@ impl ClassicGroupMut<'_> {
             }
             members.set_sync_pending(key, true);
             if let Some(awaiting) = members.set_awaiting_join(key, None) {
-                let response = handle.group.join_response(key, handle.group.is_leader(key));
+                let response = handle.group.admit(key, handle.group.is_leader(key));
                 handle.respond_to_join(awaiting, response);
             }
             handle.renew_session(key);
@@ -243,13 +290,16 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Removes a member or a pending member id, logs `reason`, and fails the member's awaiting
-    /// requests. O(protocols).
-    pub(super) fn remove_member(&mut self, key: MemberKey, reason: &'static str) {
-        if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
-            info!(group = self.id, member = &*slot.id, reason, "removed a member");
-        }
+    /// requests. Returns `None` for a pending member id. O(protocols).
+    pub(super) fn remove_member(
+        &mut self,
+        key: MemberKey,
+        reason: &'static str,
+    ) -> Option<RemovedMember> {
+        let id = self.group.members.slot(key)?.id.clone();
         self.cancel_session_timer(key);
-        let Some(member) = self.group.members.remove(key) else { return };
+        let member = self.group.members.remove(key)?;
+        info!(group = self.id, member = &*id, reason, "removed a member");
         let error = ClassicGroupError::UnknownMember;
         if let Some(awaiting) = member.awaiting_join() {
             self.respond_to_join(awaiting, JoinAnswer::error(error, None));
@@ -261,6 +311,7 @@ impl ClassicGroupMut<'_> {
         if self.group.is_leader(key) {
             self.group.leader = self.group.members.first();
         }
+        Some((id, member))
     }
 
     pub(in crate::group) fn heartbeat(
@@ -276,14 +327,23 @@ impl ClassicGroupMut<'_> {
         Ok(())
     }
 
-    pub(in crate::group) fn leave(&mut self, leave: &LeaveGroup<'_>) -> Vec<LeaveAnswer> {
+    pub(in crate::group) fn leave(
+        &mut self,
+        leave: &LeaveGroup<'_>,
+        client_reason: Option<&str>,
+    ) -> Vec<LeaveAnswer> {
+        let mut first = None;
         let responses = leave.members.iter().map(|member| {
             let found = self.find_leaving(member);
-            member.response(found.map(|key| self.remove_member(key, "LeaveGroup")))
+            member.response(found.map(|key| {
+                let removed = self.remove_member(key, "LeaveGroup");
+                first = first.take().or(removed);
+            }))
         });
         let responses: Vec<_> = responses.collect();
         if responses.iter().any(|it| it.result.is_ok()) && !self.group.is_empty() {
-            self.rebalance_or_end_join("a member has left");
+            let cause = first.as_ref().map(|it| Cause::removed(it, client_reason));
+            self.rebalance_or_end_join("a member has left", cause);
         }
         responses
     }
@@ -313,8 +373,9 @@ impl ClassicGroupMut<'_> {
                 if !member.is_new
                     && (member.awaiting_join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
-                self.remove_member(key, "its session has timed out");
-                self.rebalance_or_end_join("the session of a member has timed out");
+                let removed = self.remove_member(key, "its session has timed out");
+                let cause = removed.as_ref().map(|it| Cause::removed(it, None));
+                self.rebalance_or_end_join("the session of a member has timed out", cause);
             }
         }
     }
@@ -326,15 +387,16 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::Empty => {}
             ClassicGroupState::PreparingRebalance => self.join_timed_out(),
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                let mut first = None;
                 self.each_member(|handle, key| {
                     if handle.group.members.member(key).is_some_and(Member::is_sync_pending) {
-                        handle.remove_member(
-                            key,
-                            "it has not sent SyncGroup within the rebalance timeout",
-                        );
+                        let reason = "it has not sent SyncGroup within the rebalance timeout";
+                        let removed = handle.remove_member(key, reason);
+                        first = first.take().or(removed);
                     }
                 });
-                self.rebalance("a member has not sent SyncGroup");
+                let cause = first.as_ref().map(|it| Cause::removed(it, None));
+                self.rebalance("a member has not sent SyncGroup", cause);
             }
         }
     }

@@ -31,14 +31,14 @@ impl ClassicGroupMut<'_> {
     pub(in crate::group) fn start_after_load(&mut self) {
         self.each_member(Self::renew_session);
         if self.group.members.len() > self.config.group_max_size {
-            self.rebalance("the group was loaded with more than group.max.size members");
+            self.rebalance("the group was loaded with more than group.max.size members", None);
         }
     }
 
     /// Resumes the rebalance of a group whose last record was written by a downgrade.
     pub(in crate::group) fn resume_downgrade(&mut self) {
         self.group.downgrade = Some(Downgrade { is_loaded: true, has_new_static_id: false });
-        self.rebalance("the group was loaded right after a downgrade");
+        self.rebalance("the group was loaded right after a downgrade", None);
     }
 
     /// Writes the group's record, with `assignment` selecting each member's assignment. O(bytes).
@@ -133,7 +133,7 @@ pub(in crate::group) fn load_classic_group(
             protocols.collect(),
             Bytes::copy_from_slice(member.assignment),
         );
-        member.is_loaded = true;
+        member.is_inherited = true;
         members.insert(&id, session_timeout_ms, member);
     }
     let leader = record.leader.map(string).and_then(|leader| members.find(&leader));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::group::{ClassicGroupMut, ClassicGroupState, ClassicResponse};
 use super::join::StaticRejoin;
-use super::members::Awaiting;
+use super::members::{Awaiting, Member};
 use super::request::{ClassicGroupError, JoinAnswer, SyncAnswer, SyncGroup};
 use crate::error_code::ErrorCode;
 use crate::group::runtime::{MemberKey, WriteFailure};
@@ -46,7 +46,7 @@ impl ClassicGroupMut<'_> {
                     if old.is_none() {
                         // An upgrade to a consumer group failed the leader's first `SyncGroup` and
                         // was rolled back. The assignment write's completion may have been missed.
-                        self.rebalance("an upgrade was rolled back");
+                        self.rebalance("an upgrade was rolled back", None);
                     }
                 }
                 Ok(Some(ClassicEvent::Awaiting { key, request }))
@@ -56,10 +56,11 @@ impl ClassicGroupMut<'_> {
 
     /// Rejects a request whose protocol type or name differs from the group's, if both are set.
     ///
-    /// Deviation: after a downgrade, a member may send the protocol name that it received from the
-    /// consumer group. It gets `REBALANCE_IN_PROGRESS`, where Kafka responds with a fatal error
-    /// (KAFKA-21858). So does a static member that joined a generation which a failover has lost,
-    /// if the group has reused that generation id without the member.
+    /// Deviation: a member may send the protocol name of a generation that a failover has lost, or
+    /// that it received from the consumer group before a downgrade (KAFKA-21858). It gets
+    /// `REBALANCE_IN_PROGRESS`, where Kafka responds with a fatal error. The error remains if this
+    /// group has sent the member another name for the generation, or knows that the member does not
+    /// support the protocol.
     fn check_protocol(
         &self,
         key: MemberKey,
@@ -75,10 +76,13 @@ impl ClassicGroupMut<'_> {
         if !differs(sync.protocol, group.protocol.as_deref()) {
             return Ok(());
         }
-        let member = group.members.member(key).zip(sync.protocol);
-        let is_supported = member.is_some_and(|(member, name)| member.metadata(name).is_some());
-        let has_not_joined = member.is_some_and(|(it, _)| it.is_loaded && it.is_sync_pending());
-        if has_not_joined || group.downgrade.is_some_and(|it| is_supported || it.is_loaded) {
+        let may_have_received = |(member, name): (&Member, _)| {
+            // A group's record has only one protocol of each member.
+            let may_support = member.metadata(name).is_some()
+                || member.is_inherited && member.protocols.len() == 1;
+            may_support && member.joined_generation != Some(group.generation)
+        };
+        if group.members.member(key).zip(sync.protocol).is_some_and(may_have_received) {
             return Err(ClassicGroupError::Rebalancing);
         }
         Err(ClassicGroupError::Protocols)
@@ -145,7 +149,7 @@ impl ClassicGroupMut<'_> {
                 ClassicGroupError::Coordinator { code: failure.code() }
             };
             self.clear_assignments(error);
-            self.rebalance("the assignment was not written");
+            self.rebalance("the assignment was not written", None);
             return false;
         }
         self.group.is_writing_assignments = false;

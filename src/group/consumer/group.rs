@@ -104,6 +104,10 @@ impl MetadataRecord for MemberMetadata {
         self.instance_id.as_deref()
     }
 
+    fn client(&self) -> (&str, &str) {
+        (&self.client_id, &self.client_host)
+    }
+
     fn rebalance_timeout_ms(&self) -> i32 {
         self.rebalance_timeout_ms
     }
@@ -198,6 +202,7 @@ impl GroupType for Consumer {
     type Metadata = MemberMetadata;
     type Target = SharedList<TopicIdPartition>;
     type Assignment = CurrentAssignment;
+    type Transient = ();
     type Record = ConsumerRecord;
     type State = ConsumerGroupState;
     type Context<'c> = ConsumerContext<'c>;

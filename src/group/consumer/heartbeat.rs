@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use super::group::{
     ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
@@ -75,6 +75,9 @@ impl ConsumerGroupMut<'_> {
                 Some(before) => before.updated(heartbeat),
                 None => MemberMetadata::initial().updated(heartbeat),
             })?;
+        if is_upgrade_unfinished {
+            self.set_cause(update.member);
+        }
         self.bump_epoch_if_due(
             update.bump_reason.or_else(|| is_upgrade_unfinished.then_some("upgrade")),
         )?;
@@ -149,6 +152,9 @@ impl ConsumerGroupMut<'_> {
         }
         let member = key.or_else(|| self.group.find(member_id));
         let member = member.ok_or(ConsumerGroupError::NoMember)?;
+        if bump_reason.is_some() {
+            self.set_cause(member);
+        }
         if self.group.typed.subscribed_regexes > 0
             && self.resolve_if_due(request, regexes)
             && self.group.has_stale_target(self.image, true)
@@ -196,8 +202,7 @@ impl ConsumerGroupMut<'_> {
         };
         let epoch = self.group.next_epoch()?;
         self.write(Change::Group(ConsumerRecord::Epoch(Some((epoch, hash)))));
-        self.stats.epochs += 1;
-        info!(group = self.id, epoch, reason, "rebalance");
+        self.report_rebalance(reason);
         Ok(true)
     }
 

@@ -11,9 +11,9 @@ use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
-    Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
-    ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    SyncGroup, check_first_member,
+    Awaiting, Cause, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut,
+    ClassicGroupView, ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup,
+    LeaveAnswer, LeaveGroup, SyncGroup, check_first_member,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
 use crate::group::migration::{ClassicMemberResponse, JoinOutcome, Upgrade};
@@ -31,6 +31,13 @@ enum GroupLookup {
     Consumer(GroupKey),
     /// No group, an empty consumer group, or a group of another type.
     Other(Option<GroupKey>),
+}
+
+/// The part of a client's reason (KIP-800) that is logged. Java's clients send no more.
+fn loggable(reason: Option<&str>) -> Option<&str> {
+    const MAX_CHARS: usize = 255;
+    let reason = reason.filter(|reason| !reason.is_empty())?;
+    reason.get(..reason.char_indices().nth(MAX_CHARS).map_or(reason.len(), |(end, _)| end))
 }
 
 impl ClassicRuntime for GroupRuntime {
@@ -60,11 +67,23 @@ impl GroupCoordinator {
     /// O(protocols of the request). O(protocols of all members) for the last member to join, and
     /// for a static member's rejoin of a stable group, which writes the whole group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
+        self.join_with_reason(request, join, None, env);
+    }
+
+    /// Like `join`. A rebalance that the request causes is logged with the client's `reason`.
+    pub(crate) fn join_with_reason(
+        &mut self,
+        request: RequestId,
+        join: &JoinGroup<'_>,
+        reason: Option<&str>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let reason = loggable(reason);
         let lookup =
             self.config.classic.check_join(join).and_then(|()| self.look_up(join.group_id));
         let group = match lookup {
             Ok(GroupLookup::Consumer(key)) => {
-                return self.join_consumer_group(request, key, join, env);
+                return self.join_consumer_group(request, key, join, reason, env);
             }
             Ok(GroupLookup::Classic(key)) => self.check_join_limits(Some(key), join).map(|()| key),
             Ok(GroupLookup::Other(found)) => self
@@ -74,6 +93,7 @@ impl GroupCoordinator {
         };
         let joined = group.and_then(|key| {
             let mut handle = self.classic(key, env)?;
+            handle.client_reason = reason;
             let (identity, event) = (handle.identity, handle.join(request, join, env.random));
             self.groups.recount(key);
             Ok(Some(identity).zip(event?))
@@ -210,12 +230,24 @@ impl GroupCoordinator {
     ///
     /// O(protocols) per member.
     pub fn leave(&mut self, request: RequestId, leave: &LeaveGroup<'_>, env: &mut GroupEnv<'_>) {
+        self.leave_with_reason(request, leave, None, env);
+    }
+
+    /// Like `leave`. A rebalance that the request causes is logged with the client's `reason`.
+    pub(crate) fn leave_with_reason(
+        &mut self,
+        request: RequestId,
+        leave: &LeaveGroup<'_>,
+        reason: Option<&str>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        let reason = loggable(reason);
         let result = match self.look_up(leave.group_id) {
             Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),
             Ok(GroupLookup::Classic(key)) => {
-                self.update_classic(key, env, |mut handle| handle.leave(leave))
+                self.update_classic(key, env, |mut handle| handle.leave(leave, reason))
             }
-            Ok(GroupLookup::Consumer(key)) => self.leave_consumer_group(key, leave, env),
+            Ok(GroupLookup::Consumer(key)) => self.leave_consumer_group(key, leave, reason, env),
             Ok(GroupLookup::Other(_)) => {
                 let unknown = Err(ClassicGroupError::UnknownMember);
                 let members = leave.members.iter().map(|it| it.response(unknown)).collect();
@@ -303,6 +335,7 @@ impl GroupCoordinator {
             batch_max_bytes: self.config.offsets.batch_max_bytes,
             runtime: &mut self.runtime,
             emptied_groups: &mut self.emptied_groups,
+            client_reason: None,
             now: env.now,
             time: env.time,
         })
@@ -360,15 +393,23 @@ impl GroupCoordinator {
         request: RequestId,
         key: GroupKey,
         join: &JoinGroup<'_>,
+        client_reason: Option<&str>,
         env: &mut GroupEnv<'_>,
     ) {
         let unknown = ClassicGroupError::UnknownMember;
         let group = self.modern::<Consumer>(key, env).ok_or(unknown);
-        let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
+        let outcome = group.and_then(|mut group| {
+            group.client_reason = client_reason;
+            group.join(request, join, env.random)
+        });
+        let event = match outcome {
             Ok(JoinOutcome::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
-            Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => self
-                .downgrade_on_rejoin(request, key, *classic, needs_rebalance, env)
-                .ok_or((unknown, None)),
+            Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => {
+                let id = classic.leader_id().unwrap_or_default();
+                let rebalance = needs_rebalance.then(|| Cause::joining(&id, join, client_reason));
+                self.downgrade_on_rejoin(request, key, *classic, rebalance, env)
+                    .ok_or((unknown, None))
+            }
             Ok(JoinOutcome::MemberIdRequired(id)) => {
                 Err((ClassicGroupError::MemberIdRequired, Some(id)))
             }
@@ -416,11 +457,13 @@ impl GroupCoordinator {
         &mut self,
         key: GroupKey,
         leave: &LeaveGroup<'_>,
+        reason: Option<&str>,
         env: &GroupEnv<'_>,
     ) -> Result<Vec<LeaveAnswer>, ClassicGroupError> {
         let group = self.groups.kind(key).and_then(Consumer::downcast);
         let (keys, responses) = group.ok_or(ClassicGroupError::UnknownMember)?.find_leaving(leave);
-        if !keys.is_empty() && self.remove_consumers(key, &keys, Removal::LeaveGroup, env).is_err()
+        if !keys.is_empty()
+            && self.remove_consumers(key, &keys, Removal::LeaveGroup, reason, env).is_err()
         {
             return Err(ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError });
         }
@@ -519,18 +562,18 @@ impl GroupCoordinator {
         request: RequestId,
         key: GroupKey,
         classic: ClassicGroup,
-        needs_rebalance: bool,
+        rebalance: Option<Cause<'_>>,
         env: &GroupEnv<'_>,
     ) -> Option<DeferredEvent> {
         let mut handle = self.finish_downgrade(key, classic, env)?;
         let leader = handle.group.leader?;
-        if !needs_rebalance {
-            let mut response = handle.group.join_response(leader, true);
+        if rebalance.is_none() {
+            let mut response = handle.group.admit(leader, true);
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));
         }
         handle.group.members.set_awaiting_join(leader, Some(Awaiting::new(request)));
-        handle.rebalance("the group was downgraded");
+        handle.rebalance("the group was downgraded", rebalance);
         let event = ClassicEvent::Awaiting { key: leader, request };
         let event = DeferredEvent::Classic(handle.identity, event);
         self.groups.recount(key);

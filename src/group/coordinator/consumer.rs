@@ -9,7 +9,7 @@ use super::GroupCoordinator;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
-use crate::group::classic::ClassicGroupError;
+use crate::group::classic::{Cause, ClassicGroupError};
 use crate::group::consumer::{
     Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
     ConsumerHeartbeatAnswer, GroupSettings, RegexResolver, ResolvedExpressions,
@@ -143,7 +143,7 @@ impl GroupCoordinator {
         let member = handle.group.validate_member(heartbeat.member_id, heartbeat.instance_id)?;
         if heartbeat.member_epoch == LEAVE_EPOCH {
             let key = handle.key;
-            self.remove_consumers(key, &[member], Removal::Left, env)?;
+            self.remove_consumers(key, &[member], Removal::Left, None, env)?;
         } else {
             handle.leave_temporarily(member)?;
         }
@@ -168,9 +168,11 @@ impl GroupCoordinator {
         key: GroupKey,
         members: &[MemberKey],
         removal: Removal,
+        client_reason: Option<&str>,
         env: &GroupEnv<'_>,
     ) -> Result<(), ModernError> {
         let mut handle = self.modern::<Consumer>(key, env).ok_or(ModernError::UnknownMember)?;
+        handle.client_reason = client_reason;
         handle.log_removal(members, removal);
         let chunks = handle.split_removal(members);
         if chunks.len() > 1 {
@@ -185,8 +187,14 @@ impl GroupCoordinator {
         let Some(classic) = handle.downgrade_without(members, removal) else {
             return handle.remove_consumers(members, removal);
         };
+        let first = members.first().and_then(|&key| handle.group.member(key));
+        let first = first.map(|it| (Box::<str>::from(it.id()), it.metadata().clone()));
+        let cause = first.as_ref().map(|(member, metadata)| {
+            let (client_id, client_host) = (&*metadata.client_id, &*metadata.client_host);
+            Cause { member, client_id, client_host, client_reason }
+        });
         if let Some(mut classic) = self.finish_downgrade(key, classic, env) {
-            classic.rebalance("the group was downgraded");
+            classic.rebalance("the group was downgraded", cause);
         }
         self.groups.recount(key);
         Ok(())

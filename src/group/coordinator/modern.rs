@@ -159,6 +159,8 @@ impl GroupCoordinator {
             charge,
             totals,
             limits: &self.runtime.quota,
+            cause: None,
+            client_reason: None,
             image: env.image,
             now: env.now,
             time: env.time,
@@ -240,7 +242,7 @@ impl GroupCoordinator {
             let fired = self
                 .modern::<Consumer>(group, env)
                 .and_then(|mut it| it.fire_timer(member, timeout));
-            let mut remove = || self.remove_consumers(group, &[member], removal, env);
+            let mut remove = || self.remove_consumers(group, &[member], removal, None, env);
             fired.map(|it| (it.is_outdated || remove().is_ok(), it))
         };
         match fired {

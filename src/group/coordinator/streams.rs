@@ -180,6 +180,9 @@ impl GroupCoordinator {
         if heartbeat.member_epoch < JOIN_EPOCH {
             return handle.leave(heartbeat);
         }
+        if is_new {
+            handle.mark_created();
+        }
         let mut response = handle.heartbeat(heartbeat)?;
         if is_new {
             handle.reset_transient_state();

@@ -343,7 +343,7 @@ impl ConsumerGroupMut<'_> {
                 classic_metadata.protocols.clone(),
                 Bytes::new(),
             );
-            entry.synced_assignment = Some(synced_assignment);
+            (entry.synced_assignment, entry.is_inherited) = (Some(synced_assignment), true);
             classic.members.insert(&member.id().into(), session_timeout_ms, entry);
         }
         classic.protocol = classic.select_protocol();

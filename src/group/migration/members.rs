@@ -155,16 +155,24 @@ impl ConsumerGroupMut<'_> {
         let member = group.member(key).ok_or(unknown)?;
         let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
         let preferred = classic.protocols.first().ok_or(unknown)?;
-        // Deviation: a member that joined before the upgrade sends its classic group's protocol.
-        // Kafka returns a fatal error unless that is the member's first protocol.
+        // Deviation: a member that joined before the upgrade sends its classic group's protocol,
+        // or that of a generation which a failover has lost. Kafka returns a fatal error unless
+        // that is the member's first protocol.
         let has_rejoined = member.timers.get(TimeoutKind::Sync).is_some();
         let accepted_count = if has_rejoined { 1 } else { classic.protocols.len() };
         let is_accepted =
             |name| classic.protocols.iter().take(accepted_count).any(|it| &*it.name == name);
-        if sync.protocol_type.is_some_and(|it| it != CONSUMER)
-            || !sync.protocol.is_none_or(is_accepted)
-        {
+        if sync.protocol_type.is_some_and(|it| it != CONSUMER) {
             return Err(ClassicGroupError::Protocols);
+        }
+        if !sync.protocol.is_none_or(is_accepted) {
+            // A single protocol may come from a classic group's record, which omits the others.
+            let may_support = !has_rejoined && classic.protocols.len() == 1;
+            return Err(if may_support {
+                ClassicGroupError::Rebalancing
+            } else {
+                ClassicGroupError::Protocols
+            });
         }
         let assignment = member.assignment();
         if group.assignment_epoch() > assignment.epoch && assignment.state != MemberState::Unrevoked

@@ -80,6 +80,7 @@ impl<K: GroupType> AssignmentState<K> {
 #[derive(Clone, Debug)]
 pub(in crate::group) struct Member<K: GroupType> {
     pub(in crate::group) timers: MemberTimers,
+    pub(in crate::group) transient: K::Transient,
     id: InlineString<56>,
     pub(in crate::group) has_metadata: bool,
     metadata: K::Metadata,
@@ -107,6 +108,7 @@ impl<K: GroupType> Member<K> {
     fn new(id: &str) -> Self {
         Self {
             timers: MemberTimers::default(),
+            transient: K::Transient::default(),
             id: id.into(),
             has_metadata: false,
             metadata: K::Metadata::initial(),
@@ -287,8 +289,9 @@ impl<K: GroupType> ModernGroup<K> {
         member
     }
 
-    /// Borrows a member to change its timers. `None` if the key is stale, as a timer's key may be.
-    pub(super) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
+    /// Borrows a member to change its timers or its transient state. `None` if the key is stale, as
+    /// a timer's key may be.
+    pub(in crate::group) fn member_mut(&mut self, key: MemberKey) -> Option<&mut Member<K>> {
         self.members.get_mut(key)
     }
 

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::config::ModernSettings;
 use super::group::{Change, ModernGroup};
+use super::members::RebalanceCause;
 use super::rollback::ModernUndo;
 use super::{GroupType, ModernError, TargetRecord};
 use crate::group::heap::HeapSize;
@@ -42,6 +43,9 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) totals: &'c mut Totals,
     /// The coordinator's limits, with zero usage.
     pub(in crate::group) limits: &'c Quota,
+    /// The cause of the next epoch bump, and the reason that a classic client has given (KIP-800).
+    pub(in crate::group) cause: Option<RebalanceCause>,
+    pub(in crate::group) client_reason: Option<&'c str>,
     pub(in crate::group) image: &'c dyn MetadataImage,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,

@@ -77,6 +77,14 @@ pub(in crate::group) enum Requester {
     Replaces(MemberKey),
 }
 
+/// The member whose request or removal causes a rebalance, for the log.
+#[derive(Clone, Debug)]
+pub(in crate::group) struct RebalanceCause {
+    member: Box<str>,
+    client_id: Box<str>,
+    client_host: Box<str>,
+}
+
 /// Why members are removed from a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum Removal {
@@ -234,8 +242,37 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
         let (id, assignment) =
             (Box::<str>::from(member.id()), member.assignment().for_static_leave());
+        let (group, instance) = (self.id, member.metadata().instance_id());
+        let (member, (client_id, client_host)) = (&*id, member.metadata().client());
+        info!(group, instance, member, client_id, client_host, "static member left temporarily");
         self.write(Change::Assignment(&id, Some(assignment)));
         Ok(())
+    }
+
+    /// Names a member as the cause of the next epoch bump of this operation.
+    pub(in crate::group) fn set_cause(&mut self, key: MemberKey) {
+        self.cause = self.group.member(key).map(|member| {
+            let (client_id, client_host) = member.metadata().client();
+            let [member, client_id, client_host] =
+                [member.id(), client_id, client_host].map(Box::from);
+            RebalanceCause { member, client_id, client_host }
+        });
+    }
+
+    /// Counts and logs the epoch bump that was just written.
+    pub(in crate::group) fn report_rebalance(&mut self, reason: &'static str) {
+        self.stats.epochs += 1;
+        let cause = self.cause.take();
+        info!(
+            group = self.id,
+            epoch = self.group.epoch(),
+            reason,
+            member = cause.as_ref().map(|it| &*it.member),
+            client_id = cause.as_ref().map(|it| &*it.client_id),
+            client_host = cause.as_ref().map(|it| &*it.client_host),
+            client_reason = self.client_reason.filter(|_| cause.is_some()),
+            "rebalance"
+        );
     }
 
     pub(in crate::group) fn log_removal(&self, members: &[MemberKey], removal: Removal) {
@@ -259,6 +296,9 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         bump: impl FnOnce(&mut Self) -> Result<(), ModernError>,
     ) -> Result<(), ModernError> {
         let epoch = self.group.next_epoch()?;
+        if let Some(&first) = members.first() {
+            self.set_cause(first);
+        }
         let mut ids: Vec<Box<str>> = Vec::new();
         for &key in members {
             self.cancel_session_and_rebalance_timers(key);

@@ -36,6 +36,8 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     type Metadata: MetadataRecord;
     type Target: TargetRecord;
     type Assignment: AssignmentRecord;
+    /// The state of a member that is not persisted, other than its timers.
+    type Transient: Clone + fmt::Debug + Default;
     /// A group-level record, such as the group epoch's, or its tombstone.
     type Record: Clone + fmt::Debug + HeapSize;
     /// The state that `ListGroups` returns.
@@ -97,6 +99,9 @@ pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
     fn initial() -> Self;
 
     fn instance_id(&self) -> Option<&str>;
+
+    /// The client id and the client host.
+    fn client(&self) -> (&str, &str);
 
     fn rebalance_timeout_ms(&self) -> i32;
 

@@ -1,7 +1,7 @@
 //! A group's topology, and the task counts and partition counts derived from it. Kafka:
 //! `InternalTopicManager`.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -98,8 +98,8 @@ impl TopologyError {
 /// `partitions` returns the partition count of a topic, or `None` if it does not exist. O(n log n)
 /// in the size of the topology, regardless of the partition counts.
 ///
-/// A repartition topic gets the largest partition count among the inputs of the subtopology that
-/// writes it, unless it is copartitioned with other topics. A changelog gets one partition for each
+/// A repartition topic gets the largest partition count among the inputs of the subtopologies that
+/// write it, unless it is copartitioned with other topics. A changelog gets one partition for each
 /// task.
 ///
 /// ```
@@ -129,10 +129,18 @@ pub fn configure(
     partitions: impl Fn(&str) -> Option<i32>,
 ) -> Result<ConfiguredTopology, TopologyError> {
     check_unique_ids(topology)?;
-    let subtopologies = in_java_hash_map_order(topology);
-    let mut planner =
-        PartitionPlanner { subtopologies, existing_count: &partitions, planned: BTreeMap::new() };
-    match planner.configure() {
+    let plan = |counts| {
+        let (subtopologies, planned) = (in_java_hash_map_order(topology), BTreeMap::new());
+        PartitionPlanner { subtopologies, existing_count: &partitions, planned }.configure(counts)
+    };
+    let result = plan(DerivedCounts::Largest).or_else(|error| match &error {
+        // Kafka has created only some topics of a copartition group.
+        PlanError::NotReady(status) if status.code == StatusCode::IncorrectlyPartitionedTopics => {
+            plan(DerivedCounts::FirstKnown).or(Err(error))
+        }
+        _ => Err(error),
+    });
+    match result {
         Ok(configured) => Ok(configured),
         Err(PlanError::Invalid(error)) => Err(error),
         Err(PlanError::NotReady(status)) => Ok(ConfiguredTopology {
@@ -173,6 +181,15 @@ fn in_java_hash_map_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
     let mut ordered: Vec<_> = topology.subtopologies.iter().map(|it| (bucket(it), it)).collect();
     sort_by_key(&mut ordered, |&(bucket, _)| bucket);
     ordered.into_iter().map(|(_, subtopology)| subtopology).collect()
+}
+
+/// Which inputs decide the partition count of a repartition topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DerivedCounts {
+    /// All inputs of all subtopologies that write it.
+    Largest,
+    /// The inputs that Kafka knows when it first visits such a subtopology.
+    FirstKnown,
 }
 
 /// Why planning ends early.
@@ -221,7 +238,7 @@ struct PartitionPlanner<'t> {
 }
 
 impl<'t> PartitionPlanner<'t> {
-    fn configure(&mut self) -> Result<ConfiguredTopology, PlanError> {
+    fn configure(&mut self, counts: DerivedCounts) -> Result<ConfiguredTopology, PlanError> {
         let groups = self.subtopologies.iter().flat_map(|&subtopology| {
             subtopology.copartition_groups.iter().map(move |it| copartition_topics(subtopology, it))
         });
@@ -229,6 +246,9 @@ impl<'t> PartitionPlanner<'t> {
         let groups = groups.ok_or(TopologyError::Malformed("a copartition index out of range"))?;
         self.check_sources()?;
         self.plan_repartition_topics()?;
+        if counts == DerivedCounts::Largest {
+            self.raise_to_largest_input();
+        }
         self.enforce_copartitioning(groups)?;
         let subtopologies = self.plan_tasks()?;
         let internal_topics = self.internal_topics()?;
@@ -257,6 +277,17 @@ impl<'t> PartitionPlanner<'t> {
         self.subtopologies.iter().flat_map(|&subtopology| &subtopology.repartition_source_topics)
     }
 
+    /// The indexes of the subtopologies that read each repartition topic.
+    fn readers(&self) -> BTreeMap<&'t str, Vec<usize>> {
+        let mut readers = BTreeMap::<_, Vec<_>>::new();
+        for (index, &subtopology) in self.subtopologies.iter().enumerate() {
+            for topic in &subtopology.repartition_source_topics {
+                readers.entry(&*topic.name).or_default().push(index);
+            }
+        }
+        readers
+    }
+
     fn check_sources(&self) -> Result<(), PlanError> {
         let sources = self.subtopologies.iter().flat_map(|it| &it.source_topics);
         let mut missing = BTreeSet::new();
@@ -277,15 +308,9 @@ impl<'t> PartitionPlanner<'t> {
     /// subtopology once, in the first round in which Kafka would know the count of one of its
     /// inputs.
     fn plan_repartition_topics(&mut self) -> Result<(), TopologyError> {
-        let mut readers = BTreeMap::<&str, Vec<usize>>::new();
-        for (index, subtopology) in self.subtopologies.iter().enumerate() {
-            for topic in &subtopology.repartition_source_topics {
-                readers.entry(&topic.name).or_default().push(index);
-                if topic.partitions != 0 {
-                    self.planned.insert(&topic.name, topic.partitions);
-                }
-            }
-        }
+        let mut readers = self.readers();
+        let fixed = self.repartition_topics().filter(|topic| topic.partitions != 0);
+        self.planned = fixed.map(|topic| (&*topic.name, topic.partitions)).collect();
         let mut queue = BTreeSet::new();
         queue.extend((0..self.subtopologies.len()).map(|index| (0_usize, index)));
         let mut done = BTreeSet::new();
@@ -312,6 +337,41 @@ impl<'t> PartitionPlanner<'t> {
         match self.repartition_topics().map(|topic| &topic.name).find(is_unplanned) {
             Some(topic) => Err(TopologyError::NoSink(topic.clone())),
             None => Ok(()),
+        }
+    }
+
+    /// Raises each repartition topic to the largest partition count upstream of it, unless its
+    /// count is fixed, or it exists with the count that is planned so far, which is Kafka's.
+    ///
+    /// Deviation: Kafka ignores the inputs that it has not visited yet, so the count depends on the
+    /// order of the subtopologies (KAFKA-21612).
+    fn raise_to_largest_input(&mut self) {
+        let mut readers = self.readers();
+        let fixed = self.repartition_topics().filter(|topic| topic.partitions != 0);
+        let mut settled: BTreeSet<_> = fixed.map(|topic| &*topic.name).collect();
+        let mut queue = BinaryHeap::new();
+        for (index, subtopology) in self.subtopologies.iter().enumerate() {
+            let sources = subtopology.source_topics.iter().map(|it| (self.existing_count)(it));
+            let repartitions = { subtopology.repartition_source_topics.iter() }
+                .filter(|topic| settled.contains(&*topic.name))
+                .map(|topic| self.planned.get(&*topic.name).copied());
+            queue.extend(sources.chain(repartitions).flatten().max().map(|count| (count, index)));
+        }
+        // The largest count comes first, so the first count that reaches a topic is final.
+        let mut done = BTreeSet::new();
+        while let Some((count, index)) = queue.pop() {
+            let subtopology = self.subtopologies.get(index).filter(|_| done.insert(index));
+            for sink in subtopology.iter().flat_map(|&&it| &it.repartition_sink_topics) {
+                if settled.insert(sink) {
+                    let exists_with =
+                        |&it: &i32| it < count && (self.existing_count)(sink) == Some(it);
+                    let count =
+                        self.planned.get(&**sink).copied().filter(exists_with).unwrap_or(count);
+                    self.planned.insert(sink, count);
+                    let readers = readers.remove(&**sink).unwrap_or_default();
+                    queue.extend(readers.into_iter().map(|reader| (count, reader)));
+                }
+            }
         }
     }
 

@@ -1,32 +1,28 @@
 //! The state of a streams group other than its members: its records, its indexes and its transient
-//! state, which includes the endpoints for interactive queries.
+//! state.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::mem;
 
 use super::barrier::{DescriptionEpochs, TopologyEpochs};
 use super::config::EffectiveConfig;
 use super::configure::{ConfiguredTopology, Topology, TopologyError};
 use super::describe::StreamsGroupState;
+use super::endpoints::Endpoints;
 use super::member::{MemberMetadata, TaskOffsets};
 use super::reconcile::Holder;
 use super::records;
-use super::request::EndpointPartitions;
 use super::tasks::{CurrentTasks, Task, TaskRole, Tasks};
 use crate::codec::TextTooLong;
 use crate::group::counts::Counts;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, FIRST_EPOCH, GroupType, Member, ModernGroup, ModernGroupMut};
 use crate::group::runtime::{ListedState, Records, Timer, TimerKey, Timers};
-use crate::group::shared_list::SharedList;
 use crate::group::subscriptions::{HashRetention, Subscriptions};
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{AssignmentConfig, StreamsGroupMetadataValue};
-use crate::metadata::TopicView;
-use crate::sort::sort;
 use crate::topic::TopicName;
 
 /// A streams group (KIP-1071).
@@ -89,7 +85,7 @@ pub(super) struct TransientState {
     /// The latest task offsets that members have reported, by member id.
     task_offsets: BTreeMap<Box<str>, TaskOffsets>,
     task_offsets_bytes: usize,
-    /// The member that requested an application shutdown. Cleared when the group becomes empty.
+    /// The member that requested an application shutdown, until the shutdown is over.
     pub(super) shutdown: Option<Box<str>>,
     pub(super) endpoints: Endpoints,
 }
@@ -116,6 +112,15 @@ impl TransientState {
         self.task_offsets_bytes -= bytes(previous.as_ref());
         previous
     }
+}
+
+/// What this coordinator has sent to a member in responses, which may have been lost.
+#[derive(Clone, Debug, Default)]
+pub(in crate::group) struct SentToMember {
+    /// The version of the [`Endpoints`] that the member was last sent.
+    pub(super) endpoints_version: Option<u64>,
+    /// The member epoch within which the member's tasks have changed, until it reports them.
+    pub(super) unconfirmed_epoch: Option<i32>,
 }
 
 /// The state of a streams group other than its members.
@@ -232,6 +237,7 @@ impl GroupType for Streams {
     type Metadata = MemberMetadata;
     type Target = Tasks;
     type Assignment = CurrentTasks;
+    type Transient = SentToMember;
     type Record = GroupRecord;
     type State = StateSummary;
     type Context<'c> = &'c EffectiveConfig;
@@ -388,82 +394,5 @@ impl StreamsGroup {
         Change::<Streams>::TargetMetadata(None).put(id, records);
         Change::<Streams>::Group(GroupRecord::Metadata(None)).put(id, records);
         Change::<Streams>::Group(GroupRecord::Topology(None)).put(id, records);
-    }
-}
-
-/// The endpoints of a group. Every member receives the list after a change, so it is shared.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Endpoints {
-    /// The endpoint information epoch, bumped for each change that members are notified of.
-    pub(super) epoch: i32,
-    /// The cached list and its memory; `None` if it has to be rebuilt.
-    list: Option<(SharedList<EndpointPartitions>, usize)>,
-}
-
-impl Endpoints {
-    pub(super) fn invalidate(&mut self) {
-        self.list = None;
-    }
-
-    /// Increments the epoch. It wraps to 0, and so skips -1, which a client sends until it has a
-    /// list.
-    pub(super) fn bump_epoch(&mut self) {
-        self.epoch = self.epoch.checked_add(1).unwrap_or_default();
-    }
-}
-
-impl HeapSize for Endpoints {
-    fn heap_size(&self) -> usize {
-        self.list.as_ref().map_or(0, |&(_, bytes)| bytes)
-    }
-}
-
-impl StreamsGroupMut<'_> {
-    /// Returns the endpoint list, with an entry for each member that has an endpoint. O(1), and
-    /// O(members and their partitions) after a change.
-    pub(super) fn endpoints(&mut self) -> SharedList<EndpointPartitions> {
-        if let Some((list, _)) = &self.group.typed.transient.endpoints.list {
-            return list.clone();
-        }
-        let entries = self.group.members().filter_map(|(_, member)| {
-            let tasks = &member.assignment().assigned.tasks;
-            Some(EndpointPartitions {
-                endpoint: member.metadata().user_endpoint.clone()?,
-                active: self.input_partitions(&[&tasks.active]),
-                standby: self.input_partitions(&[&tasks.standby, &tasks.warmup]),
-            })
-        });
-        let list: SharedList<_> = entries.collect();
-        let topics = list.iter().flat_map(|entry| entry.active.iter().chain(&entry.standby));
-        let topics = topics.map(|(_, partitions)| {
-            heap::array::<(TopicName, Vec<i32>)>(4) + heap::array::<i32>(partitions.capacity())
-        });
-        let bytes = heap::array::<EndpointPartitions>(list.len()) + topics.sum::<usize>();
-        self.group.typed.transient.endpoints.list = Some((list.clone(), bytes));
-        self.recount();
-        list
-    }
-
-    /// The partitions that tasks read, by topic.
-    ///
-    /// Deviation: topics that do not exist are omitted. Kafka responds with `UNKNOWN_SERVER_ERROR`,
-    /// which stops the client before it learns which topics are missing.
-    fn input_partitions(&self, lists: &[&[Task]]) -> Vec<(TopicName, Vec<i32>)> {
-        let mut topics = BTreeMap::<&TopicName, Vec<i32>>::new();
-        for (subtopology, tasks) in lists.iter().flat_map(|tasks| Task::by_subtopology(tasks)) {
-            for topic in self.group.typed.topology.iter().flat_map(|it| it.inputs(subtopology)) {
-                let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
-                let partitions =
-                    tasks.iter().map(|task| task.partition).take_while(|&it| it < count);
-                topics.entry(topic).or_default().extend(partitions);
-            }
-        }
-        let topics = topics.into_iter().filter(|(_, partitions)| !partitions.is_empty());
-        let topics = topics.map(|(topic, mut partitions)| {
-            sort(&mut partitions);
-            partitions.dedup();
-            (topic.clone(), partitions)
-        });
-        topics.collect()
     }
 }

@@ -6,18 +6,19 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::LazyCell;
+use core::mem;
 use tracing::{debug, info};
 
 use super::barrier::DescriptionEpochs;
 use super::configure::{ConfiguredTopology, Topology, TopologyError, check_unique_ids, configure};
 use super::describe::StreamsGroupState;
-use super::group::{CachedTopology, GroupRecord, Streams, StreamsGroupMut, TransientState};
+use super::group::{CachedTopology, GroupRecord, Streams, StreamsGroupMut};
 use super::member::{MemberMetadata, MemberUpdate};
 use super::reconcile::{TaskTarget, reconcile};
 use super::request::{
     Status, StatusCode, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
-use super::tasks::{TaskReport, Tasks};
+use super::tasks::{CurrentTasks, TaskReport, Tasks};
 use crate::group::heap::HeapSize;
 use crate::group::modern::{Change, GroupType, LEAVE_EPOCH, ModernError, Removal, Requester};
 use crate::group::runtime::MemberKey;
@@ -33,6 +34,8 @@ const MISSING_CLIENT_TAGS_VERSION: i16 = 1;
 struct RebalanceOutcome {
     is_delayed: bool,
     has_new_tasks: bool,
+    /// The member epoch before the heartbeat.
+    epoch_before: i32,
 }
 
 impl StreamsGroupMut<'_> {
@@ -45,10 +48,13 @@ impl StreamsGroupMut<'_> {
         let max_size = if is_join { self.context.max_size } else { usize::MAX };
         let requester = self.group.requester(id, request.instance_id, is_join, max_size)?;
         if let Requester::Member(key) = requester {
+            // Deviation: null task lists mean unchanged tasks, and the member's epoch advanced only
+            // once those tasks permitted it. Kafka fences the retry of such a heartbeat.
             self.group.check_epoch(key, request.member_epoch, |assignment| {
-                owned.is_some_and(|owned| owned.is_within(&assignment.assigned.tasks))
+                owned.is_none_or(|owned| owned.is_within(&assignment.assigned.tasks))
             })?;
         }
+        let has_stopped = self.have_all_left_temporarily();
         let state = Streams::state(self.group).state;
         let update = self.update_member(requester, request)?;
         if let Some(topology) = request.topology {
@@ -57,7 +63,9 @@ impl StreamsGroupMut<'_> {
         let cached = self.configure_topology()?;
         let configured = cached.topology.as_ref().map_err(Clone::clone)?;
         if let Some(owned) = owned.filter(|_| configured.is_ready()) {
-            validate_owned_tasks(owned, configured)?;
+            let member =
+                self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
+            validate_owned_tasks(owned, member.assignment(), configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
         let previous_offsets = offsets.map(|it| self.set_task_offsets(id, Some(it)));
@@ -65,14 +73,25 @@ impl StreamsGroupMut<'_> {
         if let Some(offsets) = previous_offsets.filter(|_| outcome.is_err()) {
             self.set_task_offsets(id, offsets);
         }
-        self.respond(request, update, outcome?, configured)
+        let outcome = outcome?;
+        if has_stopped && self.group.typed.transient.shutdown.take().is_some() {
+            self.recount();
+        }
+        self.respond(request, update, outcome, configured)
+    }
+
+    /// Marks a group that the current heartbeat creates.
+    pub(in crate::group) const fn mark_created(&mut self) {
+        self.group.typed.transient.endpoints.is_created_here = true;
     }
 
     /// Resets the transient state. As in Kafka, the heartbeat that creates a group keeps none of it
     /// except timers. So that heartbeat cannot shut the application down. If no other heartbeat
     /// follows, no tasks are assigned when the initial rebalance delay ends.
     pub(in crate::group) fn reset_transient_state(&mut self) {
-        self.group.typed.transient = TransientState::default();
+        let transient = &mut self.group.typed.transient;
+        transient.endpoints = mem::take(transient).endpoints;
+        transient.endpoints.epoch = 0;
         self.recount();
     }
 
@@ -114,7 +133,6 @@ impl StreamsGroupMut<'_> {
         self.group.metadata.mark_refreshed(self.now);
         self.group.typed.transient.endpoints.invalidate();
         self.group.typed.transient.cached_topology = Some(Arc::clone(&cached));
-        self.recount();
         Ok(cached)
     }
 
@@ -163,8 +181,10 @@ impl StreamsGroupMut<'_> {
             self.start_initial_delay();
         }
         let is_delayed = self.update_target(configured, keeps_targets, update.is_new)?;
+        let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
         Ok(RebalanceOutcome {
             is_delayed,
+            epoch_before: member.assignment().epoch,
             has_new_tasks: self.reconcile_member(update.member, owned)?,
         })
     }
@@ -180,8 +200,7 @@ impl StreamsGroupMut<'_> {
             record.epoch = epoch;
             change(record);
         });
-        self.stats.epochs += 1;
-        info!(group = self.id, epoch, reason, "rebalance");
+        self.report_rebalance(reason);
         Ok(())
     }
 
@@ -234,11 +253,32 @@ impl StreamsGroupMut<'_> {
         Ok(has_new_tasks)
     }
 
-    /// Resets the session timeout, and builds the response.
+    /// Whether a member may lack its assigned tasks.
     ///
     /// Deviation: the response has the member's tasks whenever the request reports different tasks.
-    /// Kafka sends them once, so after one lost response the group is stable with tasks that no
-    /// member runs.
+    /// With null task lists, it has them until the request's epoch or a report shows that they have
+    /// arrived. Kafka sends them once, so after one lost response the group is stable with tasks
+    /// that no member runs.
+    fn needs_tasks(
+        &mut self,
+        key: MemberKey,
+        request: &StreamsHeartbeat<'_>,
+        outcome: RebalanceOutcome,
+    ) -> bool {
+        let Some(member) = self.group.member_mut(key) else { return false };
+        let (assignment, epoch) = (member.assignment(), request.member_epoch);
+        let is_reported = request.report().map(|it| it.is_exactly(&assignment.assigned.tasks));
+        if is_reported == Some(true) {
+            member.transient.unconfirmed_epoch = None;
+        } else if outcome.has_new_tasks && assignment.epoch == epoch {
+            member.transient.unconfirmed_epoch = Some(epoch);
+        }
+        let is_behind =
+            epoch != outcome.epoch_before || member.transient.unconfirmed_epoch == Some(epoch);
+        request.is_join() || outcome.has_new_tasks || is_reported.map_or(is_behind, |it| !it)
+    }
+
+    /// Resets the session timeout, and builds the response.
     fn respond(
         &mut self,
         request: &StreamsHeartbeat<'_>,
@@ -248,18 +288,16 @@ impl StreamsGroupMut<'_> {
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.renew_session(update.member);
         self.record_shutdown_request(request);
+        let needs_tasks = self.needs_tasks(update.member, request, outcome);
         let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
         let (metadata, assignment) = (member.metadata(), member.assignment());
-        let tasks = &assignment.assigned.tasks;
-        let owned_differs = request.report().is_some_and(|owned| !owned.is_exactly(tasks));
         let mut response = StreamsHeartbeatResponse {
             member_epoch: assignment.epoch,
             heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
             task_offset_interval_ms: self.context.task_offset_interval_ms,
             acceptable_recovery_lag: self.context.acceptable_recovery_lag,
             status: self.status(metadata, request.version, outcome.is_delayed, configured),
-            tasks: (request.is_join() || outcome.has_new_tasks || owned_differs)
-                .then(|| tasks.clone()),
+            tasks: needs_tasks.then(|| assignment.assigned.tasks.clone()),
             topics_to_create: configured.topics_to_create.clone(),
             topology_epochs: Streams::state(self.group).epochs,
             ..StreamsHeartbeatResponse::default()
@@ -267,10 +305,8 @@ impl StreamsGroupMut<'_> {
         if update.has_new_endpoint || outcome.has_new_tasks && metadata.user_endpoint.is_some() {
             self.group.typed.transient.endpoints.bump_epoch();
         }
+        response.endpoints = self.endpoints_for(update.member, request);
         response.endpoint_epoch = self.group.typed.transient.endpoints.epoch;
-        if response.endpoint_epoch != request.endpoint_epoch {
-            response.endpoints = Some(self.endpoints());
-        }
         Ok(response)
     }
 
@@ -328,6 +364,14 @@ impl StreamsGroupMut<'_> {
         }
     }
 
+    /// Whether the application has stopped although its group has members, which ends a shutdown.
+    ///
+    /// Deviation: Kafka ends a shutdown only when the group becomes empty, so an application of
+    /// static members is shut down again at each restart.
+    const fn have_all_left_temporarily(&self) -> bool {
+        !self.group.is_empty() && self.group.temporarily_left_count == self.group.len()
+    }
+
     /// Handles a heartbeat with epoch -1 or -2. As in Kafka, a shutdown request is honored even if
     /// the member was already removed, because its thread has still failed.
     pub(in crate::group) fn leave(
@@ -360,14 +404,19 @@ impl StreamsGroupMut<'_> {
     }
 }
 
-/// Checks that the owned tasks in a request exist in the topology.
+/// Checks that the owned tasks in a request exist in the topology, or are the member's.
+///
+/// Deviation: a member may report its tasks after a topic was recreated with fewer partitions.
+/// Kafka responds with the fatal `INVALID_REQUEST` before it has asked the member to revoke them.
 fn validate_owned_tasks(
     owned: TaskReport<'_>,
+    assignment: &CurrentTasks,
     configured: &ConfiguredTopology,
 ) -> Result<(), StreamsGroupError> {
     let exists = |(_, id, partitions): (_, &str, &[i32])| {
+        let holds = LazyCell::new(|| assignment.holds_in_any_role(id));
         let tasks = configured.subtopology(id).map(|(_, subtopology)| 0..subtopology.tasks);
-        tasks.is_some_and(|tasks| partitions.iter().all(|partition| tasks.contains(partition)))
+        tasks.is_some_and(|tasks| partitions.iter().all(|&it| tasks.contains(&it) || holds(it)))
     };
     if owned.entries().all(exists) {
         return Ok(());

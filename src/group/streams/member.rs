@@ -40,6 +40,10 @@ impl MetadataRecord for MemberMetadata {
         self.instance_id.as_deref()
     }
 
+    fn client(&self) -> (&str, &str) {
+        (&self.client_id, &self.client_host)
+    }
+
     fn rebalance_timeout_ms(&self) -> i32 {
         self.rebalance_timeout_ms
     }
@@ -181,12 +185,6 @@ impl StreamsGroupMut<'_> {
             Requester::New => (None, None),
             Requester::Replaces(previous) => {
                 let is_id_taken = self.replace_member(previous, id, |_, _| {})?;
-                if self.group.len() == 1 {
-                    // Deviation: the whole application has restarted, so the shutdown has taken
-                    // place. Kafka shuts it down once more.
-                    self.group.typed.transient.shutdown = None;
-                    self.recount();
-                }
                 (self.group.find(id), is_id_taken.then_some("member replaced"))
             }
         };
@@ -214,6 +212,9 @@ impl StreamsGroupMut<'_> {
             self.write(Change::Metadata(id, Some(Box::new(metadata))));
         }
         let member = key.or_else(|| self.group.find(id)).ok_or(StreamsGroupError::UnknownMember)?;
+        if bump_reason.is_some() {
+            self.set_cause(member);
+        }
         Ok(MemberUpdate { member, is_new: key.is_none(), has_new_endpoint, bump_reason })
     }
 

@@ -117,8 +117,8 @@
 //! - Adding partitions to a source topic stops a stateful application, until its internal topics
 //!   have the same partition count.
 //! - Task offsets, a shutdown request and the endpoint epoch are not persisted. A coordinator
-//!   failover loses the task offsets and the shutdown request, and a member may miss one change of
-//!   the endpoints.
+//!   failover loses the task offsets and the shutdown request, and each member receives the
+//!   endpoints again.
 //! - If an unknown member requests a shutdown in a leave heartbeat to an empty group, the
 //!   application is shut down at its next start.
 //!
@@ -133,6 +133,7 @@ mod barrier;
 mod config;
 mod configure;
 mod describe;
+mod endpoints;
 mod group;
 mod heartbeat;
 mod member;

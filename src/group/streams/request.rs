@@ -198,7 +198,7 @@ pub struct StreamsHeartbeatResponse {
     pub acceptable_recovery_lag: i64,
     /// The statuses of the group and the member. Never null in the message.
     pub status: Vec<Status>,
-    /// The tasks that the member may run; `None`, sent as three null lists, if unchanged.
+    /// The tasks that the member may run; `None`, sent as three null lists, if it has them.
     pub tasks: Option<Tasks>,
     /// The endpoint information epoch, which is bumped when `endpoints` changes.
     pub endpoint_epoch: i32,

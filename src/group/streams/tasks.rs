@@ -174,6 +174,16 @@ impl CurrentTasks {
     pub fn holds(&self, role: TaskRole, task: &Task) -> bool {
         self.assigned.tasks.contains(role, task) || self.pending.tasks.contains(role, task)
     }
+
+    /// Returns whether the member holds the task of a partition of this subtopology, in any role.
+    pub(super) fn holds_in_any_role(&self, subtopology: &str) -> impl Fn(i32) -> bool {
+        let lists = [&self.assigned.tasks, &self.pending.tasks]
+            .map(|tasks| TaskRole::ALL.map(|role| tasks.of_subtopology(role, subtopology).1));
+        move |partition| {
+            let mut lists = lists.iter().flatten();
+            lists.any(|tasks| tasks.binary_search_by_key(&partition, |it| it.partition).is_ok())
+        }
+    }
 }
 
 /// Tasks in a request: subtopology ids with their partitions, in any order.

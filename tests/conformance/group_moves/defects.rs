@@ -76,6 +76,13 @@ impl<'a> Step<'a> {
                 self.is_op("sync") && has_protocol && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
             ),
             (
+                "sync_for_a_lost_generation",
+                self.is_op("sync")
+                    && step["protocol_name"].is_string()
+                    && array_items(&sender["classic"]["protocols"]).count() == 1
+                    && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
+            ),
+            (
                 "upgrade_frees_partitions_in_use",
                 joins && was_downgraded && group["state"] == "PreparingRebalance",
             ),

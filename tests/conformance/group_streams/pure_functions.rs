@@ -1,9 +1,11 @@
 //! Task reconciliation of one member, and topology configuration, without a coordinator.
 
+use super::deviations::{ORDER_RULE, depends_on_order};
 use super::values::{
     ROLES, as_slices, task_list, tasks_of, topics_value, topology_of, without_empty_fields,
 };
 use crate::fields::{Fields, check_eq, integer};
+use crate::group_deviations::compare_or_pin;
 use crate::runner::Outcome;
 use kafka_coordination::group::MemberState;
 use kafka_coordination::group::streams::{
@@ -72,7 +74,8 @@ pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, Str
 pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let topology = topology_of(scenario.value("topology")?)?;
     let topics = scenario.value("topics")?;
-    let actual = match configure(&topology, |topic| integer(&topics[topic]).ok()) {
+    let count = |topic: &str| integer(&topics[topic]).ok();
+    let actual = match configure(&topology, count) {
         Err(error) => json!({"error": error.code().code()}),
         Ok(configured) => {
             let tasks =
@@ -92,6 +95,7 @@ pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, Strin
     let (kafka_value, expect_fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
     let mut expected = expect_fixed.unwrap_or(kafka_value).clone();
     expected["detail"].take();
-    check_eq("configuration", &without_empty_fields(expected), &without_empty_fields(actual))?;
+    let outputs = [("configuration", without_empty_fields(expected), without_empty_fields(actual))];
+    compare_or_pin(&outputs, || depends_on_order(&topology, count).then_some(ORDER_RULE))?;
     Ok(if expect_fixed.is_some() { Outcome::Deviated } else { Outcome::MatchesKafka })
 }

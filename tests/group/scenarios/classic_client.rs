@@ -14,7 +14,7 @@ pub(super) struct Client {
     pub(super) protocols: &'static [&'static str],
     pub(super) metadata: Bytes,
     pub(super) member_id: String,
-    generation: i32,
+    pub(super) generation: i32,
     pub(super) protocol: Option<String>,
 }
 

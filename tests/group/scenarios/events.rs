@@ -3,6 +3,8 @@
 use super::host::{GROUP, Host, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::offset;
 use crate::events::events;
+use crate::streams_host;
+use kafka_coordination::group::streams::StreamsHeartbeat;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
 /// Asserts that the expected events occur in this order. `*` matches any string.
@@ -103,4 +105,77 @@ fn a_consumer_group_logs_its_rebalances_fenced_members_and_migrations() {
         r#"INFO preparing a rebalance group="g" generation=5 reason="the group was downgraded""#,
     ];
     assert_events(&events, &expected);
+}
+
+#[test]
+fn a_classic_rebalance_names_the_member_that_causes_it() {
+    let mut host = Host::new(GroupConfig::default());
+    let events = events(|| {
+        host.join("i", &["a"], &[]);
+        host.advance(3_000);
+        host.sync("i", &[("a", &[0, 1])]);
+        host.join("i", &["a", "b"], &[]);
+        host.advance(SESSION_TIMEOUT_MS);
+    });
+    let reasons = [
+        r#"0 reason="a new member has joined""#,
+        r#"1 reason="the leader has rejoined""#,
+        r#"2 reason="the session of a member has timed out""#,
+    ];
+    let expected = reasons.map(|reason| {
+        let cause = r#"member="i-*" client_id="c" client_host="h""#;
+        format!(r#"INFO preparing a rebalance group="g" generation={reason} {cause}"#)
+    });
+    assert_events(&events, &expected.each_ref().map(String::as_str));
+}
+
+#[test]
+fn a_consumer_group_names_the_member_that_causes_a_rebalance_or_leaves_temporarily() {
+    let mut host = Host::new(GroupConfig::default());
+    let heartbeat = |member_epoch, topics| ConsumerHeartbeat {
+        instance_id: Some("i"),
+        member_epoch,
+        ..join_heartbeat("m", topics)
+    };
+    let mut events = events(|| {
+        host.consumer_heartbeat(&heartbeat(0, &["a"]));
+        host.consumer_heartbeat(&heartbeat(2, &["a", "b"]));
+        host.add_partition();
+        host.consumer_heartbeat(&heartbeat(3, &["a", "b"]));
+        host.consumer_heartbeat(&heartbeat(-2, &[]));
+        host.advance(45_000);
+    });
+    events.retain(|event| event.starts_with("INFO"));
+    let cause = r#"member="m" client_id="c" client_host="h""#;
+    let expected = [
+        format!(r#"INFO rebalance group="g" epoch=2 reason="member joined" {cause}"#),
+        format!(r#"INFO rebalance group="g" epoch=3 reason="subscription changed" {cause}"#),
+        r#"INFO rebalance group="g" epoch=4 reason="topic metadata changed""#.into(),
+        format!(r#"INFO static member left temporarily group="g" instance="i" {cause}"#),
+        r#"INFO member fenced group="g" member="m" reason="session timeout""#.into(),
+        format!(r#"INFO rebalance group="g" epoch=5 reason="session timeout" {cause}"#),
+    ];
+    assert_eq!(events, expected);
+}
+
+#[test]
+fn a_streams_group_names_the_member_that_causes_a_rebalance_or_leaves_temporarily() {
+    let topology = streams_host::topology(1);
+    let config = GroupConfig::default().with_streams_groups(streams_host::config_without_delays());
+    let mut host = streams_host::Host::new(config, &topology, 1);
+    let leave = |epoch| streams_host::minimal_heartbeat("m", epoch);
+    let mut events = events(|| {
+        for request in [streams_host::join("m", &topology), leave(-2), leave(-1)] {
+            host.heartbeat(&StreamsHeartbeat { instance_id: Some("i"), ..request }).unwrap();
+        }
+    });
+    events.retain(|event| event.starts_with("INFO"));
+    let cause = r#"member="m" client_id="streams" client_host="/10.0.0.1""#;
+    let expected = [
+        format!(r#"INFO rebalance group="words" epoch=2 reason="member joined" {cause}"#),
+        format!(r#"INFO static member left temporarily group="words" instance="i" {cause}"#),
+        r#"INFO member left group="words" member="m" reason="member left""#.into(),
+        format!(r#"INFO rebalance group="words" epoch=3 reason="member left" {cause}"#),
+    ];
+    assert_eq!(events, expected);
 }

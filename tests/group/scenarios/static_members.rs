@@ -245,3 +245,46 @@ fn a_sync_for_a_generation_that_a_failover_has_lost_leads_to_a_rejoin() {
     stale.protocol = Some("sticky".into());
     assert_eq!(stale.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
 }
+
+#[test]
+fn a_sync_for_a_lost_generation_leads_to_a_rejoin_after_migrations_and_further_failovers() {
+    fn upgrade(host: &mut Host) {
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    }
+    fn migrate(host: &mut Host) {
+        upgrade(host);
+        let leave = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) };
+        host.consumer_heartbeat(&leave);
+    }
+    let reload: fn(&mut Host) = |host| _ = host.reload();
+    // What happens before and after the group reaches the lost generation id.
+    let nothing: fn(&mut Host) = |_| {};
+    let detours: [[fn(&mut Host); 2]; 4] =
+        [[migrate, nothing], [nothing, reload], [nothing, upgrade], [migrate, reload]];
+    for [before, after] in detours {
+        let mut host = Host::new(GroupConfig::default());
+        let [mut slow, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
+        (slow.protocols, other.protocols) = (&["range", "sticky"], &["range", "sticky"]);
+        form_stable_group(&mut host, [&mut other, &mut slow], ONE_PARTITION_EACH);
+        let mut stale = other.clone();
+        for round in 0..5 {
+            other.protocols = [&["sticky"][..], &["sticky", "range"]][round % 2];
+            slow.protocols = &["sticky", "range"];
+            other.join(&mut host);
+            slow.join(&mut host);
+        }
+        assert_eq!((slow.generation, slow.protocol.as_deref()), (6, Some("sticky")));
+        host.reload();
+
+        before(&mut host);
+        while stale.generation < slow.generation {
+            stale.join(&mut host);
+            let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
+            stale.handle_join_responses(&responses);
+            stale.sync(&mut host, &[]).unwrap();
+        }
+        assert_eq!((stale.generation, stale.protocol.as_deref()), (6, Some("range")));
+        after(&mut host);
+        assert_eq!(slow.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
+    }
+}

@@ -100,6 +100,42 @@ fn a_shutdown_ends_when_the_only_static_member_has_restarted() {
     assert_eq!(host.heartbeat(&static_join("b", &topology)).unwrap().status, []);
 }
 
+#[test]
+fn a_shutdown_ends_when_every_member_has_left_whoever_joins_next() {
+    fn as_instance<'a>(id: &'a str, request: StreamsHeartbeat<'a>) -> StreamsHeartbeat<'a> {
+        StreamsHeartbeat { instance_id: Some(id), ..request }
+    }
+    let topology = topology(1);
+    let is_told_to_stop = |host: &mut Host, request: &StreamsHeartbeat<'_>| {
+        let status = host.heartbeat(request).unwrap().status;
+        status.iter().any(|it| it.code == StatusCode::ShutdownApplication)
+    };
+    let departures: [fn(&mut Host); 3] = [
+        |host| _ = host.heartbeat(&as_instance("j", minimal_heartbeat("b", -2))).unwrap(),
+        |host| _ = host.heartbeat(&as_instance("j", minimal_heartbeat("b", -1))).unwrap(),
+        |host| host.advance(40_000),
+    ];
+    for depart in departures {
+        for instance_id in [Some("i"), Some("j"), Some("new"), None] {
+            let mut host = host();
+            host.heartbeat(&as_instance("i", join("a", &topology))).unwrap();
+            host.heartbeat(&as_instance("j", join("b", &topology))).unwrap();
+            host.advance(10_000);
+            let request =
+                StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) };
+            assert!(is_told_to_stop(&mut host, &request));
+            host.heartbeat(&static_leave("a")).unwrap();
+            let next = StreamsHeartbeat { instance_id, ..join("c", &topology) };
+            if instance_id != Some("j") {
+                assert!(is_told_to_stop(&mut host.clone(), &next), "a member still runs");
+            }
+            depart(&mut host);
+            assert!(!is_told_to_stop(&mut host, &next));
+            assert!(!is_told_to_stop(&mut host, &join("d", &topology)));
+        }
+    }
+}
+
 struct FailingAssignor;
 
 impl TaskAssignor for FailingAssignor {

@@ -3,7 +3,9 @@
 mod config;
 mod description_plugin;
 mod limits;
+mod lost_responses;
 mod members;
+mod repartition_topics;
 
 use crate::streams_host::{GROUP, Host, config_without_delays, topology};
 use kafka_coordination::RequestId;

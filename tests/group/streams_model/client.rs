@@ -3,7 +3,7 @@
 use kafka_coordination::group::streams::{
     StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole, Tasks,
 };
-use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
+use kafka_coordination::group_record::{Endpoint, InternalTopic, StreamsTopology, Subtopology};
 
 pub(super) const SOURCE_TOPIC: &str = "lines";
 const REBALANCE_TIMEOUT_MS: i32 = 9_000;
@@ -48,6 +48,8 @@ pub(super) struct Client {
     pub(super) is_stopped: bool,
     pub(super) epoch: i32,
     pub(super) endpoint_epoch: i32,
+    /// The endpoints of the last response that had a list.
+    pub(super) endpoints: Vec<Endpoint>,
     /// The tasks of the last response that had any.
     pub(super) assigned: Tasks,
     /// The assigned tasks, and the tasks that the client has not revoked yet.
@@ -102,6 +104,9 @@ impl Client {
     pub(super) fn on_response(&mut self, response: StreamsHeartbeatResponse, sent: Tasks) {
         (self.epoch, self.reported) = (response.member_epoch, Some(sent));
         (self.endpoint_epoch, self.has_lost_response) = (response.endpoint_epoch, false);
+        if let Some(list) = response.endpoints {
+            self.endpoints = list.iter().map(|entry| entry.endpoint.clone()).collect();
+        }
         if let Some(tasks) = response.tasks {
             let is_promoted = |(role, task): &(TaskRole, &Task)| {
                 *role != TaskRole::Active && tasks.contains(TaskRole::Active, task)

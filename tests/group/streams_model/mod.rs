@@ -25,6 +25,7 @@
 //! - GS-13: an `Empty` group has no records of members, and its assignment epoch is its epoch.
 //! - GS-14: equal inputs give equal bytes. No input panics or overflows. No allocation is sized by
 //!   a partition count that a request merely claims.
+//! - GS-15: once a group is stable, each client has the endpoints of its current members.
 
 mod checker;
 mod client;

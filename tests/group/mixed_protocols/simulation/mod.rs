@@ -591,7 +591,6 @@ impl Simulation {
         self.uncommitted_end_offsets.clear();
         self.high_watermark = self.log.len();
         (self.in_flight, self.writes_pending_since) = (None, None);
-        self.regex_resolutions.clear();
         let mut kept: Vec<&Record> = self.log.iter().collect();
         if selector > 0 {
             kept = compacted(&self.log, selector, false);
@@ -617,18 +616,6 @@ impl Simulation {
             "its log without old tombstones",
         );
         self.maybe_unpersisted.clear();
-        // GM-17: a `SyncGroup` with the protocol of its `JoinGroup` response is not rejected as
-        // inconsistent. That cannot hold for a generation that the failover has lost: the
-        // generation id is reused, and the record has neither that generation's protocol nor all of
-        // a member's protocols. So the `SyncGroup` can look like a faulty client's. The simulated
-        // clients omit the protocol instead.
-        for (index, client) in self.clients.iter_mut().enumerate() {
-            if let Some(Snapshot::Classic(group)) = live.get(group_of(index))
-                && group.generation < client.epoch
-            {
-                client.protocol = None;
-            }
-        }
         // A consumer that has lost a response may lose another in this failover, and be fenced.
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
             client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;

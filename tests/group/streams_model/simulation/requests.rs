@@ -195,10 +195,8 @@ impl Simulation {
             panic!("{response:?}")
         };
         let is_member = self.current_tasks(&self.clients[index]).is_some();
-        let task_count = self.task_count_if_ready(self.clients[index].group_id);
         let client = &mut self.clients[index];
         let (_, sent) = client.in_flight.take().unwrap();
-        let is_outdated = |count| sent.iter().any(|(_, task)| task.partition >= count);
         match result {
             Ok(mut response) => {
                 if self.fault == Fault::SendsTasksOnce && client.epoch > 0 {
@@ -216,16 +214,12 @@ impl Simulation {
             Err(StreamsGroupError::FencedEpoch { .. }) if client.has_lost_response => {
                 client.rejoin();
             }
-            // The thread dies, and the application replaces it. A heartbeat can report a task that
-            // the topology lacks, because the topics were recreated with fewer partitions.
+            // The thread dies, and the application replaces it.
             Err(
                 StreamsGroupError::GroupNotFound
                 | StreamsGroupError::FencedInstance
                 | StreamsGroupError::UnreleasedInstance,
             ) if !is_member => self.restart(index, None),
-            Err(StreamsGroupError::Request { .. }) if task_count.is_some_and(is_outdated) => {
-                self.restart(index, None);
-            }
             Err(error) => panic!("GS-4: {error:?} {client:?}"),
         }
     }
@@ -257,6 +251,15 @@ impl Simulation {
         }
         (0..CLIENTS.len()).for_each(|client| self.heartbeat(client));
         assert_eq!(self.observable_state(), expected, "GS-12");
+
+        for client in self.clients.iter().filter(|client| !client.is_stopped) {
+            let members = self.current_groups[client.group_id].description.members.iter();
+            let endpoints: Vec<_> = members.filter_map(|it| it.user_endpoint.clone()).collect();
+            // A group that never had an endpoint cannot tell a new client that sends epoch 0 from a
+            // client with the list of a deleted group of the same id.
+            let is_undetectable = endpoints.is_empty() && client.endpoint_epoch == 0;
+            assert!(is_undetectable || client.endpoints == endpoints, "GS-15: {client:?}");
+        }
     }
 
     /// Whether the members of a group are exactly the running clients, and each runs its part of a

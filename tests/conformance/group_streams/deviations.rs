@@ -1,0 +1,204 @@
+//! Recognises the steps in which the crate fixes a defect of Kafka's streams groups that the
+//! vectors do not label.
+
+use super::Replay;
+use super::values::{ROLES, task_list, topology_of};
+use crate::group_deviations::{OutputPair, array_items, expected};
+use crate::pins;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::group::streams::{CurrentTasks, InspectedStreamsGroup, StatusCode, Task};
+use kafka_coordination::group_record::{StreamsTopology, Subtopology};
+use kafka_coordination::metadata::{MetadataImage, TopicView};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Replay {
+    /// Returns the name of the deviation after which this step and later steps may differ from
+    /// Kafka's. Call it before running the step.
+    pub(super) fn possible_deviation(&mut self, step: &Value) -> Option<&'static str> {
+        self.deviation_of_heartbeat(step).or_else(|| {
+            let count = |name: &str| self.image.topic_by_name(name).map(TopicView::partition_count);
+            let topologies = self.topologies.as_object()?.values();
+            let mut topologies = topologies.filter_map(|it| topology_of(it).ok());
+            topologies.any(|it| depends_on_order(&it, count)).then_some(ORDER_RULE)
+        })
+    }
+
+    /// Whether Kafka fences a heartbeat without task lists that may have the member's previous
+    /// epoch.
+    pub(super) fn is_fenced_retry(&mut self, step: &Value) -> bool {
+        let request = &step["request"];
+        if expected(step)["response"]["error"] != ErrorCode::FencedMemberEpoch.code()
+            || has_task_lists(request)
+        {
+            return false;
+        }
+        let group = self.group_of(request);
+        group.as_ref().and_then(|group| tasks_of_sender(group, request)).is_some_and(|tasks| {
+            // Kafka overwrites the previous epoch of a member that waits for tasks.
+            request["member_epoch"] == tasks.previous_epoch || tasks.previous_epoch == tasks.epoch
+        })
+    }
+
+    fn group_of(&mut self, request: &Value) -> Option<InspectedStreamsGroup> {
+        let inspect = self.coordinator.inspect();
+        inspect.streams_groups().find(|(id, _)| request["group_id"] == *id).map(|(_, group)| group)
+    }
+
+    fn deviation_of_heartbeat(&mut self, step: &Value) -> Option<&'static str> {
+        let request = &step["request"];
+        let (response, group) = (&expected(step)["response"], self.group_of(request)?);
+        let members = &group.description.members;
+        if array_items(&response["status"])
+            .any(|it| *it == StatusCode::ShutdownApplication.number())
+            && !members.is_empty()
+            && members.iter().all(|member| member.epoch == -2)
+        {
+            return Some("shutdown_outlives_static_members");
+        }
+        let tasks = tasks_of_sender(&group, request)?;
+        let is_reported = |task: &Task| {
+            let mut lists = ROLES.iter().flat_map(|(_, role)| task_list(&request[role])).flatten();
+            lists.any(|(id, partitions)| {
+                *id == *task.subtopology && partitions.contains(&task.partition)
+            })
+        };
+        let is_gone = |task: &Task| {
+            let subtopologies = group.description.topology.subtopologies.iter();
+            let inputs = subtopologies.filter(|it| *it.id == *task.subtopology).flat_map(inputs);
+            let mut topics = inputs.filter_map(|name| self.image.topic_by_name(name));
+            topics.all(|topic| topic.partition_count() <= task.partition)
+        };
+        let mut held = tasks.assigned.tasks.iter().chain(tasks.pending.tasks.iter());
+        (response["error"] == ErrorCode::InvalidRequest.code()
+            && held.any(|(_, task)| is_reported(task) && is_gone(task)))
+        .then_some("own_task_refused")
+    }
+}
+
+fn tasks_of_sender<'g>(
+    group: &'g InspectedStreamsGroup,
+    request: &Value,
+) -> Option<&'g CurrentTasks> {
+    let mut members = group.description.members.iter().zip(&group.members);
+    members.find(|(it, _)| request["member_id"] == *it.member_id).map(|(_, member)| &member.tasks)
+}
+
+fn has_task_lists(request: &Value) -> bool {
+    ROLES.iter().any(|(_, role)| !request[role].is_null())
+}
+
+fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &String> {
+    let repartitions = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
+    subtopology.source_topics.iter().chain(repartitions)
+}
+
+pub(super) const ORDER_RULE: &str = "repartition_count_depends_on_order";
+
+/// Whether Kafka can fix the partition count of a repartition topic before it knows the largest
+/// input: a writer has an input below the topic's largest upstream count, which the writer's source
+/// topics and fixed topics do not have.
+pub(super) fn depends_on_order(
+    topology: &StreamsTopology,
+    existing_count: impl Fn(&str) -> Option<i32>,
+) -> bool {
+    let mut given = BTreeMap::new();
+    for subtopology in &topology.subtopologies {
+        let sources = subtopology.source_topics.iter();
+        given.extend(sources.filter_map(|name| Some((name, existing_count(name)?))));
+        let fixed = subtopology.repartition_source_topics.iter().filter(|it| it.partitions != 0);
+        given.extend(fixed.map(|topic| (&topic.name, topic.partitions)));
+    }
+    let writes = || {
+        let sinks = topology.subtopologies.iter().flat_map(|writer| {
+            writer.repartition_sink_topics.iter().map(move |sink| (writer, sink))
+        });
+        sinks.filter(|(_, sink)| !given.contains_key(sink))
+    };
+    let mut largest = given.clone();
+    for (writer, sink) in topology.subtopologies.iter().flat_map(|_| writes()) {
+        let count = inputs(writer).chain([sink]).filter_map(|it| largest.get(it)).max().copied();
+        largest.extend(count.map(|count| (sink, count)));
+    }
+    writes().any(|(writer, sink)| {
+        let is_below = |counts: &BTreeMap<_, _>, topic| counts.get(topic) < largest.get(sink);
+        inputs(writer).all(|it| is_below(&given, it))
+            && inputs(writer).any(|it| is_below(&largest, it))
+    })
+}
+
+/// The tasks and endpoints that the crate sends although Kafka does not. They change nothing else,
+/// so they are pinned, and the rest of the scenario is still compared.
+#[derive(Clone, Default)]
+pub(super) struct Repetitions {
+    /// By group and member: the member epochs within which the member's tasks have changed, until
+    /// it reports them.
+    unconfirmed: BTreeMap<[String; 2], Vec<Value>>,
+    /// By group: the last endpoint epoch and list, and the members that were sent both.
+    informed: BTreeMap<String, (Value, BTreeSet<String>)>,
+    /// The groups whose endpoint epoch the crate has bumped, and Kafka has not.
+    renumbered: BTreeSet<String>,
+}
+
+impl Repetitions {
+    /// Changes the expected response of a step where one of the two rules applies.
+    pub(super) fn apply(&mut self, step: &Value, outputs: &mut [OutputPair]) {
+        if step["op"] == "reload" {
+            *self = Self::default();
+        } else if step["op"] == "rollback" || step["op"] == "replay" {
+            self.informed.clear();
+        }
+        if let Some((_, expected, actual)) = outputs.iter_mut().find(|it| it.0 == "response")
+            && [&*expected, &*actual].iter().all(|it| it["member_epoch"].as_i64() >= Some(0))
+            && !pins::has_diverged()
+        {
+            self.repeat_tasks(&step["request"], expected, actual);
+            self.repeat_endpoints(&step["request"], expected, actual);
+        }
+    }
+
+    fn repeat_tasks(&mut self, request: &Value, expected: &mut Value, actual: &Value) {
+        let key = ["group_id", "member_id"].map(|field| request[field].to_string());
+        let epoch = &request["member_epoch"];
+        if !expected["tasks"].is_null() {
+            if expected["member_epoch"] == *epoch {
+                self.unconfirmed.entry(key).or_default().push(epoch.clone());
+            }
+        } else if has_task_lists(request) {
+            self.unconfirmed.remove(&key);
+        } else if self.unconfirmed.get(&key).is_some_and(|epochs| epochs.contains(epoch))
+            && !actual["tasks"].is_null()
+        {
+            pins::report_deviation("unconfirmed_tasks_not_repeated");
+            pin("tasks", expected, actual);
+        }
+    }
+
+    fn repeat_endpoints(&mut self, request: &Value, expected: &mut Value, actual: &Value) {
+        let [group, member] = ["group_id", "member_id"].map(|field| request[field].to_string());
+        if !actual["endpoints"].is_null() {
+            let sent = json!([expected["endpoint_epoch"], actual["endpoints"]]);
+            let (last, members) = self.informed.entry(group.clone()).or_default();
+            if std::mem::replace(last, sent) != *last {
+                members.clear();
+            }
+            let may_be_stale = members.insert(member) || request["member_epoch"] == 0;
+            if may_be_stale && expected["endpoints"].is_null() {
+                pins::report_deviation("stale_endpoints");
+                self.renumbered.insert(group.clone());
+            }
+        }
+        if self.renumbered.contains(&group) {
+            pin("endpoint_epoch", expected, actual);
+            if expected["endpoints"].is_null() != actual["endpoints"].is_null() {
+                pin("endpoints", expected, actual);
+            }
+        }
+    }
+}
+
+/// Pins a field of the crate's response, in place of comparing it.
+fn pin(field: &str, expected: &mut Value, actual: &Value) {
+    pins::record_output(field, &actual[field]);
+    expected[field] = actual[field].clone();
+}
