@@ -48,7 +48,7 @@ pub(super) fn join_group(request: JoinGroupRequest, context: &Context<'_>) -> Ex
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         with_join_group(&request, version, client.as_group_client(), |join| {
-            shard.join(id, join, env);
+            shard.join_with_reason(id, join, request.reason.as_deref(), env);
         });
     });
     Exchange::from_call(call, move |reply| match reply.0 {
@@ -92,7 +92,11 @@ pub(super) fn leave_group(request: LeaveGroupRequest, context: &Context<'_>) -> 
     let version = context.version();
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
-        with_leave_group(&request, version, |leave| shard.coordinator().leave(id, leave, env));
+        // A client gives the same reason for all members that it removes.
+        let reason = request.members.first().and_then(|member| member.reason.as_deref());
+        with_leave_group(&request, version, |leave| {
+            shard.coordinator().leave_with_reason(id, leave, reason, env);
+        });
     });
     Exchange::from_call(call, move |reply| {
         let result = match reply.0 {
