@@ -129,13 +129,24 @@ impl GroupShard {
     /// Handles `JoinGroup`. Unlike the coordinator's method, it has the plugin delete the topology
     /// description of an empty streams group, so that the group can become a classic group.
     pub fn join(&mut self, request: RequestId, join: &JoinGroup<'_>, env: &mut GroupEnv<'_>) {
+        self.join_with_reason(request, join, None, env);
+    }
+
+    /// Like `join`. A rebalance that the request causes is logged with the client's `reason`.
+    pub(crate) fn join_with_reason(
+        &mut self,
+        request: RequestId,
+        join: &JoinGroup<'_>,
+        reason: Option<&str>,
+        env: &mut GroupEnv<'_>,
+    ) {
         let group = CoordinatorGroups(&self.coordinator).latest(join.group_id);
         if group.is_some_and(|group| group.wants_cleanup()) {
             self.topology_driver
                 .intercepted
                 .insert(request, Intercepted::Join(OwnedJoin::new(join).into()));
         }
-        self.coordinator.join(request, join, env);
+        self.coordinator.join_with_reason(request, join, reason, env);
     }
 
     /// Handles `StreamsGroupTopologyDescriptionUpdate`. The response is emitted when the plugin has

@@ -23,7 +23,7 @@ use tracing::error;
 pub(super) struct Shared {
     pub(super) config: GroupConfig,
     pub(super) topology: TopologyConfig,
-    /// The memory limit of all group coordinators together.
+    /// The limit of all group coordinators together, on their memory and on their live records.
     pub(super) bytes_max: usize,
     pub(super) plugin: Plugin,
 }
@@ -83,6 +83,7 @@ impl Coordinator for GroupShardState {
         let mut random = SystemRandom::new();
         let config = shared.config.clone().with_hash_seed(random.next_u64());
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
+        let config = config.with_log_bytes_max(shared.bytes_max / partitions.max(1) as usize);
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());
         let mut state = Self {
             shard: GroupShard::with_topology(config, topology, epoch),

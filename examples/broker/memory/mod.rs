@@ -50,7 +50,9 @@ impl Limits {
         let share = |divisor: usize, mebibytes: usize| memory / divisor + mebibytes * MIB;
         Self {
             records: memory,
-            group_log: share(6, 4),
+            // The live records stay within 9/8 of `groups`. A log is not compacted until an eighth
+            // of it is new, and needs room for one more batch.
+            group_log: share(6, 5),
             transaction_log: share(32, 2),
             producers: share(32, 2),
             compaction: share(64, 1),

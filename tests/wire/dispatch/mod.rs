@@ -2,6 +2,7 @@
 //! merges their results into one response.
 
 mod host;
+mod rebalance_reasons;
 mod requests;
 mod streams;
 

@@ -2,6 +2,7 @@
 
 mod consumer;
 mod consumer_protocol;
+mod full_log;
 mod offsets;
 mod persistence;
 mod resource_limits;
