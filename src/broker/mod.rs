@@ -19,7 +19,7 @@
 //!
 //! `examples/exactly_once.rs` is a complete broker on this layer, in one file.
 //!
-#![cfg_attr(feature = "wire", doc = "[`wire::dispatch`]: crate::wire::dispatch")]
+#![cfg_attr(feature = "wire", doc = "[`wire::dispatch`]: ../wire/dispatch/index.html")]
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: crate#features")]
 //!
 //! # A produced batch
