@@ -113,11 +113,14 @@ impl Broker {
         tokio::join!(self.replicas.run_timer(), self.tasks.run());
     }
 
-    /// Serves clients.
+    /// Serves clients. The port is closed before a shutdown flushes the logs, which may take long.
     pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
-        let max_connections = self.limits.connections;
-        Server { handler: self, network, stats }.run(listener, max_connections).await;
+        let server = Server { handler: Arc::clone(&self), network, stats };
+        tokio::select! {
+            () = server.run(listener, self.limits.connections) => {}
+            () = self.metadata_source.shutting_down() => {}
+        }
     }
 
     /// Creates the scheduler for periodic log maintenance.

@@ -76,8 +76,8 @@ pub(crate) async fn run(
     stop: &watch::Sender<Shutdown>,
     serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), MembershipError> {
-    let observed = Arc::clone(quorum);
-    let observer = spawn_thread("metadata-observer", async move || observer::run(&observed).await)?;
+    let shared = Arc::clone(quorum);
+    let observer = spawn_thread("metadata-observer", async move || observer::run(&shared).await)?;
     let observer = async { observer.await? };
     tokio::pin!(observer);
     let config = lifecycle_config(quorum, advertised);

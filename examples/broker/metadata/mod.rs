@@ -181,6 +181,12 @@ impl MetadataSource {
         state
     }
 
+    /// Completes when a broker in a cluster has left it. A single node just exits.
+    pub(crate) async fn shutting_down(&self) {
+        let Self::Quorum(quorum) = self else { return std::future::pending().await };
+        member::wait_until(&quorum.state, |state| *state == BrokerState::ShuttingDown).await;
+    }
+
     /// The number of committed metadata records that the broker has not applied.
     pub(crate) fn lag(&self) -> i64 {
         let high_watermark = self.controller().and_then(|it| it.quorum.borrow().high_watermark);

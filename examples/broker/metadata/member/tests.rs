@@ -1,9 +1,16 @@
 //! The lifecycle of a broker, against a controller that accepts everything.
 
 use super::*;
+use crate::args::Args;
+use crate::metadata::MetadataSource;
+use crate::self_test::TestBroker;
+use crate::self_test::client::Client;
+use crate::tests::crash::Directory;
 use crate::tests::fake_controller::{FakeController, member_of};
+use clap::Parser;
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::metadata::record::{ConfigRecord, FeatureLevelRecord, Secret};
+use kafka_protocol::messages::ApiVersionsRequest;
 
 fn start(quorum: &Arc<Quorum>) -> (Arc<LifecycleManager>, impl Future + use<>) {
     let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
@@ -59,4 +66,22 @@ async fn heartbeats_report_whether_the_directory_is_cordoned() {
         let heartbeat = heartbeats.find(|it| it.current_metadata_offset == offset).unwrap();
         assert_eq!(heartbeat.unknown_tagged_fields[&1], expected);
     }
+}
+
+#[tokio::test]
+async fn the_port_is_closed_when_the_controlled_shutdown_has_ended() {
+    let directory = Directory::new("closed-port").unwrap();
+    let line = "b --controllers 127.0.0.1:1 --cluster-id c --id 7 --data-dir";
+    let args = Args::parse_from(line.split(' ').chain(directory.path().to_str()));
+    let (TestBroker { address, broker }, _server) = TestBroker::start(args).await.unwrap();
+    let MetadataSource::Quorum(quorum) = &broker.metadata_source else { panic!("a single node") };
+
+    quorum.state.send_replace(BrokerState::PendingControlledShutdown);
+    let (mut client, request) =
+        (Client::connect(address).await.unwrap(), ApiVersionsRequest::default());
+    client.call(0, &request).await.unwrap();
+    quorum.state.send_replace(BrokerState::ShuttingDown);
+    // An open connection is still served. Meanwhile the only thread runs the accept loop too.
+    client.call(0, &request).await.unwrap();
+    assert!(Client::connect(address).await.is_err());
 }

@@ -110,7 +110,7 @@ async fn a_broker_config_that_kafka_might_reject_is_not_forwarded() {
     let own_dir = format!("cordoned.log.dirs={}", member.log_dir());
     assert_rejected(&member, "7", Some(APPEND), &own_dir, "must not contain other values").await;
 
-    member.apply(metadata_version(29));
+    member.apply(&metadata_version(29));
     let result = alter(&member, "7", Some(SET), &own_dir).await.unwrap();
     assert!(result.0 == 40 && result.1.contains("metadata.version >= 4.3-IV0"), "{result:?}");
 }

@@ -33,9 +33,9 @@ async fn a_member_reports_its_state_partitions_without_a_leader_and_lag() {
 
     let topic = TestTopic { id: TopicId::from_u128(9), name: str_bytes("orders") };
     let change = PartitionChangeRecord { topic_id: topic.id, ..Default::default() };
-    member.apply(PartitionChangeRecord { partition_id: 1, leader: -1, ..change }.into());
+    member.apply(&PartitionChangeRecord { partition_id: 1, leader: -1, ..change }.into());
     member.apply(
-        PartitionChangeRecord { leader: 7, replicas: Some((&[7, 8]).into()), ..change }.into(),
+        &PartitionChangeRecord { leader: 7, replicas: Some((&[7, 8]).into()), ..change }.into(),
     );
     member.client.produce(&topic, 0, batch(&[1, 2, 3], 1).unwrap()).await.unwrap();
     member.client.call(12, &fetch("orders", 8)).await.unwrap();

@@ -54,14 +54,14 @@ impl Member {
         Self { test_broker, client, loader, directory }
     }
 
-    fn apply(&mut self, record: MetadataRecord<'_>) {
-        assert!(self.loader.load_records(0, [record]).is_empty());
+    fn apply(&mut self, record: &MetadataRecord<'_>) {
+        assert!(self.loader.load_records(0, [*record]).is_empty());
         self.test_broker.broker.publisher.apply(&self.loader.publish().unwrap());
     }
 
     fn set_config(&mut self, (resource_type, resource): (i8, &str), name: &str, value: &str) {
         let (resource_name, value) = (resource.into(), Secret(Some(value.into())));
-        self.apply(ConfigRecord { resource_type, resource_name, name: name.into(), value }.into());
+        self.apply(&ConfigRecord { resource_type, resource_name, name: name.into(), value }.into());
     }
 
     fn log_dir(&self) -> String {
