@@ -114,6 +114,7 @@ RAISED_LOG_START = [
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
 PROVOKED_IN_CLUSTER = {
+    "operations": [r"configs are ignored, for they have no effect here: follower\.replication\.throttled"],
     "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
     "recreation": STOPPED_CONTROLLERS,
     "memory": [r"the replica large-0 does not fit"],
@@ -123,6 +124,7 @@ PROVOKED_IN_CLUSTER = {
         r"the registration timed out",
         r"cannot fetch the metadata log from \S+: (Connection refused|this is not the listener of a controller)",
         r"shutting down: (the cluster has ACLs|broker 30 was unregistered)",
+        r"the next start will fail: broker 12 has the listener EXTERNAL",
     ],
     "migration": RAISED_LOG_START,
 }

@@ -20,6 +20,7 @@ from migration import migration
 from moves import coordinators, leaders, racks, recreation, streams
 from network import Network
 from nodes import Configs, Site
+from operations import operations
 from partitions import partitions
 from process import Died, kill_all
 from programs import Missing, build, limit
@@ -99,7 +100,7 @@ def main() -> int:
 
     # These come first, since they expect nothing that a stopped node makes others log.
     undisturbed = {"metadata": metadata, "partitions": partial(partitions, moves=options.moves, seed=options.seed)}
-    shared = [leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
+    shared = [operations, leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
     scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})

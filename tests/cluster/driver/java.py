@@ -17,6 +17,7 @@ COMMAND_SECONDS = 240
 # The main classes of Kafka's scripts `kafka-NAME.sh`.
 TOOLS = {
     "acls": "org.apache.kafka.tools.AclCommand",
+    "client-metrics": "org.apache.kafka.tools.ClientMetricsCommand",
     "cluster": "org.apache.kafka.tools.ClusterTool",
     "configs": "org.apache.kafka.tools.ConfigCommand",
     "console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",

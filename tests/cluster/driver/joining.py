@@ -2,11 +2,12 @@
 
 import re
 import urllib.request
+from dataclasses import replace
 
 import wire
 from cluster import Cluster, new_uuid
 from java import Failed
-from nodes import WAIT_SECONDS, Broker, ExampleBroker, wait
+from nodes import WAIT_SECONDS, Broker, ExampleBroker, KafkaBroker, wait
 from ports import free_ports
 from report import Report
 
@@ -66,6 +67,25 @@ def refusals(report: Report, cluster: Cluster) -> None:
     report.check("without share groups it joins", wait("it is listed", lambda: added.id in cluster.metadata().brokers))
     cluster.tool("cluster", "unregister", "--id", added.id)
     check_exit("it is unregistered", "was unregistered")
+
+    exposed, external = KafkaBroker(cluster.site, 12), f"EXTERNAL://127.0.0.1:{free_ports(1)[0]}"
+    listeners = {
+        "listeners": f"PLAINTEXT://127.0.0.1:{exposed.port},{external}",
+        "advertised.listeners": f"PLAINTEXT://{exposed.address},{external}",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    }
+    exposed.site = replace(cluster.site, configs=cluster.site.configs | listeners)
+    exposed.start()
+    exposed.wait_started()
+    report.check("a running broker warns of a new listener", wait("it warns", lambda: "EXTERNAL" in ours.logged()))
+    refused("a second listener", [], "EXTERNAL", "--ignore-listeners")
+    added.options = ["--ignore-listeners"]
+    added.start()
+    added.wait_started()
+    report.check("with --ignore-listeners it joins", added.id in wire.metadata(added.port).brokers)
+    for broker in (added, exposed):
+        broker.stop()
+        cluster.tool("cluster", "unregister", "--id", broker.id)
     cluster.await_in_sync()
 
 
@@ -75,6 +95,23 @@ def metrics(broker: Broker) -> dict[str, int]:
         return {name: int(value) for name, value in re.findall(r"^kafka_(\w+) (\d+)$", response.read().decode(), re.M)}
 
 
+def only_via(cluster: Cluster, broker: Broker, tool: str, *arguments: object) -> str:
+    """Runs a tool that can reach only this broker."""
+    cluster.site.network.admin_target = broker.id
+    try:
+        return cluster.tool(tool, *arguments, via=broker)
+    finally:
+        cluster.site.network.admin_target = None
+
+
+def config_error(cluster: Cluster, broker: Broker, *arguments: object) -> str:
+    """Alters configs through this broker, and returns the tool's error, or else its output."""
+    try:
+        return only_via(cluster, broker, "configs", "--alter", *arguments)
+    except Failed as error:
+        return str(error)
+
+
 def metadata(report: Report, cluster: Cluster) -> None:
     kafka, first, second = cluster.brokers
     cluster.create("described", "retention.ms=3600000")
@@ -82,23 +119,12 @@ def metadata(report: Report, cluster: Cluster) -> None:
     cluster.tool("configs", "--alter", "--topic", "described", "--add-config", "max.message.bytes=70000", via=second)
     defaults = "--entity-type", "brokers", "--entity-default"
     cluster.tool("configs", "--alter", *defaults, "--add-config", "log.cleaner.min.cleanable.ratio=0.4", via=first)
-    cluster.site.network.admin_target = first.id
-    try:
-        refusal = cluster.tool("configs", "--alter", *defaults, "--add-config", "log.retention.ms=soon", via=first)
-    except Failed as error:
-        refusal = str(error)
-    cluster.site.network.admin_target = None
+    refusal = config_error(cluster, first, *defaults, "--add-config", "log.retention.ms=soon")
     report.check("an invalid broker config is not forwarded", "Invalid value soon" in refusal, refusal)
     wire.metadata(second.port, create="automatic")
     created = wait("a topic is created automatically", lambda: cluster.await_in_sync().of("automatic"))
     report.check("Metadata creates a topic with three replicas", len(created["automatic", 0].replicas) == 3)
     report.check("each broker has the same Metadata", len(cluster.await_in_sync().of("described")) == 5)
-
-    def only_via(broker: Broker, tool: str, *arguments: object) -> str:
-        cluster.site.network.admin_target = broker.id
-        output = cluster.tool(tool, *arguments, via=broker)
-        cluster.site.network.admin_target = None
-        return output
 
     def finalized(output: str) -> list[str]:
         return sorted(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S*[1-9]\S*)", output))
@@ -114,11 +140,11 @@ def metadata(report: Report, cluster: Cluster) -> None:
         (finalized, "features", "describe"),
         (lambda output: re.findall(r"CurrentVoters.*|LeaderId.*", output), "metadata-quorum", "describe", "--status"),
     ]:
-        outputs = [only_via(broker, tool, *arguments) for broker in cluster.brokers]
+        outputs = [only_via(cluster, broker, tool, *arguments) for broker in cluster.brokers]
         same = all(normalized(output) == normalized(outputs[0]) for output in outputs) and normalized(outputs[0])
         report.check(f"kafka-{tool} {' '.join(arguments)} prints the same for each broker", same, outputs)
     for arguments in (["cluster-id"], ["list-endpoints"]):
-        outputs = [lines(only_via(broker, "cluster", *arguments)) for broker in (kafka, first)]
+        outputs = [lines(only_via(cluster, broker, "cluster", *arguments)) for broker in (kafka, first)]
         report.check(f"so does kafka-cluster {arguments[0]}", outputs[0] == outputs[1], outputs)
 
     partitions, measured = cluster.await_in_sync().partitions.values(), metrics(first)
