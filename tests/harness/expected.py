@@ -14,6 +14,8 @@ KAFKA_NODES = [
     r"(num\.partitions|default\.replication\.factor) is defined in broker",
     # The nodes start together, so a controller may not listen yet.
     r"\[(RaftManager|NodeToControllerChannelManager) .* could not be established",
+    # A controller registers with the leader that it knows, which has just been replaced.
+    r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
     # Kafka logs this for each replica that it gets of a topic that exists already.
