@@ -7,10 +7,12 @@ pub struct RequestId(pub u64);
 
 #[cfg(feature = "cluster")]
 impl RequestId {
-    /// The first id of a state machine that numbers its own requests and starts at `now`. One that
-    /// started earlier has not reached this id, unless it sent a million requests per millisecond.
+    /// The first id of a state machine that numbers its own requests and starts at `now`.
+    ///
+    /// Fibonacci hashing spreads the start times, so that one that has started at another time is
+    /// far from this id. It is below 2<sup>30</sup>, since hosts may send ids as correlation ids.
     pub(crate) const fn first_at(now: crate::time::Monotonic) -> Self {
-        Self(now.as_millis().cast_unsigned() << 20)
+        Self(now.as_millis().cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 34)
     }
 
     /// Returns this id, and advances to the next.

@@ -178,7 +178,10 @@ impl PartitionTable {
         min_insync_replicas: u32,
     ) -> PartitionKey {
         self.generation = self.generation.wrapping_add(1);
-        let mut key = PartitionKey { index: 0, generation: self.generation };
+        // Tables that were created at the same time count from the same generation.
+        #[allow(clippy::cast_possible_truncation, reason = "any bits of a hash will do")]
+        let generation = self.generation.wrapping_add(hash(id) as u32);
+        let mut key = PartitionKey { index: 0, generation };
         key.index = self.partitions.insert(Partition {
             key,
             id,

@@ -1,10 +1,10 @@
 //! Results that arrive after their partition was reopened, or after their manager was replaced.
 
 use crate::host::{ACKS_ALL, Host, ID, batch, response};
-use kafka_coordination::ErrorCode;
 use kafka_coordination::partition::{
     LogState, LogWriteError, RemovalReason, ReplicaManager, ReplicationConfig,
 };
+use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicIdPartition};
 
 fn reopen(host: &mut Host) {
     host.manager.remove(host.key, RemovalReason::NotReplica);
@@ -66,5 +66,31 @@ fn the_rejection_of_an_earlier_isr_proposal_is_not_taken_for_the_current_one() {
         host.manager.handle_alter_partition_response(stale, rejection, host.now);
         assert_eq!(host.partition().has_pending_isr_change(), current.is_some());
         assert_eq!(host.manager.stats().failed_isr_updates, 0);
+    }
+}
+
+#[test]
+fn a_key_matches_no_other_partition_of_a_manager_that_was_created_at_the_same_time() {
+    let host = Host::new(1);
+    for id in [
+        TopicIdPartition::new(TopicId::from_u128(8), 0),
+        TopicIdPartition::new(TopicId::from_u128(7), 1),
+    ] {
+        let mut other = ReplicaManager::new(ReplicationConfig::default(), 1, host.now).unwrap();
+        other.open(id, "orders".into(), LogState::default(), 1).unwrap();
+        assert!(other.partition(host.key).is_none(), "{id:?}");
+    }
+}
+
+/// A host may send the id as the request's correlation id.
+#[test]
+fn the_id_of_an_alter_partition_request_fits_a_correlation_id() {
+    for millis in [-1, 5_000, 1_800_000_000_000, i64::MAX / 2] {
+        let mut host = Host::new(1);
+        host.now = Monotonic::from_millis(millis);
+        replace_manager(&mut host);
+        host.apply_registration(1, (0, 0), &[1]);
+        host.fetch(2, 0);
+        i32::try_from(host.take_alter_partition().unwrap().id.0).unwrap();
     }
 }
