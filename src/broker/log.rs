@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
 use super::validation::ValidBatch;
-use crate::codec::{RecordBatch, RecordBatchError};
+use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;
@@ -450,8 +450,8 @@ impl PartitionLog {
         encoded_header
             .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
         #[cfg(feature = "cluster")]
-        if let Some(replica) = self.replica {
-            super::validation::check_fits_segment(records, replica.segment_bytes as usize)?;
+        if let Some(segment_bytes) = self.segment_bytes() {
+            super::validation::check_fits_segment(records, segment_bytes)?;
         }
         let header = &encoded_header.fields;
         let producer_batch = ProducerBatch {
@@ -492,11 +492,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&Self) -> Result<(), ErrorCode>,
     ) -> Result<(), LogError> {
-        let header = batch.header();
-        if header.base_offset < self.end_offset {
-            let (base_offset, last_offset_delta) = (header.base_offset, header.last_offset_delta);
-            return Err(RecordBatchError::Offsets { base_offset, last_offset_delta }.into());
-        }
+        batch.header().check_starts_from(self.end_offset)?;
         let mut append = self.producers.begin(Origin::Replication);
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");

@@ -171,6 +171,15 @@ impl BatchHeader {
         Ok(())
     }
 
+    /// Checks that the batch can follow a log that ends at `end_offset`.
+    pub(crate) const fn check_starts_from(&self, end_offset: i64) -> Result<(), RecordBatchError> {
+        let &Self { base_offset, last_offset_delta, .. } = self;
+        if base_offset < end_offset {
+            return Err(RecordBatchError::Offsets { base_offset, last_offset_delta });
+        }
+        Ok(())
+    }
+
     /// Checks the record count against the offset range and against `bytes`, the size of the
     /// records.
     fn check_count(&self, bytes: usize) -> Result<(), RecordBatchError> {

@@ -69,6 +69,10 @@ pub struct FetchRead {
 pub enum FetchData {
     /// Return the batches with these offsets, within the request's byte limits. The range may be
     /// empty.
+    ///
+    /// Kafka's follower fails the partition if the batches do not fit into one segment. So after
+    /// the first batch, send a follower no more than the topic's `segment.bytes` in all, and no
+    /// offset that is more than `i32::MAX` above the first batch's base offset.
     Records(Range<i64>),
     /// The fetcher's log diverges from this log, at this offset or earlier (KIP-595).
     DivergingEpoch(OffsetAndEpoch),

@@ -284,6 +284,20 @@ fn a_batch_that_cannot_be_replicated_gets_one_warning() {
 }
 
 #[test]
+fn a_follower_appends_nothing_of_a_response_whose_batches_overlap() {
+    let two_records = |base_offset| {
+        let header =
+            BatchHeader { base_offset, partition_leader_epoch: 0, ..BatchHeader::new(TIME) };
+        encode_records(header, [(&b"key"[..], None); 2]).unwrap()
+    };
+    for (second, expected) in [(1, (0, 0)), (2, (4, 3))] {
+        let mut follower = Follower::new(9);
+        follower.fetch(3, None, &[two_records(0), two_records(second)].concat());
+        assert_eq!(follower.offsets(), expected);
+    }
+}
+
+#[test]
 fn a_leader_appends_no_batch_larger_than_a_segment() {
     let value = vec![0; 1 << 20];
     let records =

@@ -45,19 +45,23 @@ pub struct FetchedRecords<'a> {
 }
 
 impl<'a> FetchedRecords<'a> {
-    /// Verifies the checksums of a partition's records, which may end with a partial batch. It
-    /// needs no lock. O(bytes).
+    /// Verifies the checksums of a partition's records, which may end with a partial batch, and
+    /// that no batches overlap. It needs no lock. O(bytes).
     ///
     /// Deviation: a message of format 0 or 1 counts as corrupt, so a log that has one is not
     /// replicated. Kafka replicates it.
     pub fn new(partition: FetchedPartition, records: &'a [u8]) -> Self {
-        let mut rest = records;
+        let (mut rest, mut end_offset) = (records, 0);
         let corrupt = loop {
             match RecordBatch::read_first(rest) {
-                Ok((batch, after)) => match batch.check_checksum() {
-                    Ok(()) => rest = after,
-                    Err(error) => break Some((batch.header().partition_leader_epoch, error)),
-                },
+                Ok((batch, after)) => {
+                    let header = batch.header();
+                    let checked = batch.check_checksum();
+                    match checked.and_then(|()| header.check_starts_from(end_offset)) {
+                        Ok(()) => (rest, end_offset) = (after, header.last_offset() + 1),
+                        Err(error) => break Some((header.partition_leader_epoch, error)),
+                    }
+                }
                 Err(RecordBatchError::Incomplete { .. }) => break None,
                 Err(error) => break Some((-1, error)),
             }

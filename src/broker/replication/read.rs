@@ -311,6 +311,12 @@ impl Replication {
 }
 
 impl PartitionLog {
+    /// The topic's `segment.bytes`, while the log is open in a [`Replication`]. Kafka's followers
+    /// cannot append a larger batch, so compaction must not re-encode a batch to more than this.
+    pub fn segment_bytes(&self) -> Option<usize> {
+        self.replica.map(|replica| replica.segment_bytes as usize)
+    }
+
     /// Completes a [read](Replication::read). O(1), plus the aborted transactions that are listed.
     ///
     /// - `max_bytes` is the room that is left in the response, under the request's `max_bytes` and
@@ -337,8 +343,8 @@ impl PartitionLog {
         let (mut max_bytes, mut is_full) = (max_bytes.min(pending.max_bytes), false);
         let result = self.fetch_result(&pending, |offsets| {
             let mut end = offsets.end;
-            if let Some(replica) = self.replica.filter(|_| pending.is_follower) {
-                max_bytes = max_bytes.min(replica.segment_bytes as usize);
+            if let Some(segment_bytes) = self.segment_bytes().filter(|_| pending.is_follower) {
+                max_bytes = max_bytes.min(segment_bytes);
                 if let Some(first) = find_batch(offsets.start) {
                     end = end.min(first.start.saturating_add(SEGMENT_OFFSETS));
                 }
@@ -354,7 +360,8 @@ impl PartitionLog {
         FetchResult { is_full, ..result }
     }
 
-    /// Like [`read_batches`](Self::read_batches), but the host applies all limits.
+    /// Like [`read_batches`](Self::read_batches), but the host applies all limits, also those for
+    /// a follower. They count from the first batch, which may lie anywhere after a gap.
     #[doc(hidden)]
     #[deprecated(
         note = "use `read_batches`, which returns no more than Kafka's followers can append"

@@ -30,6 +30,8 @@ pub(super) struct Cleaner {
     pub(super) now: i64,
     /// The memory limit for decompressing a batch.
     pub(super) decompression_bytes: usize,
+    /// The size beyond which no batch may grow.
+    pub(super) max_batch_bytes: usize,
 }
 
 impl Cleaner {
@@ -77,18 +79,21 @@ impl Cleaner {
         drop(records);
         let retention_ms = self.delete_retention_ms.filter(|_| needs_horizon && horizon.is_none());
         let new_horizon = retention_ms.map(|ms| self.now.saturating_add(ms));
-        Ok(match retained {
-            0 => None,
-            _ if retained == header.count && new_horizon.is_none() => {
-                Some(Cow::Borrowed(batch.bytes()))
+        if retained == 0 {
+            return Ok(None);
+        }
+        // A horizon makes each timestamp longer. If the batch has no room for that, it keeps its
+        // tombstones.
+        for horizon in new_horizon.map(Some).into_iter().chain([None]) {
+            if retained == header.count && horizon.is_none() {
+                return Ok(Some(Cow::Borrowed(batch.bytes())));
             }
-            _ => Some(Cow::Owned(with_records(
-                batch,
-                should_retain,
-                new_horizon,
-                self.decompression_bytes,
-            )?)),
-        })
+            let bytes = with_records(batch, should_retain, horizon, self.decompression_bytes)?;
+            if bytes.len() <= self.max_batch_bytes.max(batch.bytes().len()) {
+                return Ok(Some(Cow::Owned(bytes)));
+            }
+        }
+        Err(invalid("the rewritten batch is larger than segment.bytes"))
     }
 
     fn should_retain(&self, header: &BatchHeader, record: &Record<'_>, is_expired: bool) -> bool {

@@ -13,7 +13,8 @@
 //!
 //! A batch that cannot be decoded or re-encoded fails the pass, and the log is not compacted again
 //! until the broker restarts. If the pass kept the batch and went on, it could remove the tombstone
-//! of a value in that batch.
+//! of a value in that batch. In a cluster the same holds for a batch that would grow beyond
+//! `segment.bytes`, which Kafka's followers could not append.
 
 mod cleaner;
 mod offset_map;
@@ -116,6 +117,7 @@ impl CompactionPass {
             keeps_tombstones,
             files,
             decompression_bytes,
+            max_batch_bytes,
             ..
         } = plan;
         groups.retain(|group| group.base() < offset_map.end_offset);
@@ -126,6 +128,7 @@ impl CompactionPass {
             delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
             now: now.as_millis(),
             decompression_bytes,
+            max_batch_bytes,
         };
         Some(Self {
             groups: groups.into(),

@@ -26,6 +26,8 @@ pub(super) struct CompactionPlan {
     /// The memory for the offset map, and the memory limit for decompression.
     pub(super) offset_map_bytes: usize,
     pub(super) decompression_bytes: usize,
+    /// The size of the largest batch that Kafka's followers can append.
+    pub(super) max_batch_bytes: usize,
 }
 
 /// Segments that are merged into one.
@@ -84,6 +86,7 @@ impl Log {
             return None;
         }
         local.compacting_until = Some(until);
+        let segment_bytes = self.state.segment_bytes().filter(|_| local.resources.is_replicated);
         Some(CompactionPlan {
             first_uncleanable_offset: until,
             first_dirty_offset,
@@ -96,6 +99,7 @@ impl Log {
             files: local.files.clone(),
             offset_map_bytes: local.resources.compaction_bytes,
             decompression_bytes: local.resources.decompression_bytes,
+            max_batch_bytes: segment_bytes.unwrap_or(usize::MAX),
         })
     }
 }

@@ -4,6 +4,7 @@
 mod fixture;
 
 use super::compact;
+use crate::log::batches::Batches;
 use crate::log::{CompactionConfig, LogConfig, LogResources};
 use crate::self_test::client;
 use crate::storage::disk::injection;
@@ -356,6 +357,29 @@ fn a_batch_that_cannot_be_rewritten_fails_the_round() {
     assert_eq!(lock(&fixture.log).local.first_dirty_offset, 0);
     fixture.step(Step::Restart);
     compact(&fixture.log, fixture.time()).unwrap_err();
+}
+
+/// A flipped bit turns key 1 into key 0, which must not remove the value of key 0.
+#[test]
+fn a_corrupt_batch_supersedes_nothing_and_fails_the_round() {
+    let mut fixture = fixture(|log_config, _| log_config.segment_bytes = 1);
+    for key in 0..3 {
+        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(7))]);
+    }
+    let mut log = lock(&fixture.log);
+    let mut corrupt = log.read(1..2, usize::MAX, true).chunks.concat();
+    // The key is followed by the value, its length, and the number of headers.
+    *corrupt.iter_mut().nth_back(4).unwrap() ^= 1;
+    let header = *RecordBatch::read(&corrupt).unwrap().header();
+    let mut batches = Batches::new(1, &Arc::default());
+    batches.push(corrupt.into(), &header);
+    log.local.batches.splice(1..2, batches);
+    drop(log);
+
+    let stored = || lock(&fixture.log).read(0..3, usize::MAX, true).chunks.concat();
+    let (before, result) = (stored(), compact(&fixture.log, fixture.time()));
+    assert_eq!(stored(), before);
+    assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use super::cluster::{Cluster, Node, log_bytes, orders_topic, topic_records};
 use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, record, send};
+use crate::records::batch_fields;
 use crate::self_test::client::{TestTopic, batch};
 use bytes::Bytes;
 use kafka_coordination::metadata::record::{ConfigRecord, MetadataRecord, Secret};
@@ -11,6 +12,8 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::protocol::StrBytes;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -245,4 +248,60 @@ async fn a_fetch_does_not_wait_for_bytes_that_its_limits_keep_out() {
         produce_batches(node, &topic, 1, 1_000).await;
     });
     assert_eq!(offsets, [3, 4]);
+}
+
+/// Produces `records` to a compacted topic with segments of 1 MiB, and compacts their segment.
+/// Returns the result, and the batch that a follower then gets.
+async fn compacted(records: Vec<u8>) -> (io::Result<()>, Bytes) {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let configs = [("cleanup.policy", "compact"), ("segment.ms", "1"), SMALL_SEGMENTS];
+    let topic = cluster.create(&[0], &configs);
+    let mut client = cluster.nodes[0].client().await;
+    let later = BatchHeader::new(Timestamp::from_millis(1_000));
+    for records in [records, encode_records(later, [(&b"next"[..], None)]).unwrap()] {
+        assert_eq!(send(&mut client, &topic, records.into(), None).await.0, 0);
+    }
+    let replica = cluster.nodes[0].replica();
+    let result = replica.compact();
+    (result, replica.log().read(0..i64::MAX, 0, true).chunks.concat().into())
+}
+
+/// A delete horizon makes the timestamp of each record longer.
+#[tokio::test]
+async fn compaction_sets_no_delete_horizon_that_makes_a_batch_larger_than_a_segment() {
+    let keys: Vec<_> = (0..1_001).map(|index| format!("{:01036}", index % 1_000)).collect();
+    let tombstones = keys.iter().map(|key| (key.as_bytes(), None));
+    let header = BatchHeader::new(Timestamp::from_millis(1));
+    let (result, batch) = compacted(encode_records(header, tombstones).unwrap()).await;
+    result.unwrap();
+    assert!(batch.len() <= 1 << 20, "{}", batch.len());
+    assert_eq!(RecordBatch::read(&batch).unwrap().header().count, 1_000);
+}
+
+/// The producer's compressor has found repetitions that are too far apart for the broker's.
+#[tokio::test]
+async fn compaction_fails_at_a_batch_that_it_compresses_to_more_than_a_segment() {
+    const PERIOD: u16 = 40_000;
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let noise: Vec<_> = (0..PERIOD).map(|index| hasher.hash_one(index).to_be_bytes()[0]).collect();
+    let value = noise.repeat(33);
+    let records = [&[][..], &value].map(|value| (&b"key"[..], Some(value)));
+    let plain = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
+    let (header, records) = plain.split_at(batch_fields::HEADER_BYTES);
+
+    // One block of Snappy: its length, a literal, copies of 64 bytes, and the last byte.
+    let (literal, rest) = records.split_at(records.len() - 32 * noise.len() - 1);
+    let length = |shift: u32| u8::try_from(records.len() >> shift & 0x7f).unwrap();
+    let mut batch = [header, &[length(0) | 0x80, length(7) | 0x80, length(14), 61 << 2]].concat();
+    batch.extend(u16::try_from(literal.len() - 1).unwrap().to_le_bytes());
+    batch.extend(literal);
+    batch.extend([&[63 << 2 | 2][..], &PERIOD.to_le_bytes()].concat().repeat(rest.len() / 64));
+    batch.extend([0, 0]);
+    batch_fields::set_attributes(&mut batch, batch_fields::COMPRESSION_MASK, 2);
+    batch_fields::set_length_and_crc(&mut batch);
+
+    let produced_size = batch.len();
+    let (result, stored) = compacted(batch).await;
+    assert_eq!(stored.len(), produced_size);
+    assert!(result.unwrap_err().to_string().contains("segment.bytes"));
 }
