@@ -53,7 +53,7 @@ impl Broker {
             partitions: BTreeMap::new(),
             effects_until_crash,
         };
-        broker.call(TransactionCoordinator::loaded);
+        broker.call(|it, env| it.loaded_at(0, 0, env));
         broker
     }
 
@@ -115,7 +115,8 @@ impl Broker {
                 println!("record skipped: {error}");
             }
         }
-        self.call(TransactionCoordinator::loaded);
+        let end_offset = i64::try_from(self.state_log.len()).unwrap_or(i64::MAX);
+        self.call(|it, env| it.loaded_at(end_offset, end_offset, env));
     }
 
     /// Sends a request as a client does: retries after a lost response or a retriable error.

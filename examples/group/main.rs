@@ -82,7 +82,8 @@ impl Host {
                 println!("record skipped: {error}");
             }
         }
-        self.call(GroupCoordinator::loaded);
+        let end_offset = self.log.len() as i64;
+        self.call(|it, env| it.loaded_at(end_offset, end_offset, env));
     }
 }
 
@@ -101,7 +102,7 @@ fn main() {
         responses: Vec::new(),
     };
     let changes = host.image.apply(&delta).unwrap();
-    host.call(GroupCoordinator::loaded);
+    host.call(|it, env| it.loaded_at(0, 0, env));
     host.call(|it, env| it.image_changed(&changes, env));
     let mut consumers = [0, 1].map(Consumer::new);
     let mut consumed_records = BTreeMap::new();

@@ -1,6 +1,7 @@
 //! Arbitrary operations and records on a group coordinator, with all group protocols: nothing
 //! panics, each request gets one response, and the next coordinator can load what was written.
 #![no_main]
+#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;

@@ -1,6 +1,7 @@
 //! Arbitrary operations and records on committed offsets: nothing panics, each request gets one
 //! response, a failed write is rolled back, and a replay of the log gives the same offsets.
 #![no_main]
+#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;

@@ -1,6 +1,7 @@
 //! Arbitrary operations and records on a transaction coordinator: nothing panics, each request gets
 //! one response, and its records can be decoded.
 #![no_main]
+#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;

@@ -264,7 +264,7 @@ impl GroupShard {
         topology_driver.process_effects(coordinator, env);
     }
 
-    /// The topology manager, for its [counters](TopologyManager::counters).
+    /// The topology manager, for its [stats](TopologyManager::stats).
     pub const fn topology(&self) -> &TopologyManager {
         &self.topology_driver.manager
     }

@@ -96,8 +96,8 @@
 //! the dropped response would have included.
 //!
 //! `examples/fetch.rs` shows a session request by request, on the broker and on the fetcher.
-//! `examples/fetch_host.rs` connects the cache to a broker with its own wire types, asynchronous
-//! reads and many connections, in 40 lines.
+//! `examples/objects` connects the cache to a broker with its own wire types, asynchronous reads
+//! and many connections.
 //!
 //! # What an incremental response includes
 //!
@@ -179,4 +179,4 @@ pub use state::{CacheState, CachedPartition, SessionState, StateError};
 pub use fetcher::ResponseVerdict as Verdict;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CachedPartition`")]
-pub use state::CachedPartition as PartitionState;
+pub type PartitionState = CachedPartition;

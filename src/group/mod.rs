@@ -341,9 +341,11 @@ pub use consumer::{
 #[doc(hidden)]
 pub use coordinator::InspectGroups;
 pub use coordinator::{
-    DeleteGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupFilter,
-    GroupOutput, GroupResponse, ListedGroup,
+    DeleteGroupError, GroupConfig, GroupCoordinator, GroupFilter, GroupOutput, GroupResponse,
+    ListedGroup,
 };
+#[expect(deprecated, reason = "the released paths must stay valid")]
+pub use coordinator::{GroupAnswer, GroupEffect};
 pub use group_metadata::{
     GroupChange, GroupMetadata, GroupMetadataError, GroupMetadataState, GroupUpdate,
     REFRESH_INTERVAL_MS, RefreshDeadline,

@@ -269,16 +269,16 @@ pub use verification::{EpochBump, Guard, Verification, VerificationError};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerBatch`")]
-pub use batch::ProducerBatch as Batch;
+pub type Batch = ProducerBatch;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `BatchWindow`")]
-pub use entry::BatchWindow as Window;
+pub type Window = BatchWindow;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ExportedProducers`")]
-pub use export::ExportedProducers as PartitionState;
+pub type PartitionState = ExportedProducers;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerRow`")]
-pub use export::ProducerRow as ProducerState;
+pub type ProducerState = ProducerRow;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerLoadError`")]
 pub use recovery::ProducerLoadError as LoadError;

@@ -252,4 +252,4 @@ pub use manager::TopologyLoadError as LoadError;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `BackoffWindow`")]
-pub use backoff::BackoffWindow as Window;
+pub type Window = BackoffWindow;

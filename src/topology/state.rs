@@ -236,6 +236,8 @@ impl TopologyManager {
     }
 
     /// Kafka's metrics, counted since the creation of the manager.
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.1", note = "use `stats().counters`")]
     pub const fn counters(&self) -> &TopologyCounters {
         &self.counters
     }

@@ -170,7 +170,7 @@ impl TransactionCoordinator {
         };
         let base_offset = match result {
             Ok(base_offset) => base_offset,
-            Err(code) => return self.appended(write, Err(code), env),
+            Err(code) => return self.complete_write(write, Err(code), env),
         };
         pending.is_appended = true;
         let record_count = match &pending.content {
@@ -196,13 +196,13 @@ impl TransactionCoordinator {
     pub fn committed(&mut self, high_watermark: i64, env: &mut TransactionEnv<'_>) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         if self.loaded_end_offset.is_some_and(|end| end <= self.high_watermark) {
-            self.loaded(env);
+            self.finish_load(env);
         }
         while let Some(&Reverse((last_offset, write))) = self.uncommitted_writes.peek()
             && last_offset < self.high_watermark
         {
             self.uncommitted_writes.pop();
-            self.appended(WriteId(write), Ok(()), env);
+            self.complete_write(WriteId(write), Ok(()), env);
         }
     }
 
@@ -212,7 +212,19 @@ impl TransactionCoordinator {
     /// This is for hosts whose log completes a write once it is replicated. Other hosts call
     /// [`appended_at`](Self::appended_at) and [`committed`](Self::committed). Writes may be
     /// reported in any order. O(partitions of the transaction).
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.1", note = "use `appended_at` and `committed`")]
     pub fn appended(
+        &mut self,
+        write: WriteId,
+        result: Result<(), ErrorCode>,
+        env: &mut TransactionEnv<'_>,
+    ) {
+        self.complete_write(write, result, env);
+    }
+
+    /// Applies a write that is committed, or rolls back one that has failed.
+    fn complete_write(
         &mut self,
         write: WriteId,
         result: Result<(), ErrorCode>,

@@ -1,6 +1,7 @@
 //! Tests `group` through its public API: classic, consumer and streams groups, assignors, and topic
 //! hashes (KIP-1101).
 
+#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

@@ -112,7 +112,7 @@ fn assert_committed(output: Option<&GroupOutput>) {
 /// a batch.
 pub(crate) fn commit_on_state_machines(mut store: impl FnMut(&GroupWrite)) -> impl FnMut() -> i64 {
     let (image, mut groups) = (ClusterImage::new(), GroupCoordinator::new(GroupConfig::default()));
-    with_commit(&image, 0, |_, env| groups.loaded(env));
+    with_commit(&image, 0, |_, env| groups.loaded_at(0, 0, env));
     let mut end_offset = 0;
     move || {
         with_commit(&image, end_offset, |commit, env| {

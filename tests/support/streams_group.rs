@@ -97,7 +97,7 @@ impl Host {
             defers_appends: false,
             write_in_flight: None,
         };
-        host.call(GroupCoordinator::loaded);
+        host.call(|groups, env| groups.loaded_at(0, 0, env));
         host
     }
 
@@ -178,7 +178,7 @@ impl Host {
         for (key, value) in self.log.iter().flatten() {
             self.groups.replay(key, value.as_deref()).expect("the coordinator wrote these records");
         }
-        self.call(GroupCoordinator::loaded);
+        self.call(|groups, env| groups.loaded_at(0, 0, env));
     }
 
     /// A stable group with two members in each process, four stateful tasks for each member, and

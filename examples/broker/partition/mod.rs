@@ -2,7 +2,7 @@
 //! in a mutex, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
-//! Only the lock of a log is held during I/O.
+//! Those of a shard and a log are held during I/O, as is that of the disk reserve.
 //!
 //! | file | contains |
 //! | --- | --- |

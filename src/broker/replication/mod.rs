@@ -1,4 +1,38 @@
 //! Connects replication to the logs, the fetch sessions and the metadata of one broker.
+//!
+//! Keep the broker's [`Replication`] behind one lock, taken after the lock of a log. After each
+//! call, poll its effects, and set a timer to `next_deadline`. The functions in brackets are those
+//! of `wire::partition`.
+//!
+//! | event | calls, in order |
+//! | --- | --- |
+//! | the broker has registered | `set_broker_epoch` |
+//! | metadata update | `apply`, then each `MetadataStep`: delete stray logs, `remove`, recover a log and `open` it, `update`, resign and elect coordinators |
+//! | `Produce`, a marker | `begin_append`, the log's `append` or `append_marker`, `appended`. With `acks=all`, respond at the effect `ProduceResponse` |
+//! | a coordinator was called | poll its shard, then `sync`. Repeat while that returns `true` |
+//! | `Fetch` | (`fetch_origin`). For each visited partition `read` and the log's `read_batches` (`partition_data`). After each pass `finish_read`. Respond at once if a result `completes_fetch`. `wire::fetch::encode_response_vectored` encodes the response without copying records |
+//! | `ListOffsets`, `OffsetForLeaderEpoch`, `DeleteRecords`, retention | `list_offsets`, `offset_for_leader_epoch`, `delete_records`, `advance_log_start_offset` |
+//! | effect `Changed` | `mark` it in the `FetchCache`, poll the partition's coordinator, and store the leader epochs and the log start offset if they changed |
+//! | effect `Fetch` | (`replica_fetch_request`), send, (`replica_fetch_response`). For each of the (`fetched_partitions`) `handle_fetched`, the log's `update`, `log_updated`. Then `finish_fetch`, or `fail_fetch` if there is no response |
+//! | effect `ListOffsets` | (`list_offsets_request`), send, `handle_list_offsets_response`, the log's `update`, `log_updated` |
+//! | effect `UpdateLog` | the log's `update`, `log_updated`. The partition is not fetched until then |
+//! | effect `DeleteRecordsResponse` | respond to the request |
+//! | effect `AlterPartition` | (`alter_partition_request`), send it to the active controller, `handle_alter_partition_response` |
+//! | every few seconds | if `take_checkpoint_due`, write `replication-offset-checkpoint` with `partition::checkpoint` |
+//!
+//! A follower reaches its stored batches through [`LogStorage`]. If the storage rejects a batch, as
+//! when it is full, the follower backs off and fetches it again.
+//!
+//! No flush is needed before a fetch or an acknowledgement. In return:
+//!
+//! - A broker reports a clean shutdown to the controller only if it has flushed every log.
+//! - Retention deletes nothing at or above the high watermark, and compaction stays below the last
+//!   stable offset.
+//! - Recovery deletes each producer [`Checkpoint`](super::Checkpoint) above the end of a log that
+//!   has lost its tail.
+//!
+//! Idle partitions cost no time on either side. A partition with three replicas takes under 400
+//! bytes, without its log (`cargo test --all-features --test partition 400_bytes -- --nocapture`).
 
 mod effect;
 mod fetcher;

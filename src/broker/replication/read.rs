@@ -88,7 +88,7 @@ pub struct ReadRecords<R> {
     pub end_offset: i64,
 }
 
-/// One partition of a `Fetch` response.
+/// One partition of a `Fetch` response in a cluster: for a follower or for a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]

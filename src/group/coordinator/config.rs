@@ -306,8 +306,7 @@ impl GroupConfig {
     }
 
     /// Enables [streams groups](crate::group::streams): `streams` in Kafka's
-    /// `group.coordinator.rebalance.protocols`. By default they are disabled. A host that enables
-    /// them must call [`poll`](super::GroupCoordinator::poll), not `poll_effect`.
+    /// `group.coordinator.rebalance.protocols`. By default they are disabled.
     #[must_use]
     pub fn with_streams_groups(mut self, config: StreamsConfig) -> Self {
         self.streams = Some(config);

@@ -252,7 +252,7 @@ impl GroupCoordinator {
     }
 
     /// Sets a group's config overrides; default `settings` remove them. The group need not exist.
-    /// The host calls this for each group with overrides before it calls [`loaded`](Self::loaded),
+    /// The host calls this for each group with overrides before it calls [`loaded_at`](Self::loaded_at),
     /// and whenever the overrides change.
     pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
         if settings == GroupSettings::default() {

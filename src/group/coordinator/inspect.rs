@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::modern::SupportedType;
-use super::output::{GroupAnswer, GroupResponse};
+use super::output::GroupResponse;
 use super::table::Kind;
 use super::{DeferredEvent, GroupCoordinator};
 use crate::group::classic::{ClassicGroupState, InspectedClassicGroup};
@@ -170,8 +170,9 @@ impl InspectGroups<'_> {
         })
     }
 
-    /// The responses that wait for replication, as [`GroupAnswer`]s.
-    pub fn waiting_answers(&self) -> Vec<(RequestId, GroupAnswer)> {
+    /// The responses that wait for replication, as `GroupAnswer`s.
+    #[expect(deprecated, reason = "it converts to a deprecated type")]
+    pub fn waiting_answers(&self) -> Vec<(RequestId, super::GroupAnswer)> {
         let responses = self.waiting_responses();
         responses.filter_map(|(request, it)| Some((request, it.clone().into_answer()?))).collect()
     }

@@ -17,7 +17,7 @@ use crate::group_record::{GroupMetadataValue, GroupRecord, GroupRecordError, Tex
 
 impl GroupCoordinator {
     /// Replays the next record of the partition, in log order. Once the partition is
-    /// [loaded](Self::loaded), records are ignored. O(bytes).
+    /// [loaded](Self::loaded_at), records are ignored. O(bytes).
     ///
     /// Any result of compaction is valid input: with or without superseded records and tombstones,
     /// and even if the log is compacted while it is read. The host of a compacted log should call
@@ -144,7 +144,14 @@ impl GroupCoordinator {
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead. Otherwise a
     /// response can expose uncommitted state that is lost in a failover, and a topic partition can
     /// get two owners.
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.1", note = "use `loaded_at`, which waits until the log is committed")]
     pub fn loaded(&mut self, env: &mut GroupEnv<'_>) {
+        self.finish_load(env);
+    }
+
+    /// Starts to serve requests. All that was replayed is committed.
+    pub(super) fn finish_load(&mut self, env: &mut GroupEnv<'_>) {
         if !self.runtime.end_load() {
             return;
         }

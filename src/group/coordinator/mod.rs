@@ -20,7 +20,9 @@ pub use admin::{DeleteGroupError, GroupFilter, ListedGroup};
 pub use config::GroupConfig;
 #[doc(hidden)]
 pub use inspect::InspectGroups;
-pub use output::{GroupAnswer, GroupEffect, GroupOutput, GroupResponse};
+#[expect(deprecated, reason = "the released paths must stay valid")]
+pub use output::{GroupAnswer, GroupEffect};
+pub use output::{GroupOutput, GroupResponse};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -96,7 +98,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 ///
 /// // The log is empty, so there is nothing to replay.
 /// let mut groups = GroupCoordinator::new(GroupConfig::default());
-/// groups.loaded(&mut env);
+/// groups.loaded_at(0, 0, &mut env);
 ///
 /// let joins = ConsumerHeartbeat {
 ///     group_id: "billing",
@@ -118,7 +120,8 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// // The response waits until the group's records are committed. This log has no other replicas.
 /// let Some(GroupOutput::Append(write)) = groups.poll() else { unreachable!() };
 /// groups.appended(write.id(), Ok(0), &mut env);
-/// groups.committed(write.records().count() as i64, &mut env);
+/// let end_offset = write.records().count() as i64;
+/// groups.committed(end_offset, &mut env);
 /// let Some(GroupOutput::Respond { response, .. }) = groups.poll() else { unreachable!() };
 /// let GroupResponse::ConsumerGroupHeartbeat(Ok(response)) = response else { unreachable!() };
 /// // The member reads both partitions from now on, and sends epoch 2 in its next heartbeat.
@@ -130,7 +133,7 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// for (key, value) in write.records() {
 ///     groups.replay(key, value)?;
 /// }
-/// groups.loaded(&mut env);
+/// groups.loaded_at(end_offset, end_offset, &mut env);
 /// let group = groups.describe_consumer_group("billing", &image)?;
 /// assert_eq!(group.state.name(), "Stable");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -205,8 +208,6 @@ impl GroupCoordinator {
 
     /// Returns the next output for the host to execute. Call it after every other call, until it
     /// returns `None`. O(1).
-    ///
-    /// [`poll_effect`](Self::poll_effect) drains the same queue, but returns exhaustive enums.
     pub fn poll(&mut self) -> Option<GroupOutput> {
         let output = self.runtime.poll(GroupOutput::Append);
         debug_assert!(output.is_some() || self.groups.is_consistent());
@@ -242,7 +243,7 @@ impl GroupCoordinator {
     /// records. Reporting it would acknowledge lost writes: [close](Self::close) first.
     pub fn committed(&mut self, offset: i64, env: &mut GroupEnv<'_>) {
         if self.runtime.committed(offset) {
-            self.loaded(env);
+            self.finish_load(env);
         }
         self.complete_deferred(env);
     }

@@ -1,5 +1,5 @@
 //! The outputs of a group coordinator: the non-exhaustive enums [`GroupOutput`] and
-//! [`GroupResponse`], and their exhaustive counterparts [`GroupEffect`] and [`GroupAnswer`].
+//! [`GroupResponse`], and their deprecated, exhaustive counterparts.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -129,6 +129,7 @@ impl GroupResponse {
     }
 
     /// Converts to [`GroupAnswer`]; `None` if that enum has no such variant.
+    #[expect(deprecated, reason = "it converts to a deprecated type")]
     pub(super) fn into_answer(self) -> Option<GroupAnswer> {
         Some(match self {
             Self::JoinGroup(response) => GroupAnswer::Join(response),
@@ -149,6 +150,9 @@ impl GroupResponse {
 /// enum is exhaustive and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
+#[doc(hidden)]
+#[deprecated(since = "0.1.1", note = "use `GroupOutput`")]
+#[allow(deprecated, reason = "its responses are deprecated with it")]
 pub enum GroupEffect {
     /// As [`GroupOutput::Append`].
     Append(GroupWrite),
@@ -176,6 +180,8 @@ pub enum GroupEffect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 #[doc(alias = "Response")]
+#[doc(hidden)]
+#[deprecated(since = "0.1.1", note = "use `GroupResponse`")]
 pub enum GroupAnswer {
     /// To `JoinGroup`.
     Join(JoinAnswer),
@@ -197,6 +203,12 @@ impl GroupCoordinator {
     /// Returns the next effect. Execute effects in order. O(1). New hosts call [`poll`](Self::poll)
     /// instead, as must a host with streams groups: this method drops their responses, logs an
     /// `ERROR` event, and panics in a debug build.
+    #[doc(hidden)]
+    #[deprecated(
+        since = "0.1.1",
+        note = "use `poll`, which also returns the responses of streams groups"
+    )]
+    #[expect(deprecated, reason = "it converts to a deprecated type")]
     pub fn poll_effect(&mut self) -> Option<GroupEffect> {
         loop {
             return Some(match self.poll()? {

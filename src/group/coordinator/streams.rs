@@ -107,7 +107,7 @@ fn epochs_of(kind: &Kind) -> Option<TopologyEpochs> {
 impl GroupCoordinator {
     /// `StreamsGroupHeartbeat`: a thread of a Kafka Streams application joins with its topology,
     /// reports its tasks, receives its assignment, or leaves. The response comes from
-    /// [`poll`](Self::poll); [`poll_effect`](Self::poll_effect) cannot return it.
+    /// [`poll`](Self::poll).
     ///
     /// The host must first check that the feature `streams.version` is enabled (else
     /// `UNSUPPORTED_VERSION`), and that the client may read the group and describe the
@@ -213,7 +213,7 @@ impl GroupCoordinator {
 
     /// Sets a streams group's config overrides, from its next heartbeat on; default `settings`
     /// remove them. The group need not exist. The host calls this for each group with `streams.*`
-    /// configs before it calls [`loaded`](Self::loaded), and whenever the configs change.
+    /// configs before it calls [`loaded_at`](Self::loaded_at), and whenever the configs change.
     pub fn configure_streams(&mut self, group_id: &str, settings: StreamsSettings) {
         let overrides = &mut self.per_type.streams.overrides;
         match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {

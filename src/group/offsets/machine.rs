@@ -142,7 +142,7 @@ pub struct Offsets {
 
 impl Offsets {
     /// Creates the offset manager of a partition that this broker leads. Requests get
-    /// `COORDINATOR_LOAD_IN_PROGRESS` until it is [loaded](Self::loaded).
+    /// `COORDINATOR_LOAD_IN_PROGRESS` until it is [loaded](Self::loaded_at).
     #[allow(clippy::needless_pass_by_value, reason = "released with this signature")]
     pub fn new(config: OffsetsConfig) -> Self {
         Self { runtime: Runtime::with_offsets(&config), deleted_topics: Vec::new() }
@@ -166,7 +166,14 @@ impl Offsets {
     /// served from now on, and further records are ignored. O(offsets).
     ///
     /// The host of a replicated log calls [`loaded_at`](Self::loaded_at) instead.
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.1", note = "use `loaded_at`, which waits until the log is committed")]
     pub fn loaded(&mut self) {
+        self.finish_load();
+    }
+
+    /// Starts to serve requests. All that was replayed is committed.
+    fn finish_load(&mut self) {
         if self.runtime.end_load() {
             self.runtime.journal.store.loaded();
             self.runtime.journal.finish(GroupWriteKind::Plain, Timestamp::default());
@@ -448,7 +455,7 @@ impl Offsets {
     /// [`GroupCoordinator::committed`](crate::group::GroupCoordinator::committed).
     pub fn committed(&mut self, offset: i64) {
         if self.runtime.committed(offset) {
-            self.loaded();
+            self.finish_load();
         }
         self.complete_deferred();
     }

@@ -54,7 +54,7 @@
 //! let mut log_end = 0;
 //! let mut offsets = Offsets::new(OffsetsConfig::default());
 //! // ... offsets.replay(&record, producer_id) for each record of the partition ...
-//! offsets.loaded();
+//! offsets.loaded_at(0, 0);
 //!
 //! let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(1_700_000_000_000));
 //! let (topic, topic_id, partition) = ("orders", TopicId::from_u128(1), 3);
@@ -93,7 +93,7 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the broker is elected for a partition | [`replay`](Offsets::replay) for each [decoded](crate::group_record::GroupRecord::decode) record, [`replay_end`](Offsets::replay_end) for each marker, then [`loaded_at`](Offsets::loaded_at), or [`loaded`](Offsets::loaded) if the log has no other replicas |
+//! | the broker is elected for a partition | [`replay`](Offsets::replay) for each [decoded](crate::group_record::GroupRecord::decode) record, [`replay_end`](Offsets::replay_end) for each marker, then [`loaded_at`](Offsets::loaded_at) |
 //! | every 10 minutes | copy the ids of the [`due_groups`](Offsets::due_groups), and [`expire`](Offsets::expire) each. If that returns `true`, drop the host's group |
 //! | a group of the host becomes empty, or was loaded empty | [`group_is_empty`](Offsets::group_is_empty) |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |

@@ -33,7 +33,7 @@
 //! };
 //! let streams = StreamsConfig::default().with_initial_rebalance_delay_ms(0);
 //! let mut groups = GroupCoordinator::new(GroupConfig::default().with_streams_groups(streams));
-//! groups.loaded(env);
+//! groups.loaded_at(0, 0, env);
 //!
 //! let source_topics = vec!["lines".into()];
 //! let subtopologies = vec![Subtopology { id: "0".into(), source_topics, ..Default::default() }];

@@ -109,4 +109,4 @@ pub use vectored::encode_response_vectored;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]
-pub use request::FetchSender as Sender;
+pub type Sender = FetchSender;

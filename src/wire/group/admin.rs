@@ -129,7 +129,7 @@ pub fn listed_group(group: ListedGroup<'_>) -> WireListedGroup {
 }
 
 /// The `DeleteGroups` results for the groups of one coordinator, from its
-/// [response](crate::group::GroupAnswer::Delete). Clients below version 3 do not know
+/// [response](crate::group::GroupResponse::DeleteGroups). Clients below version 3 do not know
 /// `GROUP_DELETION_FAILED`, which only a host with a topology description plugin returns.
 pub fn deleted_groups(
     results: Vec<(Box<str>, Result<(), DeleteGroupError>)>,

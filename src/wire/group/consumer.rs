@@ -28,8 +28,8 @@ const CONSUMER_MEMBER: i8 = 1;
 ///
 /// `compiles` returns whether the host's regex engine accepts a regex. It is not called for the
 /// empty regex, which clears the regex subscription. A host that does not [resolve regexes to
-/// topics](crate::group::GroupEffect::Resolve) must return `false`. Otherwise the member joins, but
-/// is never assigned the matching topics.
+/// topics](crate::group::GroupOutput::ResolveRegexes) must return `false`. Otherwise the member
+/// joins, but is never assigned the matching topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,

@@ -67,7 +67,7 @@
 //! use bytes::{Bytes, BytesMut};
 //! use kafka_coordination::group::offsets::OffsetsAnswer;
 //! use kafka_coordination::group::{
-//!     GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
+//!     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
 //! };
 //! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 //! use kafka_coordination::wire::group::PendingCommit;
@@ -88,7 +88,7 @@
 //!     random: &mut SeededRandom::new(7),
 //! };
 //! let mut groups = GroupCoordinator::new(GroupConfig::default());
-//! groups.loaded(env);
+//! groups.loaded_at(0, 0, env);
 //! // In-flight requests, by the request id passed to the coordinator.
 //! let mut waiting: HashMap<RequestId, (Preamble, PendingCommit)> = HashMap::new();
 //!
@@ -109,21 +109,21 @@
 //! }
 //!
 //! let mut response = BytesMut::new();
-//! while let Some(effect) = groups.poll_effect() {
-//!     match effect {
+//! while let Some(output) = groups.poll() {
+//!     match output {
 //!         // This log appends and commits every write immediately.
-//!         GroupEffect::Append(write) => {
+//!         GroupOutput::Append(write) => {
 //!             groups.appended(write.id(), Ok(0), env);
 //!             groups.committed(1, env);
 //!         }
-//!         GroupEffect::Answer { request, answer } => {
+//!         GroupOutput::Respond { request, response: reply } => {
 //!             let (preamble, pending) = waiting.remove(&request).ok_or("one response")?;
-//!             if let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = answer {
+//!             if let GroupResponse::Offsets(OffsetsAnswer::Commit(result)) = reply {
 //!                 let body = ResponseKind::OffsetCommit(pending.response(result));
 //!                 encode_response(preamble, &body, &mut response)?;
 //!             }
 //!         }
-//!         GroupEffect::Resolve { .. } => {}
+//!         _ => {}
 //!     }
 //! }
 //! // No error for orders-0.

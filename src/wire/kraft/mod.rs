@@ -89,4 +89,4 @@ pub use voters::{
 
 #[doc(hidden)]
 #[deprecated(note = "it is called `RequestSender`")]
-pub use outbound::RequestSender as Sender;
+pub type Sender<'a> = RequestSender<'a>;

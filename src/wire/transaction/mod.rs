@@ -43,7 +43,7 @@
 //!     producer_id: &mut producer_id,
 //! };
 //! let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
-//! coordinator.loaded(env);
+//! coordinator.loaded_at(0, 0, env);
 //!
 //! // InitProducerId (22) version 0: transactional id "payments", transaction timeout 60000 ms.
 //! let request = b"\0\x16\0\0\0\0\0\x07\xff\xff\0\x08payments\0\0\xea\x60";
@@ -62,7 +62,10 @@
 //! let mut response = BytesMut::new();
 //! while let Some(effect) = coordinator.poll_effect() {
 //!     match effect {
-//!         TransactionEffect::Append { write, .. } => coordinator.appended(write, Ok(()), env),
+//!         TransactionEffect::Append { write, .. } => {
+//!             coordinator.appended_at(write, Ok(0), env);
+//!             coordinator.committed(1, env);
+//!         }
 //!         TransactionEffect::Answer { request, answer } => {
 //!             let preamble = waiting.remove(&request).ok_or("answered once")?;
 //!             if let TransactionAnswer::InitProducerId(result) = answer {
