@@ -36,7 +36,7 @@ pub struct GroupShard {
     /// the host's plugin (KIP-1331).
     pub(super) topology_driver: TopologyDriver,
     /// `None` once the coordinator is closed.
-    leader_epoch: Option<i32>,
+    pub(super) leader_epoch: Option<i32>,
     replayed_end_offset: i64,
     encoder: BatchEncoder,
     /// The `TxnOffsetCommit` and `WriteTxnMarkers` requests since the last poll, each with the

@@ -6,6 +6,7 @@
 //! the request.
 
 use alloc::boxed::Box;
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -48,6 +49,8 @@ pub enum PluginCall {
 /// A plugin call that reads a group's topology description for one topology epoch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GetCall {
+    /// The host may give the next shard the same request ids.
+    leader_epoch: Option<i32>,
     request: RequestId,
     group_id: Box<str>,
     epoch: TopologyEpoch,
@@ -74,8 +77,8 @@ pub(super) struct TopologyDriver {
     intercepted: BTreeMap<RequestId, Intercepted>,
     /// Requests that wait for an operation of the manager.
     pending: BTreeMap<OperationId, (RequestId, PendingRequest)>,
-    /// `StreamsGroupDescribe` results that wait for a [`GetCall`].
-    pending_describes: BTreeMap<RequestId, Box<StreamsGroupDescription>>,
+    /// `StreamsGroupDescribe` results that wait for a [`GetCall`], with their group ids.
+    pending_describes: BTreeMap<RequestId, (Box<str>, Box<StreamsGroupDescription>)>,
     plugin_calls: VecDeque<PluginCall>,
     responses: VecDeque<(RequestId, GroupResponse)>,
 }
@@ -204,8 +207,9 @@ impl GroupShard {
                 topology_driver.respond_to_describe(request, Ok(group));
             }
             Describe::Ask(epoch) => {
-                topology_driver.pending_describes.insert(request, group);
-                let call = GetCall { request, group_id: group_id.into(), epoch };
+                topology_driver.pending_describes.insert(request, (group_id.into(), group));
+                let leader_epoch = self.leader_epoch;
+                let call = GetCall { leader_epoch, request, group_id: group_id.into(), epoch };
                 topology_driver.plugin_calls.push_back(PluginCall::Get(call));
             }
         }
@@ -234,7 +238,7 @@ impl GroupShard {
     /// Reports the result of a [`PluginCall::Get`]: the description, `None` if the plugin has no
     /// description for that epoch, or the plugin's error, which is logged. After `None`, a
     /// heartbeat response asks a member to send the description again. The shard does not time out
-    /// this call.
+    /// this call. A call of another partition or leader epoch is ignored.
     pub fn get_ended(
         &mut self,
         call: GetCall,
@@ -242,8 +246,14 @@ impl GroupShard {
         env: &mut GroupEnv<'_>,
     ) {
         let Self { coordinator, topology_driver, .. } = self;
-        let GetCall { request, group_id, epoch } = call;
-        let Some(mut group) = topology_driver.pending_describes.remove(&request) else { return };
+        let GetCall { leader_epoch, request, group_id, epoch } = call;
+        let Entry::Occupied(pending) = topology_driver.pending_describes.entry(request) else {
+            return;
+        };
+        if leader_epoch != self.leader_epoch || pending.get().0 != group_id {
+            return;
+        }
+        let (_, mut group) = pending.remove();
         let outcome = match &result {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,

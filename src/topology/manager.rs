@@ -111,8 +111,9 @@ impl TopologyManager {
     /// Begins to coordinate a shard in this leader epoch, which is 0 or above. Call
     /// [`observe`](Self::observe) for each streams group next. O(1).
     ///
-    /// Tokens are ordered by leader epoch. After a restart, the leader epoch has to be higher than
-    /// it was before the restart.
+    /// Tokens and operation ids are ordered by leader epoch, so the results that an earlier manager
+    /// waited for are ignored. After a restart, the leader epoch has to be higher than it was
+    /// before the restart.
     ///
     /// # Errors
     /// - [`TopologyLoadError::Loaded`] if the shard is loaded.
@@ -127,6 +128,8 @@ impl TopologyManager {
         }
         if leader_epoch > known {
             self.next_token = Token::new(leader_epoch, 0);
+            let first_operation = u64::from(leader_epoch.unsigned_abs()) << 32;
+            self.next_operation = self.next_operation.max(first_operation);
         }
         self.shard = Some(Shard {
             calls_from: now.saturating_add(i64::from(self.config.fencing_delay_ms())),

@@ -140,7 +140,7 @@ impl TopologyEffect {
     }
 }
 
-/// Identifies an operation of a manager.
+/// Identifies an operation among those of all managers of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct OperationId(pub(super) u64);
@@ -151,7 +151,8 @@ impl OperationId {
         Self(number)
     }
 
-    /// The sequence number of the operation, starting at 0.
+    /// The sequence number of the operation. In each leader epoch the numbers start at that epoch
+    /// times 2^32.
     pub const fn number(self) -> u64 {
         self.0
     }
@@ -429,7 +430,8 @@ impl TopologyManager {
     ///
     /// A write may be reported as failed even if some or all of its records are in the log. If the
     /// host rolls back changes of its groups, it must do so before this call. Results for
-    /// operations that have ended are ignored.
+    /// operations that have ended are ignored, also for those of a manager in an earlier leader
+    /// epoch.
     pub fn written(
         &mut self,
         operation: OperationId,

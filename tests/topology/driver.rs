@@ -29,6 +29,8 @@ pub(crate) enum Step {
     CompleteCall(usize, Behaviour),
     /// A call that the `TopologyManager` no longer waits for takes effect at the plugin.
     ApplyAbandonedCall(usize),
+    /// Earlier results are repeated, and those of crashed managers arrive late.
+    ReportOldResults,
     FailAppend(ErrorCode),
     SetCommitsAtOnce(bool),
     /// Commits all appended batches of the log.
@@ -86,6 +88,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::ExpireGroups),
         8 => (0..4_usize, call_result()).prop_map(|(index, call_result)| Step::CompleteCall(index, call_result)),
         2 => (0..2_usize).prop_map(Step::ApplyAbandonedCall),
+        4 => Just(Step::ReportOldResults),
         1 => log_error().prop_map(Step::FailAppend),
         1 => any::<bool>().prop_map(Step::SetCommitsAtOnce),
         6 => Just(Step::Commit),
@@ -169,6 +172,7 @@ pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
             }
         }
         Step::ApplyAbandonedCall(index) => broker.plugin.apply_abandoned_call(*index),
+        Step::ReportOldResults => broker.report_old_results(),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
         Step::SetCommitsAtOnce(commits_at_once) => {
             broker.log.commits_at_once = *commits_at_once;

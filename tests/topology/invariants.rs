@@ -111,6 +111,19 @@ fn tb_5_calls_come_after_a_committed_barrier() {
     check(3, &[], |broker| broker.cleanup(0));
 }
 
+#[test]
+fn tb_5_the_commit_of_a_previous_managers_barrier_starts_no_call() {
+    let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
+    broker.log.commits_at_once = false;
+    broker.push(0, "g", "m", 3);
+    broker.restart(false);
+    broker.push(1, "g", "m", 3);
+    broker.report_old_results();
+    assert_eq!(broker.plugin.pending().len(), 0);
+    broker.commit();
+    assert_eq!(broker.plugin.pending(), [0]);
+}
+
 proptest! {
     #![proptest_config(cases(128))]
 

@@ -83,6 +83,10 @@ pub(crate) trait Coordinator: Clone + Debug {
 
     /// Creates a coordinator whose shard is loaded.
     fn new(leader_epoch: i32, view: GroupView) -> Self;
+    /// Replaces the coordinator with a new one, as after a crash.
+    fn replace(&mut self, leader_epoch: i32, view: GroupView) {
+        *self = Self::new(leader_epoch, view);
+    }
     /// Unloads and reloads the shard in the same process.
     fn reload_shard(&mut self, leader_epoch: i32, view: GroupView);
     /// A member pushes its topology description (`StreamsGroupTopologyDescriptionUpdate`).

@@ -11,6 +11,7 @@ use kafka_coordination::topology::{
 use kafka_coordination::{ErrorCode, Monotonic, Random};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
+use std::mem;
 use std::num::NonZeroU32;
 
 /// The maximum duration of a plugin call, if the plugin does not check fencing tokens.
@@ -28,6 +29,21 @@ impl Random for ZeroRandom {
 enum PluginCall {
     Set(SetCall),
     Delete(DeleteCall),
+}
+
+impl PluginCall {
+    fn report(
+        &self,
+        to: &mut TopologyManager,
+        result: Ending,
+        groups: &impl Groups,
+        now: Monotonic,
+    ) {
+        match self {
+            Self::Set(call) => to.set_ended(call, result, groups, &mut ZeroRandom, now),
+            Self::Delete(call) => to.delete_ended(call, result, groups, &mut ZeroRandom, now),
+        }
+    }
 }
 
 /// The id of the second group.
@@ -78,6 +94,10 @@ pub(crate) struct Manager<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS
     /// The manager's operations and calls, keyed by the ids and tokens that the model uses.
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, PluginCall>,
+    /// The operations of earlier leader epochs, and the calls of crashed managers. Their success is
+    /// reported after each change of the group.
+    stale_operations: Vec<OperationId>,
+    stale_calls: Vec<PluginCall>,
     /// Delete calls for the second group, keyed by the id of the scheduled step that completes
     /// each.
     other_group_calls: BTreeMap<u64, DeleteCall>,
@@ -102,6 +122,8 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             now: Monotonic::from_millis(0),
             operations: BTreeMap::new(),
             calls: BTreeMap::new(),
+            stale_operations: Vec::new(),
+            stale_calls: Vec::new(),
             other_group_calls: BTreeMap::new(),
             next_step: 0,
             effects: VecDeque::new(),
@@ -111,9 +133,15 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
         manager
     }
 
+    fn replace(&mut self, leader_epoch: i32, view: GroupView) {
+        let old = mem::replace(self, Self::new(leader_epoch, view));
+        self.stale_operations.extend(old.operations.into_values().chain(old.stale_operations));
+        self.stale_calls.extend(old.calls.into_values().chain(old.stale_calls));
+    }
+
     fn reload_shard(&mut self, leader_epoch: i32, view: GroupView) {
         self.inner.unloaded();
-        self.operations.clear();
+        self.stale_operations.extend(mem::take(&mut self.operations).into_values());
         self.inner.loaded(leader_epoch, self.now).expect("the shard was unloaded");
         self.observe(view);
     }
@@ -161,15 +189,8 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
 
     fn write_completed(&mut self, operation: u64, is_committed: bool, view: GroupView) {
         let result = if is_committed { Ok(()) } else { Err(ErrorCode::RequestTimedOut) };
-        if let Some(operation) = self.operations.get(&operation) {
-            self.inner.written(
-                *operation,
-                result,
-                &GroupSet::<HAS_OTHER_GROUP>(view),
-                &mut ZeroRandom,
-                self.now,
-            );
-        }
+        let groups = GroupSet::<HAS_OTHER_GROUP>(view);
+        self.inner.written(self.operations[&operation], result, &groups, &mut ZeroRandom, self.now);
     }
 
     fn call_completed(&mut self, call: Call, call_result: CallResult, view: GroupView) {
@@ -178,22 +199,20 @@ impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
             CallResult::Rejected => Ending::Refused(None),
             CallResult::Failed => Ending::Failed(None),
         };
-        let groups = GroupSet::<HAS_OTHER_GROUP>(view);
-        match self.calls.remove(&call.token) {
-            Some(PluginCall::Set(call)) => {
-                self.inner.set_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
-            }
-            Some(PluginCall::Delete(call)) => {
-                self.inner.delete_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
-            }
-            None => {}
-        }
+        let call = self.calls.remove(&call.token).expect("the call is in flight");
+        call.report(&mut self.inner, outcome, &GroupSet::<HAS_OTHER_GROUP>(view), self.now);
     }
 
     fn observe(&mut self, view: GroupView) {
         let groups = GroupSet::<HAS_OTHER_GROUP>(view);
         for group_id in [GROUP, OTHER_GROUP] {
             self.inner.observe(group_id, groups.latest(group_id).as_ref());
+        }
+        for &operation in &self.stale_operations {
+            self.inner.written(operation, Ok(()), &groups, &mut ZeroRandom, self.now);
+        }
+        for call in &self.stale_calls {
+            call.report(&mut self.inner, Ending::Done, &groups, self.now);
         }
     }
 

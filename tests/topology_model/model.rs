@@ -337,7 +337,7 @@ impl<C: Coordinator> ModelState<C> {
                 self.reload(kept);
                 let lost = self.in_flight.drain(..).filter(|it| !it.is_applied);
                 self.zombie_calls.extend(lost.map(|it| it.call));
-                self.coordinator = C::new(self.leader_epoch, self.view());
+                self.coordinator.replace(self.leader_epoch, self.view());
             }
             Action::ReloadShard => {
                 self.remaining.crashes -= 1;

@@ -203,10 +203,11 @@ impl Host {
         }
     }
 
-    /// Lets the abandoned plugin calls take effect.
+    /// Lets the abandoned plugin calls take effect, and reports their results to the current shard.
     pub(super) fn apply_abandoned_calls(&mut self) {
         for call in core::mem::take(&mut self.abandoned_calls) {
-            self.execute(&call);
+            let outcome = self.execute(&call);
+            self.complete_call(call, outcome);
         }
     }
 
@@ -235,15 +236,17 @@ impl Host {
     }
 
     /// Crashes the broker. The next leader has the committed batches, or all batches if
-    /// `keeps_uncommitted`.
+    /// `keeps_uncommitted`. It gets the unreported results of the previous shard's plugin calls,
+    /// and its request ids start again at 0.
     pub(super) fn crash(&mut self, keeps_uncommitted: bool) {
         let log = &self.replica.log;
         let end = if keeps_uncommitted { log.end_offset() } else { log.high_watermark() };
         self.leader_epoch += 1;
         self.replica.fail_over(end, self.leader_epoch);
         self.abandoned_calls.extend(self.calls.drain(..));
-        self.executed_calls.clear();
         self.pending_requests.clear();
+        self.responses.clear();
+        self.next_request = 0;
         self.shard = shard(self.leader_epoch);
         for batch in self.replica.disk.read() {
             self.shard.replay(&batch, &mut |_, _| None).unwrap();

@@ -225,6 +225,21 @@ fn a_description_that_the_plugin_has_lost_is_requested_again() {
 }
 
 #[test]
+fn the_result_of_a_previous_shards_get_call_is_ignored() {
+    let mut host = empty_group();
+    host.crash(true);
+    let stale_request = host.describe();
+    let Some(PluginCall::Get(stale_call)) = host.calls.pop_front() else { panic!() };
+    host.crash(true);
+    let request = host.describe();
+    assert_eq!(request, stale_request);
+    host.with_shard(|shard, env| shard.get_ended(stale_call, Ok(None), env));
+    let GroupResponse::StreamsGroupDescribe(Ok(group)) = host.response(request) else { panic!() };
+    assert_eq!(group.topology_description, Some(description()));
+    assert_eq!(host.stored_epochs(), [Some(TOPOLOGY_EPOCH)]);
+}
+
+#[test]
 fn a_group_is_not_deleted_if_the_plugin_fails_to_delete_its_description() {
     let mut host = empty_group();
     let deletion = host.delete(&["gone", GROUP, "gone"]);

@@ -128,6 +128,13 @@ impl Random for ZeroRandom {
     }
 }
 
+/// The result of a write or of a plugin call.
+#[derive(Clone, Debug)]
+enum OldResult {
+    Write(OperationId, Result<(), ErrorCode>),
+    Call(plugin::Call, Behaviour),
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Broker {
     config: TopologyConfig,
@@ -142,6 +149,8 @@ pub(crate) struct Broker {
     /// The request that an operation belongs to.
     requests: BTreeMap<OperationId, RequestId>,
     ready_events: VecDeque<(Deferred, Result<(), ErrorCode>)>,
+    /// The results that were reported already, and those that a crashed manager waited for.
+    old_results: Vec<OldResult>,
     /// Whether a request arrived for a group while another operation on it was in progress.
     pub(crate) has_overlapped: bool,
     pub(crate) events: Vec<Event>,
@@ -162,6 +171,7 @@ impl Broker {
             now: Monotonic::from_millis(0),
             requests: BTreeMap::new(),
             ready_events: VecDeque::new(),
+            old_results: Vec::new(),
             has_overlapped: false,
             events: Vec::new(),
             responses: BTreeMap::new(),
@@ -197,15 +207,33 @@ impl Broker {
 
     /// Simulates a crash, after which a new process loads the surviving log.
     pub(crate) fn restart(&mut self, keeps_uncommitted: bool) {
-        self.log.take_deferred();
+        for deferred in self.log.take_deferred() {
+            if let Deferred::Operation(operation) = deferred {
+                self.old_results.push(OldResult::Write(operation, Ok(())));
+            }
+        }
         if !keeps_uncommitted {
             self.log.discard_uncommitted();
         }
         self.manager = TopologyManager::new(self.config.clone());
-        self.plugin.abandon_pending_calls();
+        let abandoned = self.plugin.abandon_pending_calls().into_iter();
+        self.old_results.extend(abandoned.map(|call| OldResult::Call(call, Behaviour::Success)));
         self.requests.clear();
         self.ready_events.clear();
         self.load();
+    }
+
+    /// Reports every earlier result again, and the results that crashed managers waited for.
+    pub(crate) fn report_old_results(&mut self) {
+        for result in std::mem::take(&mut self.old_results) {
+            match result {
+                OldResult::Write(operation, result) => {
+                    self.complete_deferred(Deferred::Operation(operation), result);
+                }
+                OldResult::Call(call, behaviour) => self.report_call_result(call, behaviour),
+            }
+            self.run();
+        }
     }
 
     /// Commits all appended batches.
@@ -294,6 +322,7 @@ impl Broker {
     fn complete_deferred(&mut self, deferred: Deferred, result: Result<(), ErrorCode>) {
         match (deferred, result) {
             (Deferred::Operation(operation), result) => {
+                self.old_results.push(OldResult::Write(operation, result));
                 let groups = self.log.groups();
                 self.manager.written(operation, result, &groups, &mut ZeroRandom, self.now);
             }
@@ -446,6 +475,7 @@ impl Broker {
     fn report_call_result(&mut self, call: plugin::Call, behaviour: Behaviour) {
         let groups = self.log.groups();
         let result = behaviour.result();
+        self.old_results.push(OldResult::Call(call.clone(), behaviour));
         match call {
             plugin::Call::Set(call) => {
                 self.manager.set_ended(&call, result, &groups, &mut ZeroRandom, self.now);

@@ -127,9 +127,11 @@ impl ScriptedPlugin {
         }
     }
 
-    /// Abandons all pending calls, as after a crash. They may still take effect.
-    pub(super) fn abandon_pending_calls(&mut self) {
-        self.abandoned_calls.extend(std::mem::take(&mut self.pending).into_values());
+    /// Abandons all pending calls, as after a crash, and returns them. They may still take effect.
+    pub(super) fn abandon_pending_calls(&mut self) -> Vec<Call> {
+        let calls: Vec<_> = std::mem::take(&mut self.pending).into_values().collect();
+        self.abandoned_calls.extend_from_slice(&calls);
+        calls
     }
 
     /// Lets an abandoned call take effect late, unless its fencing token is stale.
