@@ -20,8 +20,8 @@ use crate::group::streams::{
     StreamsHeartbeat, StreamsHeartbeatResponse, TopologyDescription, TopologyEpochs, TopologyNode,
 };
 use crate::group::{
-    ClassicGroupError, DeleteGroupError, GroupCoordinator, GroupEnv, GroupProtocol, GroupResponse,
-    JoinAnswer, JoinGroup,
+    ClassicGroupError, DeleteGroupError, GroupCoordinator, GroupEnv, GroupFilter, GroupProtocol,
+    GroupResponse, JoinAnswer, JoinGroup, ListedGroup,
 };
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
@@ -272,6 +272,38 @@ impl GroupShard {
         group.topology_description_status = status.code();
         topology_driver.respond_to_describe(request, Ok(group));
         topology_driver.process_effects(coordinator, env);
+    }
+
+    /// Compares the groups with `stored`: the group id and topology epoch of each description that
+    /// the plugin now holds for this shard. They differ if the plugin has lost data, or if a
+    /// coordinator without the plugin has deleted groups. Call it after the load, once no call of a
+    /// previous coordinator can take effect, then poll the shard. O(n log n) in the groups and
+    /// descriptions.
+    ///
+    /// A heartbeat response requests each missing description again. Returns the ids of the
+    /// descriptions that no group has: delete them before the plugin executes a later call. Returns
+    /// `None`, in O(1), while the shard is loading and after it is closed.
+    #[must_use = "nothing else deletes these descriptions"]
+    pub fn reconcile_descriptions<'a>(
+        &mut self,
+        stored: impl IntoIterator<Item = (&'a str, TopologyEpoch)>,
+        env: &mut GroupEnv<'_>,
+    ) -> Option<Vec<&'a str>> {
+        let Self { coordinator, topology_driver, .. } = self;
+        let (groups, filter) = (CoordinatorGroups(coordinator), GroupFilter::default());
+        coordinator.check_streams_available().ok()?;
+        let stored: BTreeMap<_, _> = stored.into_iter().collect();
+        let recorded = |id| groups.latest(id).map_or(StoredEpoch::None, |it| it.belief.stored);
+        for ListedGroup { group_id, .. } in coordinator.list(&filter).ok()? {
+            if let StoredEpoch::Held(epoch) = recorded(group_id)
+                && stored.get(group_id) != Some(&epoch)
+            {
+                topology_driver.manager.mark_lost(group_id, epoch, &groups);
+            }
+        }
+        let orphans = stored.into_keys().filter(|id| recorded(id) == StoredEpoch::None).collect();
+        topology_driver.process_effects(coordinator, env);
+        Some(orphans)
     }
 
     /// The topology manager, for its [stats](TopologyManager::stats).

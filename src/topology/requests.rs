@@ -210,9 +210,17 @@ impl TopologyManager {
         groups: &impl Groups,
     ) -> DescriptionStatus {
         self.counters.record_get(ending);
+        if ending == GetEnding::Missing {
+            self.mark_lost(group_id, epoch, groups);
+        }
+        ending.status()
+    }
+
+    /// Sets the group's stored epoch to uncertain, if it is this epoch, whose description the
+    /// plugin lacks.
+    pub(crate) fn mark_lost(&mut self, group_id: &str, epoch: TopologyEpoch, groups: &impl Groups) {
         let held = StoredEpoch::Held(epoch);
-        if ending == GetEnding::Missing
-            && self.is_active()
+        if self.is_active()
             && !self.locks.contains_key(group_id)
             && let Some(group) = groups.latest(group_id)
             && group.belief.stored == held
@@ -227,6 +235,5 @@ impl TopologyManager {
                 [BeliefWrite { group_id, belief }].into(),
             );
         }
-        ending.status()
     }
 }

@@ -7,7 +7,7 @@ use core::cmp::Reverse;
 use core::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::completion::PendingCompletion;
 use super::config::TransactionConfig;
@@ -129,7 +129,7 @@ impl TransactionCoordinator {
     /// drop the markers that are not sent yet, and wait for those in flight. Below transaction
     /// version 2, such a marker could end the producer's next transaction.
     pub fn close(&mut self) {
-        info!(coordinator_epoch = self.epoch, "transaction coordinator closed");
+        debug!(coordinator_epoch = self.epoch, "transaction coordinator closed");
         self.status = Status::Closed;
         self.effects.retain(|effect| matches!(effect, TransactionEffect::Answer { .. }));
         self.fail_pending_writes();

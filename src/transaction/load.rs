@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 use hashbrown::HashSet;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use super::coordinator::TransactionCoordinator;
 use super::entry::TransactionState;
@@ -107,7 +107,7 @@ impl TransactionCoordinator {
                 _ => {}
             }
         }
-        info!(
+        debug!(
             coordinator_epoch = self.epoch,
             ids = self.metadata_cache.len(),
             ongoing = ongoing.len(),

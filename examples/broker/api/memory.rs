@@ -29,6 +29,10 @@ fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
 
+fn is_streams_describe(frame: &[u8]) -> bool {
+    Preamble::read(frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16)
+}
+
 /// The estimated memory for one decoded array element of a request, including its part of the
 /// response.
 const fn element_bytes(key: Option<ApiKey>) -> usize {
@@ -79,9 +83,7 @@ impl Handler for Broker {
         let mut working_memory =
             Some(network.working_memory.reserve(decoded_bytes + copies * frame.len()).await);
         drop(request_reservation);
-        let is_streams_query =
-            Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
-        if key.is_some_and(is_read_only_query) || is_streams_query {
+        if key.is_some_and(is_read_only_query) || is_streams_describe(&frame) {
             return handle_query(self, peer, &frame).await;
         }
         let outcome = if key == Some(ApiKey::Produce) {
@@ -118,8 +120,9 @@ impl Handler for Broker {
 /// Handles a [query](is_read_only_query). Only one query runs at a time. If no memory can be
 /// reserved for the response, the response is dropped, and rebuilt once memory is reserved.
 ///
-/// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
-/// meanwhile, which clients need most when a replica has failed.
+/// An `OffsetFetch` for stable offsets waits for replication, and a `StreamsGroupDescribe` for the
+/// topic of topology descriptions. They must not block `Metadata` requests meanwhile, which clients
+/// need most when a replica has failed.
 async fn handle_query(
     broker: &Broker,
     peer: &mut ConnectionState,
@@ -127,7 +130,7 @@ async fn handle_query(
 ) -> RequestOutcome {
     let arrived = Instant::now();
     let may_wait = broker.metadata_source.controller().is_some()
-        && api_key(frame) == Some(ApiKey::OffsetFetch);
+        && (api_key(frame) == Some(ApiKey::OffsetFetch) || is_streams_describe(frame));
     loop {
         // A request that already holds memory for its response queues as the newest waiter, which
         // is served first.

@@ -3,6 +3,7 @@
 use super::coordinators::{context, ensure_offsets_topic};
 use super::{InternalTopicCreator, close, detach_header};
 use crate::coordinator::Coordinators;
+use crate::internal::DESCRIPTIONS_TOPIC;
 use crate::metadata::MetadataSource;
 use crate::net::Frame;
 use crate::net::server::{ConnectionState, RequestOutcome};
@@ -54,10 +55,23 @@ async fn respond(
     if metadata_source.cache().topics().image().feature(FEATURE.0) < 1 {
         return request.error_response(ErrorCode::UnsupportedVersion);
     }
+    let _permit = match &request {
+        StreamsRequest::Describe(it) if it.include_topology_description => {
+            coordinators.description_read_permits.acquire().await.ok()
+        }
+        _ => None,
+    };
     // `Priority::Cleanup` writes are accepted even when storage is full, so members can leave.
     let is_leaving = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if is_leaving { Priority::Cleanup } else { Priority::Normal };
     let topics = ensure_offsets_topic(metadata_source, metadata_source.cache().topics());
+    if matches!(request, StreamsRequest::TopologyDescriptionUpdate(_))
+        && metadata_source.local().is_none()
+        && topics.by_name(DESCRIPTIONS_TOPIC).is_none()
+    {
+        // The plugin waits for the topic, and fails the request if it does not appear.
+        let _ = metadata_source.ensure_topic(DESCRIPTIONS_TOPIC);
+    }
     let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);
     coordinators.run(&mut exchange, priority).await;

@@ -31,11 +31,14 @@ pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
     config.validate().map(|()| config)
 }
 
-/// The topology description config. Plugin calls complete under their shard's lock, so a newly
-/// elected shard need not wait for the calls of the previous shard.
+/// The topology description config. A newly elected shard need not wait for the calls of the
+/// previous shard: a cluster's plugin fences them, and on a single node they complete under their
+/// shard's lock.
 pub(super) fn topology(args: &Args) -> TopologyConfig {
+    let fencing =
+        if args.is_clustered() { Fencing::Tokens } else { Fencing::Lifetime { lifetime_ms: 0 } };
     let config = TopologyConfig::default()
-        .with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms: 0 }))
+        .with_plugin(Plugin::Present(fencing))
         .with_call_timeout_ms(PLUGIN_TIMEOUT_MS);
     let name = "offsets.retention.check.interval.ms";
     args.static_config().with(config, name, TopologyConfig::with_cleanup_interval_ms)

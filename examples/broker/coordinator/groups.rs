@@ -1,7 +1,8 @@
 //! A group coordinator: applying metadata updates, and executing outputs other than responses.
 
 use super::configs::bytes_per_coordinator;
-use super::plugin::Plugin;
+use super::descriptions::Descriptions;
+use super::plugin::{Plugin, StallPoint};
 use super::regexes;
 use super::runtime::{Coordinator, CoordinatorContext};
 use crate::config::{group, overrides_in};
@@ -25,13 +26,17 @@ pub(super) struct Shared {
     pub(super) topology: TopologyConfig,
     /// The limit of all group coordinators together, on their memory and on their live records.
     pub(super) bytes_max: usize,
-    pub(super) plugin: Plugin,
+    /// The plugin of a single node. In a cluster each coordinator has its own.
+    pub(super) plugin: Option<Plugin>,
+    pub(super) stall: Option<StallPoint>,
 }
 
 /// The group coordinator of one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub(super) struct GroupShardState {
     shard: GroupShard,
+    /// The topology description plugin, in a cluster.
+    pub(super) descriptions: Option<Descriptions>,
     /// The latest metadata image that the shard has received.
     image: ClusterImage,
     random: SystemRandom,
@@ -63,6 +68,16 @@ impl GroupShardState {
         }
     }
 
+    /// Like [`with_env`](Coordinator::with_env), and also passes the plugin of a cluster.
+    fn with_descriptions<T>(
+        &mut self,
+        call: impl FnOnce(&mut GroupShard, Option<&mut Descriptions>, &mut GroupEnv<'_>) -> T,
+    ) -> T {
+        let Self { shard, descriptions, image, random, clock } = self;
+        let (now, time) = (clock.monotonic(), clock.timestamp());
+        call(shard, descriptions.as_mut(), &mut GroupEnv { now, time, image, random })
+    }
+
     pub(super) fn stats(&self) -> GroupStats {
         self.shard.stats()
     }
@@ -77,7 +92,7 @@ impl Coordinator for GroupShardState {
         shared: &Shared,
         clock: SystemClock,
         image: &ClusterImage,
-        partitions: u32,
+        (partition, partitions): (u32, u32),
         epoch: i32,
     ) -> Self {
         let mut random = SystemRandom::new();
@@ -85,7 +100,10 @@ impl Coordinator for GroupShardState {
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         let config = config.with_log_bytes_max(shared.bytes_max / partitions.max(1) as usize);
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());
+        let descriptions =
+            || Descriptions::new(image, partition.cast_signed(), epoch, shared.stall);
         let mut state = Self {
+            descriptions: shared.plugin.is_none().then(descriptions),
             shard: GroupShard::with_topology(config, topology, epoch),
             image: image.clone(),
             random,
@@ -102,20 +120,16 @@ impl Coordinator for GroupShardState {
     }
 
     fn with_env<T>(&mut self, call: impl FnOnce(&mut GroupShard, &mut GroupEnv<'_>) -> T) -> T {
-        let Self { shard, image, random, clock } = self;
-        call(
-            shard,
-            &mut GroupEnv { now: clock.monotonic(), time: clock.timestamp(), image, random },
-        )
+        self.with_descriptions(|shard, _, env| call(shard, env))
     }
 
-    fn call_plugin(
-        Shared { plugin, .. }: &Shared,
-        shard: &mut GroupShard,
-        env: &mut GroupEnv<'_>,
-    ) -> bool {
-        let call = shard.poll_plugin_call();
-        call.map(|call| plugin.call(call, shard, env)).is_some()
+    fn call_plugin(&mut self, shared: &Shared) -> bool {
+        self.with_descriptions(|shard, descriptions, env| match &shared.plugin {
+            Some(plugin) => {
+                shard.poll_plugin_call().map(|it| plugin.call(it, shard, env)).is_some()
+            }
+            None => descriptions.is_some_and(|it| it.exchange(shard, env)),
+        })
     }
 
     fn into_reply(output: GroupOutput) -> Result<(RequestId, Reply), GroupOutput> {

@@ -10,10 +10,12 @@
 //!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
 //! - [`configs`] has the coordinators' static configs, and [`regexes`] resolves regex
 //!   subscriptions;
-//! - [`plugin`] stores the topology descriptions of streams groups;
+//! - [`plugin`] stores the topology descriptions of streams groups on a single node, and
+//!   [`descriptions`] in a cluster;
 //! - [`migration`] imports the transactions that version 0.1.0 of this broker has stored.
 
 mod configs;
+mod descriptions;
 mod groups;
 mod markers;
 mod migration;
@@ -31,6 +33,7 @@ use crate::producer_ids::ProducerIds;
 use crate::storage::{Priority, Store};
 use crate::tasks::Spawner;
 use crate::topics::{MetadataCache, Topics};
+pub(crate) use descriptions::descriptions_topic;
 use groups::GroupShardState;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
@@ -44,11 +47,14 @@ use runtime::CoordinatorRuntime;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio::sync::oneshot::Receiver;
 use transactions::TransactionShardState;
 
 /// The subdirectory of the data directory in which the plugin stores topology descriptions.
 const TOPOLOGY_DESCRIPTIONS_DIR: &str = "topology-descriptions";
+/// How many requests may collect topology descriptions at a time.
+const MAX_DESCRIPTION_READS: usize = 4;
 
 /// The coordinators of this broker.
 #[derive(Debug)]
@@ -59,8 +65,8 @@ pub(crate) struct Coordinators {
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
     clock: SystemClock,
-    /// Whether the broker is in a cluster, where other brokers can become the partitions' leaders.
-    is_clustered: bool,
+    /// Limits the memory of the descriptions that requests hold while they wait for more.
+    pub(crate) description_read_permits: Semaphore,
 }
 
 impl Coordinators {
@@ -72,13 +78,11 @@ impl Coordinators {
         clock: SystemClock,
         spawner: &Spawner,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let is_clustered = args.is_clustered();
-        let data_dir = args.data_dir.as_ref().filter(|_| !is_clustered);
+        let directory = args.data_dir.as_ref().map(|it| it.join(TOPOLOGY_DESCRIPTIONS_DIR));
+        let plugin = (!args.is_clustered()).then(|| Plugin::open(directory, args.stall_plugin));
         let shared = groups::Shared {
-            plugin: Plugin::open(
-                data_dir.map(|data_dir| data_dir.join(TOPOLOGY_DESCRIPTIONS_DIR)),
-                args.stall_plugin,
-            )?,
+            plugin: plugin.transpose()?,
+            stall: args.stall_plugin,
             config: configs::groups(args)?,
             topology: configs::topology(args),
             bytes_max: limits.groups,
@@ -97,7 +101,16 @@ impl Coordinators {
             },
         };
         let transactions = CoordinatorRuntime::new(shared, clock, spawner.clone());
-        Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_clustered })
+        let description_read_permits = Semaphore::new(MAX_DESCRIPTION_READS);
+        Ok(Self {
+            groups,
+            transactions,
+            channels,
+            cache,
+            producer_ids,
+            clock,
+            description_read_permits,
+        })
     }
 
     /// Starts a coordinator, when this broker leads a partition of an internal topic in a new
@@ -105,9 +118,8 @@ impl Coordinators {
     pub(crate) fn elect(&self, kind: CoordinatorType, partition: u32, epoch: i32) {
         if kind == CoordinatorType::Transaction {
             self.transactions.elect(&self.cache.topics(), partition, epoch);
-        } else {
-            self.groups.elect(&self.cache.topics(), partition, epoch);
-            self.evict_descriptions(partition);
+        } else if let Some(context) = self.groups.elect(&self.cache.topics(), partition, epoch) {
+            self.groups.spawner.spawn(descriptions::run(context, Arc::clone(&self.cache)));
         }
     }
 
@@ -118,20 +130,6 @@ impl Coordinators {
             self.transactions.resign(partition, epoch);
         } else {
             self.groups.resign(partition, epoch);
-            self.evict_descriptions(partition);
-        }
-    }
-
-    /// Evicts the topology descriptions of a partition's groups in a cluster, where another leader
-    /// may delete or replace them.
-    fn evict_descriptions(&self, partition: u32) {
-        if self.is_clustered {
-            let partitions =
-                self.cache.topics().coordinator_partition_count(CoordinatorType::Group);
-            self.groups
-                .shared
-                .plugin
-                .evict(|group_id| partition_of(group_id, partitions) == partition);
         }
     }
 
@@ -142,8 +140,14 @@ impl Coordinators {
         }
     }
 
-    /// Applies the group configs and the features that an update has changed.
+    /// Applies an update's changes of the group configs, the features, and the topic of topology
+    /// descriptions. Call it after the update's resignations: the plugin's fencing relies on that.
     pub(crate) fn configs_changed(&self, update: &ImageUpdate) {
+        if descriptions::has_topic_changed(update) {
+            for context in self.groups.all() {
+                context.with(|it| it.descriptions.as_mut().map(|it| it.set_image(update.image())));
+            }
+        }
         if update.configs().next().is_some() {
             for context in self.groups.all() {
                 context.with(|groups| groups.configure(update.image(), update.configs()));

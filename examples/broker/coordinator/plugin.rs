@@ -1,12 +1,9 @@
-//! The plugin that stores the topology descriptions of streams groups (KIP-1331): in memory, and on
-//! a single node with `--data-dir` in files too.
+//! The plugin that stores the topology descriptions of streams groups (KIP-1331) on a single node:
+//! in memory, and with `--data-dir` in files too. A [cluster's plugin](super::descriptions) has the
+//! same limits.
 //!
 //! A plugin call runs under the lock of its shard. So no call can take effect after the shard has
 //! resigned, and the plugin needs no fencing tokens.
-//!
-//! In a cluster each broker has its own plugin, which evicts a partition's descriptions when the
-//! partition's leader changes. The first `StreamsGroupDescribe` on the new leader then finds no
-//! description, so the coordinator asks a member to push the description again.
 
 use crate::storage::disk;
 use crate::sync::lock;
@@ -21,8 +18,9 @@ use std::sync::Mutex;
 use std::{fs, io};
 use tracing::warn;
 
-/// The size limits for one description with its group id, and for all descriptions.
-const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
+/// The size limits for one description with its group id, and for all descriptions: of a
+/// single node, or of one coordinator in a cluster.
+pub(super) const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 32 << 20;
 /// The memory overhead that is counted for each description.
 const DESCRIPTION_OVERHEAD_BYTES: usize = 256;
@@ -32,6 +30,34 @@ const DESCRIPTION_OVERHEAD_BYTES: usize = 256;
 pub(crate) enum StallPoint {
     Before,
     After,
+}
+
+impl StallPoint {
+    /// Whether a call stalls at this point, which is logged.
+    pub(super) fn stalls(self, configured: Option<Self>) -> bool {
+        let stalls = configured == Some(self);
+        if stalls {
+            warn!(stall = ?self, "plugin call stalled");
+        }
+        stalls
+    }
+}
+
+/// The size of a description that counts against the limits.
+pub(super) const fn stored_size(group_id: &str, description: &[u8]) -> usize {
+    DESCRIPTION_OVERHEAD_BYTES + group_id.len() + description.len()
+}
+
+/// Checks that a description of this size may be stored beside those of the other groups.
+pub(super) fn check_capacity(size: usize, bytes_of_other_groups: usize) -> Result<(), Ending> {
+    if size > MAX_DESCRIPTION_BYTES {
+        return Err(Ending::Refused(Some("The topology description is larger than 1 MiB.".into())));
+    }
+    if bytes_of_other_groups + size > MAX_TOTAL_BYTES {
+        let message = "The broker has no room for topology descriptions.";
+        return Err(Ending::Failed(Some(message.into())));
+    }
+    Ok(())
 }
 
 #[derive(Debug)]
@@ -58,8 +84,8 @@ struct StoredDescription {
 }
 
 impl StoredDescription {
-    const fn size(&self, group_id: &str) -> usize {
-        DESCRIPTION_OVERHEAD_BYTES + group_id.len() + self.description.len()
+    fn size(&self, group_id: &str) -> usize {
+        stored_size(group_id, &self.description)
     }
 
     /// Encodes the topology epoch, the length-prefixed group id, the description, and their
@@ -130,22 +156,9 @@ impl Plugin {
         }
     }
 
-    /// Evicts the descriptions of the matching groups, which another broker may change. Deletes no
-    /// files, so it is only for a plugin without a directory.
-    pub(super) fn evict(&self, should_evict: impl Fn(&str) -> bool) {
-        let DescriptionStore { groups, bytes, .. } = &mut *lock(&self.state);
-        for (group_id, stored) in groups.extract_if(|group_id, _| should_evict(group_id)) {
-            *bytes -= stored.size(&group_id);
-        }
-    }
-
     fn unless_stalled(&self, call: impl FnOnce() -> Ending) -> Option<Ending> {
-        let outcome = (self.stall != Some(StallPoint::Before)).then(call);
-        if let Some(stall) = self.stall {
-            warn!(?stall, "plugin call stalled");
-            return None;
-        }
-        outcome
+        let outcome = (!StallPoint::Before.stalls(self.stall)).then(call);
+        outcome.filter(|_| !StallPoint::After.stalls(self.stall))
     }
 
     fn set(
@@ -161,13 +174,8 @@ impl Plugin {
             StoredDescription { file_id, epoch: epoch.get(), description: description.to_bytes() };
         let bytes_of_other_groups =
             state.bytes - previous.map_or(0, |previous| previous.size(group_id));
-        if stored.size(group_id) > MAX_DESCRIPTION_BYTES {
-            return Ending::Refused(Some("The topology description is larger than 1 MiB.".into()));
-        }
-        if bytes_of_other_groups + stored.size(group_id) > MAX_TOTAL_BYTES {
-            return Ending::Failed(Some(
-                "The broker has no room for topology descriptions.".into(),
-            ));
+        if let Err(outcome) = check_capacity(stored.size(group_id), bytes_of_other_groups) {
+            return outcome;
         }
         if let Some(directory) = &self.directory {
             let written = disk::mutate(|| fs::create_dir_all(directory)).and_then(|()| {
@@ -259,7 +267,7 @@ mod tests {
         assert!(matches!(set(32, large), Ending::Failed(_)));
         assert_eq!(set(0, large), Ending::Done, "a description replaces its predecessor");
         plugin.delete("0");
-        plugin.evict(|group_id| group_id == "1");
+        plugin.delete("1");
         assert_eq!([set(32, large), set(33, large)], [Ending::Done, Ending::Done]);
         assert_eq!(plugin.get("1", epoch(0)), None);
     }

@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, Receiver, Sender};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{debug, error};
+use tracing::{error, info};
 
 pub(super) type Env<'a, C> = <<C as Coordinator>::Shard as Shard>::Env<'a>;
 pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
@@ -39,12 +39,13 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     type Shared: Debug + Send + Sync;
     const TYPE: CoordinatorType;
 
-    /// Creates an unloaded coordinator. `partitions` is the partition count of its topic.
+    /// Creates an unloaded coordinator. `partition` is the index of its partition, and the partition
+    /// count of its topic.
     fn new(
         shared: &Self::Shared,
         clock: SystemClock,
         image: &ClusterImage,
-        partitions: u32,
+        partition: (u32, u32),
         epoch: i32,
     ) -> Self;
 
@@ -56,13 +57,9 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     /// Runs before each request or timeout, for example to fetch a producer id.
     fn before_call(&mut self) {}
 
-    /// Executes the shard's next call to the topology description plugin, under the lock. Returns
-    /// whether there was a call.
-    fn call_plugin(
-        _shared: &Self::Shared,
-        _shard: &mut Self::Shard,
-        _env: &mut Env<'_, Self>,
-    ) -> bool {
+    /// Passes the shard's calls to the topology description plugin, and the results back, under the
+    /// lock. Returns whether the shard needs another poll.
+    fn call_plugin(&mut self, _shared: &Self::Shared) -> bool {
         false
     }
 
@@ -83,7 +80,7 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
 pub(super) struct CoordinatorRuntime<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
     clock: SystemClock,
-    spawner: Spawner,
+    pub(super) spawner: Spawner,
     coordinators: Mutex<Coordinators<Arc<CoordinatorContext<C>>>>,
 }
 
@@ -120,15 +117,24 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     }
 
     /// Replaces the coordinator of a partition with a new coordinator, which loads in a background
-    /// task.
-    pub(super) fn elect(self: &Arc<Self>, topics: &Topics, partition_index: u32, epoch: i32) {
-        let Ok(partition) = topics.partition(C::Shard::TOPIC, partition_index.cast_signed()) else {
-            return;
-        };
+    /// task. Returns it, unless the replica is offline.
+    pub(super) fn elect(
+        self: &Arc<Self>,
+        topics: &Topics,
+        partition_index: u32,
+        epoch: i32,
+    ) -> Option<Arc<CoordinatorContext<C>>> {
+        let partition = topics.partition(C::Shard::TOPIC, partition_index.cast_signed()).ok()?;
         let count = topics.coordinator_partition_count(C::TYPE);
         let is_empty = partition.with_log(|log| log.start_offset() == log.end_offset());
         let state = CoordinatorState {
-            coordinator: C::new(&self.shared, self.clock, topics.image(), count, epoch),
+            coordinator: C::new(
+                &self.shared,
+                self.clock,
+                topics.image(),
+                (partition_index, count),
+                epoch,
+            ),
             is_replayed: false,
             last_request_id: RequestId(0),
             reply_senders: HashMap::new(),
@@ -152,9 +158,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         if is_empty {
             // There is nothing to replay, so the request that created the topic can be served
             // immediately.
-            context.finish_load();
+            context.finish_load(Duration::ZERO);
         }
-        self.spawner.spawn(context.run());
+        self.spawner.spawn(Arc::clone(&context).run());
+        Some(context)
     }
 
     pub(super) fn resign(&self, partition_index: u32, epoch: Option<i32>) {
@@ -281,17 +288,16 @@ impl<C: Coordinator> CoordinatorContext<C> {
         }
         loaded?;
         self.with(|it| it.shard().end_replay(end_offset));
-        let (topic, partition, elapsed) =
-            (C::Shard::TOPIC, self.partition_index, started.elapsed());
-        debug!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
-        self.finish_load();
+        self.finish_load(started.elapsed());
         Ok(())
     }
 
     /// Marks the shard as loaded, so that requests are routed to it. The shard serves them once the
     /// high watermark has reached the replayed records.
-    fn finish_load(self: &Arc<Self>) {
+    fn finish_load(self: &Arc<Self>, elapsed: Duration) {
         let outputs = self.poll_with(Priority::Cleanup, |state| {
+            let (topic, partition) = (C::Shard::TOPIC, self.partition_index);
+            info!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
             state.is_replayed = true;
             if let Some(runtime) = self.runtime.upgrade() {
                 lock(&runtime.coordinators).loaded(self.partition_index, self.epoch);
@@ -305,6 +311,8 @@ impl<C: Coordinator> CoordinatorContext<C> {
         drop(self.poll_after(Priority::Cleanup, |_| {}));
         *lock(&self.state) = None;
         self.wakeup.notify_one();
+        let (topic, partition) = (C::Shard::TOPIC, self.partition_index);
+        info!(topic, partition, epoch = self.epoch, "coordinator closed");
     }
 
     /// Runs `call`, which must produce no outputs. Returns `None` if the coordinator has resigned.
@@ -345,8 +353,8 @@ impl<C: Coordinator> CoordinatorContext<C> {
             return outputs;
         }
         let CoordinatorState { coordinator, reply_senders, .. } = state;
-        coordinator.with_env(|shard, env| {
-            loop {
+        loop {
+            coordinator.with_env(|shard, env| {
                 while let Some(output) =
                     self.partition.poll(priority, |log, store| shard.poll(log, env, store))
                 {
@@ -360,11 +368,11 @@ impl<C: Coordinator> CoordinatorContext<C> {
                         Err(output) => outputs.push(output),
                     }
                 }
-                if !C::call_plugin(&self.shared, shard, env) {
-                    break;
-                }
+            });
+            if !coordinator.call_plugin(&self.shared) {
+                break;
             }
-        });
+        }
         let deadline = coordinator.shard().next_deadline();
         if deadline.is_some_and(|deadline| state.wakes_at.is_none_or(|at| deadline < at)) {
             state.wakes_at = deadline;

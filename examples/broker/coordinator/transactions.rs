@@ -57,7 +57,7 @@ impl Coordinator for TransactionShardState {
         shared: &Shared,
         clock: SystemClock,
         image: &ClusterImage,
-        partitions: u32,
+        (_, partitions): (u32, u32),
         epoch: i32,
     ) -> Self {
         let config = shared.config.clone().with_hash_seed(SystemRandom::new().next_u64());

@@ -4,6 +4,8 @@
 use super::Quorum;
 use super::member::wait_until;
 use crate::console::RateLimitedWarning;
+use crate::coordinator::descriptions_topic;
+use crate::internal::{DESCRIPTIONS_TOPIC, OFFSETS_TOPIC};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::DirectoryAssignment;
 use kafka_coordination::metadata::CoordinatorType;
@@ -121,6 +123,10 @@ fn hint(topic: &str, error: ErrorCode) -> String {
 
 /// Builds a `CreateTopics` entry from the broker's configs. -1 selects the controller's default.
 fn creatable_topic(quorum: &Quorum, name: &str) -> CreatableTopic {
+    if name == DESCRIPTIONS_TOPIC {
+        let topics = quorum.publisher.cache.topics();
+        return descriptions_topic(topics.image(), creatable_topic(quorum, OFFSETS_TOPIC));
+    }
     let static_config = &quorum.static_config;
     let Some((kind, prefix)) = internal_topic_config_prefix(name) else {
         let partitions = Some(quorum.default_partitions).filter(|count| *count > 1);

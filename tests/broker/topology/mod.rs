@@ -11,7 +11,7 @@ use core::num::NonZeroU32;
 use kafka_coordination::broker::PluginCall;
 use kafka_coordination::group::streams::{TopologyDescription, TopologyNode};
 use kafka_coordination::group::{DeleteGroupError, GroupResponse};
-use kafka_coordination::topology::{DescriptionStatus, Ending};
+use kafka_coordination::topology::{DescriptionStatus, Ending, TopologyEpoch};
 use kafka_coordination::{ErrorCode, Random, RequestId, SeededRandom};
 
 use crate::seed::seeds;
@@ -222,6 +222,30 @@ fn a_description_that_the_plugin_has_lost_is_requested_again() {
     let Some(PluginCall::Get(call)) = host.calls.pop_front() else { panic!() };
     host.with_shard(|shard, env| shard.get_ended(call, Ok(None), env));
     assert!(host.heartbeat_response(0, 1).is_description_required);
+}
+
+#[test]
+fn a_reconciliation_finds_lost_descriptions_and_those_without_a_group() {
+    let reconcile = |host: &mut Host, stored: &[(&'static str, i32)]| {
+        let stored = stored.iter().map(|&(id, epoch)| (id, TopologyEpoch::new(epoch).unwrap()));
+        let mut orphans = None;
+        host.with_shard(|shard, env| orphans = shard.reconcile_descriptions(stored, env));
+        host.run_until_idle();
+        (orphans, host.stored_epochs()[0].unwrap())
+    };
+    let both = [("gone", 0), (GROUP, TOPOLOGY_EPOCH)];
+    let mut host = group_with_member();
+    assert_eq!(reconcile(&mut host, &both), (Some(vec!["gone", GROUP]), NOT_STORED));
+    host.push_description(description());
+    host.crash(true);
+    assert_eq!(reconcile(&mut host, &both), (None, UNCERTAIN), "the shard was loading");
+    assert_eq!(reconcile(&mut host, &both), (Some(vec!["gone"]), UNCERTAIN));
+
+    for stored in [&[][..], &[(GROUP, TOPOLOGY_EPOCH - 1)]] {
+        let mut host = empty_group();
+        assert_eq!(reconcile(&mut host, &both), (Some(vec!["gone"]), TOPOLOGY_EPOCH));
+        assert_eq!(reconcile(&mut host, stored), (Some(Vec::new()), UNCERTAIN));
+    }
 }
 
 #[test]

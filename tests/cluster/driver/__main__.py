@@ -13,6 +13,7 @@ from pathlib import Path
 import expected
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
+from descriptions import descriptions
 from faults import FAULTS, checker, faults, memory, shutdowns
 from joining import metadata, refusals
 from logs import check_logs, forget_logs
@@ -100,7 +101,7 @@ def main() -> int:
 
     # These come first, since they expect nothing that a stopped node makes others log.
     undisturbed = {"metadata": metadata, "partitions": partial(partitions, moves=options.moves, seed=options.seed)}
-    shared = [operations, leaders, shutdowns, coordinators, streams, racks, recreation, memory, checker]
+    shared = [operations, leaders, shutdowns, coordinators, streams, descriptions, racks, recreation, memory, checker]
     scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})

@@ -7,7 +7,7 @@ mod offsets;
 mod persistence;
 mod resource_limits;
 mod samples;
-mod streams;
+pub(super) mod streams;
 mod versions;
 
 pub(super) use samples::SAMPLES;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The position of the error code in a heartbeat or topology description update response.
-const ERROR_CODE_RANGE: std::ops::Range<usize> = 9..11;
+pub(crate) const ERROR_CODE_RANGE: std::ops::Range<usize> = 9..11;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let client = &mut Client::connect(test_broker.address).await?;
@@ -62,7 +62,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 }
 
 /// Builds a `StreamsGroupHeartbeat` request. Member epoch 0 joins, and -1 leaves.
-fn heartbeat(group_id: &str, member_epoch: i32, replication_factor: i16) -> StreamsRequest {
+pub(crate) fn heartbeat(
+    group_id: &str,
+    member_epoch: i32,
+    replication_factor: i16,
+) -> StreamsRequest {
     let changelog = InternalTopic {
         name: format!("{group_id}-changelog"),
         partitions: 0,
@@ -85,7 +89,7 @@ fn heartbeat(group_id: &str, member_epoch: i32, replication_factor: i16) -> Stre
     StreamsRequest::Heartbeat(request.into())
 }
 
-async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Failure> {
+pub(crate) async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Failure> {
     let header = RequestHeader::default()
         .with_request_api_key(request.api() as i16)
         .with_request_api_version(*request.api().versions().end());
@@ -114,6 +118,6 @@ async fn repeat_until(
     timeout(Duration::from_secs(30), poll).await?
 }
 
-fn contains(bytes: &[u8], needle: &[u8]) -> bool {
+pub(crate) fn contains(bytes: &[u8], needle: &[u8]) -> bool {
     bytes.windows(needle.len()).any(|window| window == needle)
 }

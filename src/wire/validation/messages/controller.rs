@@ -1,4 +1,4 @@
-//! The schemas of the controller's responses to a broker.
+//! The schemas of the controller's responses to a broker, and of a leader's response to `Produce`.
 
 use crate::wire::validation::schema::FieldKind::{self, Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{
@@ -6,7 +6,7 @@ use crate::wire::validation::schema::{
 };
 use kafka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
-    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest,
+    CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ProduceRequest,
 };
 
 const THROTTLE_TIME_MS: Field = Field::new("throttle_time_ms", INT32);
@@ -14,8 +14,57 @@ const ERROR_CODE: Field = Field::new("error_code", INT16);
 const QUORUM_REPLICAS: FieldKind =
     Array(&Struct(&[Field::new("replica_id", INT32), Field::new("log_end_offset", INT64)]));
 
+const PRODUCE_PARTITION: &[Field] = &[
+    Field::new("index", INT32),
+    ERROR_CODE,
+    Field::new("base_offset", INT64),
+    Field::new("log_append_time_ms", INT64),
+    Field::new("log_start_offset", INT64).since(5),
+    Field::new(
+        "record_errors",
+        Array(&Struct(&[
+            Field::new("batch_index", INT32),
+            Field::new("batch_index_error_message", String).nullable(),
+        ])),
+    )
+    .since(8),
+    Field::new("error_message", String).since(8).nullable(),
+    Field::tagged(
+        0,
+        "current_leader",
+        Struct(&[Field::new("leader_id", INT32), Field::new("leader_epoch", INT32)]),
+    )
+    .since(10),
+];
+
 /// The responses that only `wire::cluster` decodes, sorted by API key.
 pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
+    Message {
+        flexible_from: 9,
+        fields: &[
+            Field::new(
+                "responses",
+                Array(&Struct(&[
+                    Field::new("name", String).until(12),
+                    Field::new("topic_id", UUID).since(13),
+                    Field::new("partition_responses", Array(&Struct(PRODUCE_PARTITION))),
+                ])),
+            ),
+            THROTTLE_TIME_MS,
+            Field::tagged(
+                0,
+                "node_endpoints",
+                Array(&Struct(&[
+                    Field::new("node_id", INT32),
+                    Field::new("host", String),
+                    Field::new("port", INT32),
+                    Field::new("rack", String).nullable(),
+                ])),
+            )
+            .since(10),
+        ],
+        ..response::<ProduceRequest>()
+    },
     Message {
         flexible_from: 5,
         fields: &[
