@@ -150,7 +150,6 @@ impl GroupResponse {
 /// enum is exhaustive and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
-#[doc(hidden)]
 #[deprecated(since = "0.1.1", note = "use `GroupOutput`")]
 #[allow(deprecated, reason = "its responses are deprecated with it")]
 pub enum GroupEffect {
@@ -180,7 +179,6 @@ pub enum GroupEffect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 #[doc(alias = "Response")]
-#[doc(hidden)]
 #[deprecated(since = "0.1.1", note = "use `GroupResponse`")]
 pub enum GroupAnswer {
     /// To `JoinGroup`.
