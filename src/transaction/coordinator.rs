@@ -37,6 +37,8 @@ use crate::topic::{TopicName, TopicPartition};
 pub(super) struct TransactionMetadata {
     pub(super) transactional_id: Box<str>,
     pub(super) entry: TransactionEntry,
+    /// The [`list_bytes`] of the entry's last record. Markers remove partitions from the entry.
+    pub(super) partition_bytes: usize,
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout_deadline: Monotonic,
     /// The transactional id's bucket in the [`ExpirationOrder`].
@@ -265,20 +267,22 @@ impl TransactionCoordinator {
         transactional_id: &str,
         entry: TransactionEntry,
     ) -> u32 {
-        self.usage.add(transactional_id, &entry);
-        self.metadata_cache.find_or_insert(transactional_id, || TransactionMetadata {
+        let mut metadata = TransactionMetadata {
             transactional_id: transactional_id.into(),
             entry,
+            partition_bytes: 0,
             timeout_deadline: NO_DEADLINE,
             expiration_bucket: i32::MAX,
             pending_state: None,
             has_failed_epoch_fence: false,
-        })
+        };
+        self.usage.add(&mut metadata);
+        self.metadata_cache.find_or_insert(transactional_id, || metadata)
     }
 
     pub(super) fn remove_metadata(&mut self, id_index: u32) {
         if let Some(metadata) = self.metadata_cache.remove(id_index) {
-            self.usage.remove(&metadata.transactional_id, &metadata.entry);
+            self.usage.remove(&metadata);
         }
     }
 

@@ -46,9 +46,9 @@ impl TransactionCoordinator {
         let entry = value.map(|value| decode_value(value, intern)).transpose()?;
         match (self.metadata_cache.find_mut(transactional_id), entry) {
             (Some((_, metadata)), Some(entry)) => {
-                self.usage.remove(transactional_id, &metadata.entry);
-                self.usage.add(transactional_id, &entry);
+                self.usage.remove(metadata);
                 metadata.entry = entry;
+                self.usage.add(metadata);
             }
             (Some((index, _)), None) => self.remove_metadata(index),
             (None, Some(entry)) => {

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::coordinator::{TransactionCoordinator, TransactionMetadata};
-use super::entry::{TransactionEntry, TransactionState};
+use super::entry::{TransactionState, is_same_topic};
 use crate::topic::TopicPartition;
 
 /// Event counts since a coordinator was created.
@@ -37,7 +37,8 @@ pub struct TransactionStats {
     /// Writes that have neither been committed nor failed.
     pub pending_writes: usize,
     /// The estimated memory usage of transactional ids, their partitions and pending writes, in
-    /// bytes. Topic names are shared with the host's metadata, and not counted.
+    /// bytes. Topic names are shared with the host's metadata. Only their bytes beyond 64 count,
+    /// since each record repeats them.
     pub bytes: usize,
     /// Event counts since the coordinator was created.
     pub counters: TransactionCounters,
@@ -53,14 +54,17 @@ pub(super) struct UsageTotals {
 }
 
 impl UsageTotals {
-    pub(super) fn add(&mut self, transactional_id: &str, entry: &TransactionEntry) {
-        self.bytes += id_bytes(transactional_id) + list_bytes(&entry.partitions);
+    pub(super) fn add(&mut self, metadata: &mut TransactionMetadata) {
+        let TransactionMetadata { transactional_id, entry, partition_bytes, .. } = metadata;
+        *partition_bytes = list_bytes(&entry.partitions);
+        self.bytes += id_bytes(transactional_id) + *partition_bytes;
         self.id_bytes += id_bytes(transactional_id);
         self.ongoing += usize::from(entry.values.state == TransactionState::Ongoing);
     }
 
-    pub(super) fn remove(&mut self, transactional_id: &str, entry: &TransactionEntry) {
-        self.bytes -= id_bytes(transactional_id) + list_bytes(&entry.partitions);
+    pub(super) fn remove(&mut self, metadata: &TransactionMetadata) {
+        let TransactionMetadata { transactional_id, entry, partition_bytes, .. } = metadata;
+        self.bytes -= id_bytes(transactional_id) + partition_bytes;
         self.id_bytes -= id_bytes(transactional_id);
         self.ongoing -= usize::from(entry.values.state == TransactionState::Ongoing);
     }
@@ -73,9 +77,13 @@ pub(super) const fn id_bytes(transactional_id: &str) -> usize {
     size_of::<TransactionMetadata>() + INDEX_BYTES + transactional_id.len()
 }
 
-/// The allocated bytes of a partition list. Removing partitions does not reduce them.
-pub(super) const fn list_bytes(list: &Vec<TopicPartition>) -> usize {
-    list.capacity() * size_of::<TopicPartition>()
+/// The allocated bytes of a partition list, plus the ends of long topic names. With those, the
+/// list's record is at most about three times as large. O(partitions).
+pub(super) fn list_bytes(list: &Vec<TopicPartition>) -> usize {
+    const UNCOUNTED_NAME_BYTES: usize = 64;
+    let topics = list.chunk_by(|one, other| is_same_topic(&one.topic, &other.topic));
+    let names = topics.filter_map(|it| it.first()?.topic.len().checked_sub(UNCOUNTED_NAME_BYTES));
+    list.capacity() * size_of::<TopicPartition>() + names.sum::<usize>()
 }
 
 impl TransactionCoordinator {

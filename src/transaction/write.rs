@@ -63,7 +63,7 @@ struct Transition {
 }
 
 impl Write {
-    const fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         size_of::<Self>()
             + match &self.content {
                 WriteContent::Change(transition) => match &transition.change.partitions {
@@ -264,9 +264,9 @@ impl TransactionCoordinator {
         let (values, previous) = (change.values, metadata.entry.values);
         let keeps_timeout_deadline =
             values.started == previous.started && metadata.timeout_deadline != NO_DEADLINE;
-        self.usage.remove(&metadata.transactional_id, &metadata.entry);
+        self.usage.remove(metadata);
         metadata.entry.apply_with(change, &mut self.list_pool);
-        self.usage.add(&metadata.transactional_id, &metadata.entry);
+        self.usage.add(metadata);
         metadata.pending_state = None;
         if previous.producer_epoch == NO_EPOCH {
             self.expiration_order.insert(id_index, metadata);
