@@ -24,8 +24,9 @@ use tracing::error;
 pub(super) struct Shared {
     pub(super) config: GroupConfig,
     pub(super) topology: TopologyConfig,
-    /// The limit of all group coordinators together, on their memory and on their live records.
+    /// The limits of all group coordinators together, on their memory and on their live records.
     pub(super) bytes_max: usize,
+    pub(super) log_bytes_max: usize,
     /// The plugin of a single node. In a cluster each coordinator has its own.
     pub(super) plugin: Option<Plugin>,
     pub(super) stall: Option<StallPoint>,
@@ -98,7 +99,8 @@ impl Coordinator for GroupShardState {
         let mut random = SystemRandom::new();
         let config = shared.config.clone().with_hash_seed(random.next_u64());
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
-        let config = config.with_log_bytes_max(shared.bytes_max / partitions.max(1) as usize);
+        let config =
+            config.with_log_bytes_max(bytes_per_coordinator(shared.log_bytes_max, partitions));
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());
         let descriptions =
             || Descriptions::new(image, partition.cast_signed(), epoch, shared.stall);

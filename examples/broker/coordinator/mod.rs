@@ -86,6 +86,7 @@ impl Coordinators {
             config: configs::groups(args)?,
             topology: configs::topology(args),
             bytes_max: limits.groups,
+            log_bytes_max: limits.group_log,
         };
         let groups = CoordinatorRuntime::new(shared, clock, spawner.clone());
         let channels = Arc::new(TransactionChannels::new(Arc::clone(&cache), spawner.clone()));

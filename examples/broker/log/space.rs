@@ -9,7 +9,7 @@ use crate::memory::budget::{Allocation, Budget};
 use crate::storage::disk::DISK_BLOCK_BYTES;
 use crate::storage::{DiskReserve, Priority, Store};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
+use kafka_coordination::broker::{AbortedTransaction, IsolationLevel, PartitionLog};
 use kafka_coordination::producer::BatchHeader;
 use std::io;
 use std::sync::Arc;
@@ -23,6 +23,13 @@ const DELETION_BYTES: usize = 2 * DISK_BLOCK_BYTES;
 
 /// A coordinator's full log is compacted once its dirty ratio reaches the reciprocal of this value.
 const MIN_DIRTY_RATIO_INVERSE: usize = 8;
+/// The logs of coordinators may grow to this multiple of their memory budget. It covers records
+/// within the coordinators' limits that each have a batch, a marker and their index entries, plus
+/// the dirty part of the log.
+const OVERFLOW_FACTOR: usize = 5;
+/// In a cluster they may grow to at least this size, since each of the 50 coordinators of a topic
+/// has a limit of at least 1 MiB.
+const MIN_REPLICATED_OVERFLOW_BYTES: usize = 64 << 20;
 
 static MEMORY_FULL_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 static REPLICA_PAUSED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
@@ -188,7 +195,7 @@ impl LocalLog {
             .dirty_appends
             .largest_batch_bytes
             .max(bytes.min(self.resources.record_memory.max() / 4));
-        if !self.has_memory(bytes, priority) {
+        if !self.has_memory(bytes, priority) && !self.may_overflow(bytes, state) {
             self.warn_of_full_memory(state);
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -270,6 +277,19 @@ impl LocalLog {
             (Priority::Normal, deleted_bytes) => with_margin.saturating_add(deleted_bytes),
         };
         memory.used().saturating_add(bytes) <= max
+    }
+
+    /// Whether a batch may exceed the memory budget, because it is a coordinator's. Such a log is
+    /// compacted whenever it is full, and the coordinator limits what remains. Batches that cannot
+    /// be compacted yet get no more than the budget.
+    fn may_overflow(&self, bytes: usize, state: &PartitionLog) -> bool {
+        let LogResources { record_memory: memory, is_internal, is_replicated, .. } =
+            &*self.resources;
+        let min = if *is_replicated { MIN_REPLICATED_OVERFLOW_BYTES } else { 0 };
+        let unstable = state.latest_offset(IsolationLevel::ReadCommitted)..self.end();
+        *is_internal
+            && memory.used() + bytes <= memory.max().saturating_mul(OVERFLOW_FACTOR).max(min)
+            && self.batches.size_within(unstable) + bytes <= memory.max()
     }
 
     /// The number of bytes that `retention.bytes` deletes when `bytes` are appended.

@@ -19,7 +19,8 @@ const CONNECTION_BYTES: usize = 3 << 10;
 pub(crate) struct Limits {
     /// The record batches of all topics except the internal topics.
     pub(crate) records: usize,
-    /// The logs of `__consumer_offsets`, and of `__transaction_state`.
+    /// The logs of `__consumer_offsets`, and of `__transaction_state`. They exceed these limits by
+    /// what compaction cannot remove, so that existing groups and transactions go on.
     pub(crate) group_log: usize,
     pub(crate) transaction_log: usize,
     /// The producer states of all partitions.
@@ -50,9 +51,7 @@ impl Limits {
         let share = |divisor: usize, mebibytes: usize| memory / divisor + mebibytes * MIB;
         Self {
             records: memory,
-            // The live records stay within 9/8 of `groups`. A log is not compacted until an eighth
-            // of it is new, and needs room for one more batch.
-            group_log: share(6, 5),
+            group_log: share(6, 4),
             transaction_log: share(32, 2),
             producers: share(32, 2),
             compaction: share(64, 1),

@@ -209,14 +209,15 @@ impl GroupConfig {
         self
     }
 
-    /// The limit on the size of the compacted log, beyond which no group, member or offset is
-    /// added. By default there is none.
+    /// The limit on the size of the records that compaction keeps, beyond which no group, member or
+    /// offset is added. By default there is none.
     ///
     /// A host whose log has a size limit sets this one below it: a full log stops all groups. The
     /// [memory limit](Self::with_bytes_max) does not ensure that, since each record repeats the
-    /// group id and the topic name. The size is estimated for the worst case, in which each offset
-    /// has a batch and a transaction marker of its own. Existing groups have a reserve of an
-    /// eighth, as for memory.
+    /// group id and the topic name. Existing groups have a reserve of an eighth, as for memory.
+    ///
+    /// Batch headers and transaction markers are not counted. If each offset has its own, the
+    /// compacted log can be three times as large.
     #[must_use]
     pub const fn with_log_bytes_max(mut self, bytes: usize) -> Self {
         self.offsets.limits.max.log_bytes = bytes;

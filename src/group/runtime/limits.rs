@@ -79,7 +79,7 @@ pub(in crate::group) struct Usage {
     pub(in crate::group) offsets: usize,
     /// Excluding uncommitted writes.
     pub(in crate::group) bytes: usize,
-    /// An upper estimate of the size of the compacted log.
+    /// The estimated size of the records that compaction keeps.
     pub(in crate::group) log_bytes: usize,
 }
 

@@ -89,11 +89,10 @@ const fn topic_bytes(name: &[u8]) -> usize {
     heap::allocation(name.len()) + heap::tree::<u32>(0)
 }
 
-/// The most that an offset takes in a compacted log, apart from its metadata.
+/// The size of an offset's record, without its metadata.
 pub(super) const fn log_bytes(group_id: &[u8], topic: &[u8]) -> usize {
-    // The record without its names has up to 80 bytes. Compaction keeps the header of its batch and
-    // the batch with its transaction marker, and a log has an index entry for each of the two.
-    const OVERHEAD_BYTES: usize = 80 + 61 + 78 + 2 * 48;
+    /// The framing and the fixed fields of the key and the value.
+    const OVERHEAD_BYTES: usize = 70;
     OVERHEAD_BYTES + group_id.len() + topic.len()
 }
 
