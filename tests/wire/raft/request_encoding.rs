@@ -147,7 +147,18 @@ fn voter_change_requests_equal_kafkas() {
 
 #[test]
 fn only_api_versions_is_sent_on_a_new_connection() {
-    assert_encodes(18, kafka::API_VERSIONS, |_| Request::ApiVersions);
+    for (version, recorded) in kafka::API_VERSIONS {
+        // From version 3 on, the request ends with the crate's version, which was 0.1.0 when Kafka
+        // encoded it.
+        let mut expected = from_hex(recorded).to_vec();
+        if let Some(start) = expected.strip_suffix(b"\x060.1.0\0") {
+            let current = env!("CARGO_PKG_VERSION").as_bytes();
+            expected = [start, &[u8::try_from(current.len() + 1).unwrap()], current, &[0]].concat();
+        }
+        let peer = peer(18, *version);
+        let encoded = encode_request(&Request::ApiVersions, &SENDER, &peer, CORRELATION_ID);
+        assert_eq!(encoded.unwrap(), (header_prefix(18, *version), expected.into()));
+    }
     let new_peer = PeerVersions::default();
     let (request_prefix, _) = encode_request(&Request::ApiVersions, &SENDER, &new_peer, 1).unwrap();
     assert_eq!(request_prefix.api_version, 4);
