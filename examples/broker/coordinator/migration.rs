@@ -1,4 +1,4 @@
-//! Imports the transaction journal (a file) of version 0.1.0 of this broker into
+//! Imports the transaction journal (a file) of commit `0f22f80` of this broker into
 //! `__transaction_state`, which that version did not have.
 //!
 //! The transactions are served only when all of them are in the log and the journal is deleted. If
@@ -39,7 +39,7 @@ pub(super) fn import_transactions(
         let to_io_error = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
         ensure_topic(TRANSACTION_STATE_TOPIC).map_err(to_io_error)?;
         let topics = coordinators.cache.topics();
-        // A data directory of version 0.1.0 has one partition for each internal topic.
+        // A data directory of commit `0f22f80` has one partition for each internal topic.
         let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(to_io_error)?;
         for (id, entry) in transactions {
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };

@@ -12,7 +12,7 @@
 //!   subscriptions;
 //! - [`plugin`] stores the topology descriptions of streams groups on a single node, and
 //!   [`descriptions`] in a cluster;
-//! - [`migration`] imports the transactions that version 0.1.0 of this broker has stored.
+//! - [`migration`] imports the transactions that commit `0f22f80` of this broker has stored.
 
 mod configs;
 mod descriptions;
@@ -162,7 +162,7 @@ impl Coordinators {
     }
 
     /// Loads the coordinators of a single node before it serves requests, so that a corrupt log
-    /// fails startup. `ensure_topic` creates the topic into which the transactions of version 0.1.0
+    /// fails startup. `ensure_topic` creates the topic into which the transactions of commit `0f22f80`
     /// are imported.
     pub(crate) fn load(
         &self,

@@ -131,7 +131,7 @@ impl Store {
         self.directory.delete_topic(id)
     }
 
-    /// Reads the legacy journal in which version 0.1.0 stored transactions, if it still exists.
+    /// Reads the legacy journal in which commit `0f22f80` stored transactions, if it still exists.
     pub(crate) fn legacy_transactions(&self) -> io::Result<Option<Vec<Value>>> {
         self.directory.legacy_journal(LEGACY_TRANSACTIONS_JOURNAL)
     }
