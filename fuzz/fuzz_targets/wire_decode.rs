@@ -6,7 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::ListenerName;
-use kafka_coordination::wire::fetch::{Sender, with_request};
+use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_coordination::wire::kraft::{Received, decode_answer, log_batches, served_versions};
 use kafka_coordination::wire::streams::{self, StreamsApi};
 use kafka_coordination::wire::{
@@ -46,7 +46,7 @@ fuzz_target!(|input: &[u8]| {
     match decoder {
         Decoder::Request => check_memory_bound([&key_and_version, rest].concat(), |bytes| {
             if let Ok((_, RequestKind::Fetch(message))) = decode_request(bytes) {
-                with_request(&message, version, Sender::default(), |request| {
+                with_request(&message, version, FetchSender::default(), |request| {
                     assert_eq!(request.topics.len(), message.topics.len());
                 });
             }
