@@ -6,6 +6,8 @@ Each is a regular expression that is searched for in an entry, its stack trace i
 # How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
 LOST_IN_JAVA = r"[^\n]*\njava\.(io\.IOException: Connection to |net\.SocketTimeoutException)"
 LOST_IN_RUST = r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response)"
+# How a Java client reports an error that it retries, followed by the class of the exception.
+RETRIED = r"^WARN org\.apache\.kafka\.clients\..*\n\S+\."
 
 KAFKA_NODES = [
     # Every controller logs its election as a warning.
@@ -18,6 +20,8 @@ KAFKA_NODES = [
     r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
+    # A client has closed its connection while a request was pending.
+    r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
     r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
 ]
@@ -26,6 +30,11 @@ KAFKA_NODES = [
 METADATA_CHANGES = [
     # A follower knows a new topic before its leader does, or a deleted one for longer.
     r"Received (UNKNOWN_TOPIC_ID|UNKNOWN_TOPIC_OR_PARTITION|INCONSISTENT_TOPIC_ID) from the leader",
+    # Two brokers create a topic for their clients at the same time.
+    r"Auto topic creation failed for \S+ with error 'TOPIC_ALREADY_EXISTS'",
+    # A replica is deleted or reassigned while its broker reports its directory.
+    r"AssignReplicasToDirsRequest from broker \d+ references (unknown topic ID|non assigned partition)",
+    r"replicas have no directory yet: (UNKNOWN_TOPIC_ID|NOT_LEADER_OR_FOLLOWER)",
     # A fenced follower waits for the new leader epoch. Kafka logs any other cause of a failure as an error first.
     r"ReplicaFetcher .* Partition \S+ marked as failed",
     r'not fetching until the next leader epoch .* reason="the leader has a newer epoch"',
@@ -40,8 +49,10 @@ METADATA_CHANGES = [
     r"Based on replica's leader epoch, leader replied with epoch \d+ unknown to the replica",
     # A coordinator's partition moves during a write. The client retries at the next coordinator.
     r"(the log has refused a write|transaction record refused).* code=NOT_(LEADER_OR_FOLLOWER|COORDINATOR)",
+    r"Failed to write empty metadata for group \S+: This is not the correct coordinator",
     r"The coordinator failed to write an epoch fence transition",
     r"coordinator fenced transactional_id=",
+    RETRIED + r"(NotCoordinator|CoordinatorLoadInProgress|CoordinatorNotAvailable)Exception",
     # A former leader applies a change while its coordinator loads.
     r"Attempted to load transaction metadata from \S+, but found no log",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
@@ -55,12 +66,15 @@ STOPPED_BROKERS = [
     r"AddPartitionsToTxnRequest failed for node .* with a network exception",
     r"cannot fetch from broker \d+: " + LOST_IN_RUST,
     r"broker \d+ gets no requests for transactions: " + LOST_IN_RUST,
+    RETRIED + r"(Disconnect|Timeout|Network)Exception",
     # This line has no cause, which one of the lines above states.
     r"fetch request failed leader=",
     # A restarted broker waits until its previous session has expired.
     r'api="BrokerRegistration" error=DUPLICATE_BROKER_REGISTRATION',
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
+    # A replica was deleted or moved while its broker was down.
+    r"marked (as )?stray and renamed|Loaded stray log|is no replica of this broker, and may be deleted",
     # A kill can interrupt a write.
     r"bytes of a torn write are removed",
     # Writes wait for a follower that is still in the ISR, or find too few replicas in it.
@@ -77,9 +91,13 @@ STOPPED_CONTROLLERS = [
     r"Unable to send broker heartbeat for \d+\. Retrying",
     r"sent a heartbeat request but received error (NOT_CONTROLLER|REQUEST_TIMED_OUT)",
     r"Timed out when requesting AllocateProducerIds",
+    r"Controller returned an unexpected top-level error .*: NOT_CONTROLLER",
+    r"AlterPartition failed error=(NotController|RequestTimedOut|NetworkException)",
+    r"controller event queue overloaded",
     r"RegistrationResponseHandler: channel manager timed out",
-    # A leader that is replaced resigns.
-    r"Renouncing the leadership due to a metadata log event",
+    # A leader that is replaced resigns, or is elected again, and a former one truncates what was not committed.
+    r"Renouncing the leadership due to a metadata log event|and are still the leader in the new epoch",
+    r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
     # A leader that shuts down waits for a successor, which a quorum without a majority does not elect.
@@ -92,6 +110,8 @@ DAMAGED_LOGS = [
     r"It is (replaced, and kept as|rebuilt from the log)",
     r"Found invalid messages in log segment|Corruption found in segment|Found a corrupted index file",
     r"Could not find offset index file|Found an orphaned index file",
+    r"Resetting first dirty offset|The last checkpoint dirty offset",
+    r"Trying to roll a new log segment .* is active with size 0",
     # The high watermark of the checkpoint is beyond what is left, or beyond that of the new leader.
     r"Truncating \S+ to offset \d+ below high watermark",
 ]
@@ -99,13 +119,11 @@ DAMAGED_LOGS = [
 # A broker that was suspended or cut off acts on what it knew before, and a client that waits for it times out.
 STALE_BROKERS = [
     # The controller rejects a request of an earlier epoch.
-    r"Broker had a stale broker epoch|Controller returned an unexpected top-level error .*: NOT_CONTROLLER",
-    r"AlterPartition failed .*(StaleBrokerEpoch|NotController|RequestTimedOut|NetworkException|None)",
-    r"controller event queue overloaded",
+    r"Broker had a stale broker epoch|AlterPartition failed error=StaleBrokerEpoch",
     # The copy loop loses its membership or its transaction, and starts again with new clients.
     r"exception in a client\n\S+\.(CommitFailed|Timeout|ProducerFenced|InvalidProducerEpoch)Exception",
     r"exception in a client\n(?s:.*)Caused by: \S+\.(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
-    r"Error processing append operation[^\n]*\n\S+\.InvalidProducerEpochException",
+    r"Error processing append operation[^\n]*\n\S+\.Invalid(ProducerEpoch|TxnState)Exception",
 ]
 
 # A new replica starts at the leader's log start offset. Kafka then deletes index files that it has not created.
@@ -156,9 +174,13 @@ CLIENTS = [
 
 # The broker is killed, or drops responses and closes their connections.
 LOST_CONNECTIONS = [
-    r"Traceback.*\n(  .*\n)+(ConnectionResetError|BrokenPipeError)",
+    RETRIED + r"(Disconnect|Timeout|Network|CoordinatorNotAvailable)Exception",
+    r"Traceback.*\n(  .*\n)+(Connection(Reset|Refused)Error|BrokenPipeError|kafka\.errors\.KafkaConnectionError)",
     r"bytes of a torn write are removed",
 ]
+
+# Kafka Streams drops the tasks of a transaction that a kill has ended, and restores them.
+KILLED_STREAMS = [*LOST_CONNECTIONS, r"org\.apache\.kafka\.streams\.errors\.Task(Migrated|Corrupted)Exception"]
 
 # What a scenario of `tests/clients` provokes, and checks itself.
 PROVOKED_BY_CLIENTS = {
@@ -166,13 +188,12 @@ PROVOKED_BY_CLIENTS = {
     "tools": [
         r"^ERROR org\.apache\.kafka\.tools\.TopicCommand - ",
         r"terminating consumer process: \n\S+\.TimeoutException",
-        r"DeleteRecords request .* failed due to an unexpected error OFFSET_OUT_OF_RANGE",
     ],
     "transactions": LOST_CONNECTIONS,
     "killed": LOST_CONNECTIONS,
-    "streams": LOST_CONNECTIONS,
-    "streams-group": LOST_CONNECTIONS,
-    "streams-barrier": [*LOST_CONNECTIONS, r"plugin call stalled"],
+    "streams": KILLED_STREAMS,
+    "streams-group": KILLED_STREAMS,
+    "streams-barrier": [*KILLED_STREAMS, r"plugin call stalled"],
     "command-line": [r"connection closed: (received an HTTP request|received a TLS handshake|API key \d+ is not)"],
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,

@@ -14,7 +14,8 @@ HEADER = re.compile(
     r"|\S+Z +(?P<rust>TRACE|DEBUG|INFO|WARN|ERROR) "
     r"|Exception in thread |thread .* panicked at |Traceback \(most recent call last\)|panic: "
 )
-STACK_FRAME = "\n\tat "
+# An exception is printed on the line after its message. Some of Kafka's have no stack trace.
+EXCEPTION = re.compile(r"\n(\w+\.)+[\w$]+(Exception|Error)\b|\n\tat ")
 
 # By log file: how many of its bytes have been checked, and whether a broker or a controller writes it.
 _checked: dict[Path, int] = {}
@@ -31,18 +32,18 @@ def watch(log: Path, is_server: bool) -> None:
 def problems(text: str, is_server: bool) -> Iterator[str]:
     """The entries that need a reason, without their time and with their stack trace.
 
-    A client warns of every error that it retries, so its warnings count only if they have a stack trace.
+    A client logs every error code that it retries, so only its exceptions count.
     """
     entries: list[tuple[str, list[str]]] = []
     for line in text.splitlines():
         if header := HEADER.match(line):
             level = header["java"] or header["rust"]
-            entries.append((level, [line[header.end() :]]) if level else ("ERROR", [line]))
+            entries.append((level, [line[header.end() :]]) if level else ("UNCAUGHT", [line]))
         elif entries:
             entries[-1][1].append(line)
     for level, lines in entries:
         entry = "\n".join(lines)
-        if level == "ERROR" or (level == "WARN" and (is_server or STACK_FRAME in entry)):
+        if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (is_server or EXCEPTION.search(entry))):
             yield f"{level} {entry}"
 
 
