@@ -37,8 +37,9 @@ use crate::topic::{TopicName, TopicPartition};
 pub(super) struct TransactionMetadata {
     pub(super) transactional_id: Box<str>,
     pub(super) entry: TransactionEntry,
-    /// The [`list_bytes`] of the entry's last record. Markers remove partitions from the entry.
-    pub(super) partition_bytes: usize,
+    /// What long topic names added to the entry's last record, in units of 64 bytes, which fit into
+    /// this struct's padding. It is stored because markers remove partitions from the entry.
+    pub(super) long_name_units: u16,
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout_deadline: Monotonic,
     /// The transactional id's bucket in the [`ExpirationOrder`].
@@ -270,7 +271,7 @@ impl TransactionCoordinator {
         let mut metadata = TransactionMetadata {
             transactional_id: transactional_id.into(),
             entry,
-            partition_bytes: 0,
+            long_name_units: 0,
             timeout_deadline: NO_DEADLINE,
             expiration_bucket: i32::MAX,
             pending_state: None,

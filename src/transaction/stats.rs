@@ -55,16 +55,16 @@ pub(super) struct UsageTotals {
 
 impl UsageTotals {
     pub(super) fn add(&mut self, metadata: &mut TransactionMetadata) {
-        let TransactionMetadata { transactional_id, entry, partition_bytes, .. } = metadata;
-        *partition_bytes = list_bytes(&entry.partitions);
-        self.bytes += id_bytes(transactional_id) + *partition_bytes;
+        let TransactionMetadata { transactional_id, entry, long_name_units, .. } = metadata;
+        *long_name_units = count_long_name_units(&entry.partitions);
+        self.bytes += id_bytes(transactional_id) + bytes_with(&entry.partitions, *long_name_units);
         self.id_bytes += id_bytes(transactional_id);
         self.ongoing += usize::from(entry.values.state == TransactionState::Ongoing);
     }
 
     pub(super) fn remove(&mut self, metadata: &TransactionMetadata) {
-        let TransactionMetadata { transactional_id, entry, partition_bytes, .. } = metadata;
-        self.bytes -= id_bytes(transactional_id) + partition_bytes;
+        let TransactionMetadata { transactional_id, entry, long_name_units, .. } = metadata;
+        self.bytes -= id_bytes(transactional_id) + bytes_with(&entry.partitions, *long_name_units);
         self.id_bytes -= id_bytes(transactional_id);
         self.ongoing -= usize::from(entry.values.state == TransactionState::Ongoing);
     }
@@ -80,10 +80,21 @@ pub(super) const fn id_bytes(transactional_id: &str) -> usize {
 /// The allocated bytes of a partition list, plus the ends of long topic names. With those, the
 /// list's record is at most about three times as large. O(partitions).
 pub(super) fn list_bytes(list: &Vec<TopicPartition>) -> usize {
-    const UNCOUNTED_NAME_BYTES: usize = 64;
+    bytes_with(list, count_long_name_units(list))
+}
+
+/// The first unit of a topic's name is not counted.
+const NAME_UNIT_BYTES: usize = 64;
+
+const fn bytes_with(list: &Vec<TopicPartition>, long_name_units: u16) -> usize {
+    list.capacity() * size_of::<TopicPartition>() + long_name_units as usize * NAME_UNIT_BYTES
+}
+
+/// Saturates at 4 MiB, which is four times Kafka's default limit for a record.
+fn count_long_name_units(list: &[TopicPartition]) -> u16 {
     let topics = list.chunk_by(|one, other| is_same_topic(&one.topic, &other.topic));
-    let names = topics.filter_map(|it| it.first()?.topic.len().checked_sub(UNCOUNTED_NAME_BYTES));
-    list.capacity() * size_of::<TopicPartition>() + names.sum::<usize>()
+    let names = topics.filter_map(|it| it.first()?.topic.len().checked_sub(NAME_UNIT_BYTES));
+    u16::try_from(names.sum::<usize>().div_ceil(NAME_UNIT_BYTES)).unwrap_or(u16::MAX)
 }
 
 impl TransactionCoordinator {
