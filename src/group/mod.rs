@@ -131,6 +131,7 @@
 //! | a member of a consumer group (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
 //! | a Kafka Streams application sends a heartbeat (KIP-1071) | [`streams_heartbeat`](GroupCoordinator::streams_heartbeat); see [`streams`] |
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
+//! | a client commits offsets that the host keeps in its own store | [`validate_offset_commit`](GroupCoordinator::validate_offset_commit), which has an example |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
 //! | topics were looked up for a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output | [`resolved`](GroupCoordinator::resolved) |

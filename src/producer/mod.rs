@@ -212,6 +212,67 @@
 //! Hosts that do not keep producers in memory use only the validation: [`judge()`] validates one
 //! batch against one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL
 //! database.
+//!
+//! # Storage that assigns offsets
+//!
+//! If the offsets are known only after the write, push the batch twice. The first append, with
+//! provisional offsets, checks the batch and is dropped. The second records it with its real
+//! offsets, as a follower does. Hold the partition's lock from the check to the commit.
+//!
+//! ```
+//! use kafka_coordination::producer::{
+//!     Content, Origin, ProducerBatch, ProducerStates, ProducerVerdict,
+//! };
+//! use kafka_coordination::{ErrorCode, Timestamp};
+//!
+//! /// Returns the base offset. `write` stores the batch, at a higher offset than all earlier ones.
+//! fn produce(
+//!     states: &mut ProducerStates,
+//!     batch: ProducerBatch,
+//!     now: Timestamp,
+//!     write: impl FnOnce() -> Result<i64, ErrorCode>,
+//! ) -> Result<i64, ErrorCode> {
+//!     let at = |base_offset| {
+//!         let last_offset = base_offset + (batch.last_offset - batch.base_offset);
+//!         ProducerBatch { base_offset, last_offset, ..batch }
+//!     };
+//!     // A transactional batch needs its verification guard here: see `with_guard`.
+//!     let mut check = states.begin(Origin::Client);
+//!     let verdict = states.push(&mut check, &at(states.map_end_offset()));
+//!     if let ProducerVerdict::Duplicate(original) = verdict.map_err(|error| error.code())? {
+//!         return Ok(original.first_offset());
+//!     }
+//!     // If the outcome of the write is unknown, rebuild `states` from the storage.
+//!     let base_offset = write()?;
+//!     let mut append = states.append(Origin::Replication);
+//!     let _new = append.push(&at(base_offset)).map_err(|error| error.code())?;
+//!     append.commit(now);
+//!     Ok(base_offset)
+//! }
+//!
+//! let states = &mut ProducerStates::default();
+//! let now = Timestamp::from_millis(1_000);
+//! // Ten records, as a client sends them: from offset 0.
+//! let batch = |base_sequence| ProducerBatch {
+//!     producer_id: 7,
+//!     producer_epoch: 0,
+//!     base_offset: 0,
+//!     last_offset: 9,
+//!     content: Content::Data { base_sequence, max_timestamp: now, is_transactional: false },
+//!     position: None,
+//! };
+//! assert_eq!(produce(states, batch(0), now, || Ok(500)), Ok(500));
+//!
+//! // Neither a retry nor a gap reaches the storage. The retry gets the real offset.
+//! assert_eq!(produce(states, batch(0), now, || unreachable!()), Ok(500));
+//! let gap = produce(states, batch(20), now, || unreachable!());
+//! assert_eq!(gap, Err(ErrorCode::OutOfOrderSequenceNumber));
+//!
+//! // A failed write changes nothing, so its retry is written.
+//! let failure = Err(ErrorCode::KafkaStorageError);
+//! assert_eq!(produce(states, batch(10), now, || failure), failure);
+//! assert_eq!(produce(states, batch(10), now, || Ok(730)), Ok(730));
+//! ```
 
 // First, so that the docs of `ProducerStates` begin with its methods for an append.
 mod states;

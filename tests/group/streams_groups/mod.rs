@@ -1,5 +1,6 @@
 //! Behavior of streams groups that no conformance vector (a test case in `tests/golden`) covers.
 
+mod commits;
 mod config;
 mod description_plugin;
 mod limits;
