@@ -262,7 +262,7 @@ impl Broker {
                     continue;
                 };
                 let outcome = (partition.topic.as_str(), partition.partition, reply.into());
-                self.transactions(|shard, _, env| shard.coordinator().marked(mark, [outcome], env));
+                self.transactions(|shard, _, env| shard.marked(mark, [outcome], env));
             }
             match self.transactions(|shard, log, env| log.poll(shard, env)) {
                 Some(TransactionOutput::Respond { request, response }) => {
@@ -314,7 +314,7 @@ impl Broker {
         let logs = (0..partitions).map(|index| Log::new(name, index));
         self.logs.extend(logs.map(|log| (log.state.partition().clone(), log)));
         // [
-        self.groups(|shard, _, env| shard.coordinator().image_changed(&changes, env));
+        self.groups(|shard, _, env| shard.image_changed(&changes, env));
         self.poll();
         // ]
         Ok(())

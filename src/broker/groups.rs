@@ -5,15 +5,19 @@ use tracing::error;
 
 use super::admission::Admitted;
 use super::batch::{BatchEncoder, LogBatch, LogError};
+use super::load::Load;
 use super::log::{Appended, PartitionLog};
 use super::topology::TopologyDriver;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::group::offsets::{CommitOffsets, Producer, TransactionEnd};
+use crate::group::streams::StreamsSettings;
 use crate::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupStats, GroupWrite, GroupWriteKind,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupSettings, GroupStats, GroupWrite,
+    GroupWriteKind, ResolvedExpressions,
 };
+use crate::metadata::ImageChanges;
 use crate::producer::{Content, EndMarker, MarkerKind, Origin};
 use crate::request_id::RequestId;
 use crate::time::Timestamp;
@@ -27,7 +31,7 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 /// [`write_marker`](Self::write_marker), `JoinGroup` and streams group requests to the
 /// corresponding methods of the shard, and all other requests to the
 /// [`coordinator`](Self::coordinator). Poll after each call. Timeouts go through
-/// [`Shard`](super::Shard).
+/// [`Shard`](super::Shard), and queries through `as_ref()`.
 #[doc(alias = "GroupCoordinatorShard")]
 #[derive(Debug)]
 pub struct GroupShard {
@@ -37,7 +41,9 @@ pub struct GroupShard {
     pub(super) topology_driver: TopologyDriver,
     /// `None` once the coordinator is closed.
     pub(super) leader_epoch: Option<i32>,
-    replayed_end_offset: i64,
+    load: Load,
+    /// The records and markers that this shard has passed to the coordinator's replay.
+    replayed_records: u64,
     encoder: BatchEncoder,
     /// The `TxnOffsetCommit` and `WriteTxnMarkers` requests since the last poll, each with the
     /// verification guard or the marker that the log needs to append its write.
@@ -70,7 +76,8 @@ impl GroupShard {
             coordinator: GroupCoordinator::new(config),
             topology_driver: TopologyDriver::new(topology),
             leader_epoch: Some(leader_epoch),
-            replayed_end_offset: 0,
+            load: Load::default(),
+            replayed_records: 0,
             encoder: BatchEncoder::default(),
             txn_commits: Vec::new(),
             markers: Vec::new(),
@@ -89,9 +96,10 @@ impl GroupShard {
         decompress: Decompress<'_>,
     ) -> Result<(), LogError> {
         let header = batch.header();
-        self.replayed_end_offset = header.last_offset() + 1;
+        self.load.on_batch(header);
         if header.is_control {
             if let Content::Marker(marker) = batch.producer_batch()?.content {
+                self.replayed_records += 1;
                 self.coordinator.replay_end(header.producer_id, marker.kind == MarkerKind::Commit);
             }
             return Ok(());
@@ -101,6 +109,7 @@ impl GroupShard {
                 let record = record?;
                 let (key, value) = (record.key.unwrap_or_default(), record.value);
                 let offset = header.base_offset.saturating_add(record.offset_delta.into());
+                self.replayed_records += 1;
                 let _skipped = if header.is_transactional {
                     self.coordinator.replay_staged(header.producer_id, key, value)
                 } else {
@@ -114,12 +123,15 @@ impl GroupShard {
     /// Reports that every stored batch below this log end offset is replayed, as
     /// [`Shard::end_replay`](super::Shard::end_replay) describes.
     pub fn end_replay(&mut self, log_end_offset: i64) {
-        self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
+        self.load.end_replay(log_end_offset);
     }
 
-    /// Returns the coordinator, to which the host passes non-transactional requests and metadata
-    /// changes. Do not load the coordinator, complete its writes, poll it or run its timeouts
+    /// Returns the coordinator, to which a host without `wire::dispatch` passes non-transactional
+    /// requests. Do not load the coordinator, complete its writes, poll it or run its timeouts
     /// directly: this shard does that.
+    ///
+    /// If records are replayed into the coordinator directly, aborted offsets may count as
+    /// committed. The shard then logs an error, and responds with `NOT_COORDINATOR`.
     pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
         &mut self.coordinator
     }
@@ -127,6 +139,30 @@ impl GroupShard {
     /// Returns the coordinator's gauges and counters. O(1).
     pub fn stats(&self) -> GroupStats {
         self.coordinator.stats()
+    }
+
+    /// Reports a change of the metadata, as [`GroupCoordinator::image_changed`] describes.
+    pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
+        self.coordinator.image_changed(changes, env);
+    }
+
+    /// Reports the result of a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output, as
+    /// [`GroupCoordinator::resolved`] describes.
+    pub fn resolved(
+        &mut self,
+        group_id: &str,
+        resolved: Option<&ResolvedExpressions<'_>>,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.coordinator.resolved(group_id, resolved, env);
+    }
+
+    /// Sets a group's config overrides, as [`GroupCoordinator::configure`] and
+    /// [`configure_streams`](GroupCoordinator::configure_streams) describe. Call it before the first
+    /// poll, and whenever they change. O(1).
+    pub fn configure(&mut self, group_id: &str, consumer: GroupSettings, streams: StreamsSettings) {
+        self.coordinator.configure(group_id, consumer);
+        self.coordinator.configure_streams(group_id, streams);
     }
 
     /// Handles `TxnOffsetCommit`, which writes pending transactional offsets. `admitted` is
@@ -169,12 +205,18 @@ impl GroupShard {
         env: &mut GroupEnv<'_>,
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<GroupOutput> {
-        if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
+        let is_bypassed = self.coordinator.replayed_records() > self.replayed_records;
+        if self.leader_epoch.take_if(|it| is_bypassed || log.leader_epoch() != Some(*it)).is_some()
+        {
+            if is_bypassed {
+                let partition = log.partition().partition;
+                error!(partition, "group coordinator closed: load it with GroupShard::replay");
+            }
             self.coordinator.close(env);
             self.topology_driver.close();
         }
         if let Some(leader_epoch) = self.leader_epoch {
-            if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
+            if self.load.poll(log, env.now) {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
                 self.topology_driver.on_loaded(leader_epoch, env.now);
             }
@@ -244,6 +286,12 @@ impl GroupShard {
             self.encoder.push(key, value);
         }
         log.append_records(self.encoder.finish(header)?, Origin::Coordinator, admitted, now, store)
+    }
+}
+
+impl AsRef<GroupCoordinator> for GroupShard {
+    fn as_ref(&self) -> &GroupCoordinator {
+        &self.coordinator
     }
 }
 

@@ -4,10 +4,12 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 use thiserror::Error;
+use tracing::warn;
 
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
 use super::validation::ValidBatch;
+use super::{GroupShard, Shard as _};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 #[cfg(feature = "cluster")]
@@ -141,9 +143,19 @@ pub struct PartitionLog {
     start_offset: i64,
     pub(super) end_offset: i64,
     pub(super) high_watermark: i64,
+    /// The end of the batches that this log has recovered or replicated.
+    pub(super) replayed_end_offset: i64,
+    pub(super) logged: LoggedMistakes,
     /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
+}
+
+/// The mistakes of the host that a log has reported. Each is logged once.
+#[derive(Debug, Default)]
+pub(super) struct LoggedMistakes {
+    pub(super) reused_producer_id: bool,
+    misrouted_marker: bool,
 }
 
 impl PartitionLog {
@@ -158,6 +170,8 @@ impl PartitionLog {
             start_offset: 0,
             end_offset: 0,
             high_watermark: 0,
+            replayed_end_offset: 0,
+            logged: LoggedMistakes::default(),
             #[cfg(feature = "cluster")]
             replica: None,
         }
@@ -186,7 +200,7 @@ impl PartitionLog {
         let mut log = Self::new(partition, config);
         log.producers.load_snapshot(offset, producers, now)?;
         log.aborted.extend(aborted_transactions.into_iter().filter(|it| it.last_offset < offset));
-        (log.end_offset, log.high_watermark) = (offset, offset);
+        (log.end_offset, log.high_watermark, log.replayed_end_offset) = (offset, offset, offset);
         Ok(log)
     }
 
@@ -273,6 +287,8 @@ impl PartitionLog {
     /// Raises the log start offset: the records below it are committed and deleted. An offset above
     /// the log end offset leaves an empty log at that offset. O(aborted transactions that are
     /// dropped).
+    ///
+    /// Retention must not call this for the two internal topics: their shards log an error.
     pub fn advance_start_offset(&mut self, offset: i64) {
         self.start_offset = self.start_offset.max(offset);
         self.end_offset = self.end_offset.max(offset);
@@ -372,7 +388,7 @@ impl PartitionLog {
     /// watermark has passed the marker.
     ///
     /// # Errors
-    /// [`LogError`]. A marker for `__consumer_offsets` is rejected: pass it to
+    /// [`LogError`]. A marker for `__consumer_offsets` is rejected, with one warning: pass it to
     /// [`GroupShard::write_marker`](super::GroupShard::write_marker).
     pub fn append_marker(
         &mut self,
@@ -380,6 +396,12 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
+        if self.partition.topic.as_str() == GroupShard::TOPIC
+            && !core::mem::replace(&mut self.logged.misrouted_marker, true)
+        {
+            let partition = self.partition.partition;
+            warn!(partition, "a marker for __consumer_offsets needs GroupShard::write_marker");
+        }
         self.reject_coordinator_topic()?;
         self.append_control_batch(marker, now, store)
     }
@@ -465,6 +487,7 @@ impl PartitionLog {
         if let ProducerVerdict::Duplicate(original) =
             self.producers.push(&mut append, &producer_batch)?
         {
+            self.check_duplicate(header, &original);
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
         }
@@ -498,6 +521,7 @@ impl PartitionLog {
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
         store(self).map_err(|code| LogError::Storage { code })?;
         self.apply_append(append, now);
+        self.replayed_end_offset = self.end_offset;
         Ok(())
     }
 

@@ -121,8 +121,10 @@
 //! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the result of each call |
 //! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the group's heartbeat response |
 //! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard until `None`, replay the log into a new shard, and call [`end_replay`](Shard::end_replay) |
+//! | the broker restarts | [`replay`](PartitionLog::replay) each log, and load each shard as for a new leader. A single broker then [recovers](LocalProducerIds::recover) its producer ids |
+//! | topics change; a marker has its result | [`image_changed`](GroupShard::image_changed); [`marked`](TransactionShard::marked). Then poll the shard |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
-//! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard's [`coordinator`](GroupShard::coordinator) |
+//! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard |
 #![cfg_attr(
     feature = "cluster",
     doc = "
@@ -142,7 +144,9 @@ mod admission;
 mod batch;
 mod groups;
 mod internal_topics;
+mod load;
 mod log;
+mod producer_ids;
 mod shard;
 mod topology;
 mod transactions;
@@ -156,6 +160,7 @@ pub use log::{
     AbortedTransaction, Appended, Checkpoint, CheckpointError, Fetched, IsolationLevel,
     PartitionLog,
 };
+pub use producer_ids::LocalProducerIds;
 // The released paths. If they were hidden, the API check would no longer follow these items.
 #[cfg(feature = "cluster")]
 #[doc(no_inline)]

@@ -7,12 +7,27 @@ use super::validation::Decompress;
 use super::{GroupShard, TransactionShard};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
-use crate::group::{GroupEnv, GroupOutput};
+use crate::group::{GroupEnv, GroupOutput, GroupResponse};
+use crate::request_id::RequestId;
 use crate::time::Monotonic;
-use crate::transaction::{TransactionEnv, TransactionOutput};
+use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse};
 
 /// The coordinator for one partition of an internal topic: a [`GroupShard`] or a
 /// [`TransactionShard`]. The trait is sealed.
+///
+/// `examples/broker/coordinator/runtime.rs` has one asynchronous event loop for both types, with a
+/// task for each partition.
+///
+/// # Mistakes in a load
+///
+/// [`poll`](Self::poll) logs each of these once:
+///
+/// | level | the host has |
+/// | --- | --- |
+/// | `ERROR` | called `end_replay` without `replay`, for a log that is not empty |
+/// | `ERROR` | raised the log start offset under a loaded shard, or to the log end offset before the load. These logs are compacted, and never deleted by time or size |
+/// | `ERROR` | replayed records into the [coordinator](GroupShard::coordinator) of a `GroupShard`, which closes |
+/// | `WARN` | neither replayed a batch nor raised the high watermark for 30 seconds of a load |
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// The internal topic.
     const TOPIC: &'static str;
@@ -46,6 +61,15 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
         env: &mut Self::Env<'_>,
         store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<Self::Output>;
+
+    /// Converts an output that is a response to the host's type for the responses of both
+    /// coordinators, such as `wire::dispatch::Reply`. O(1).
+    ///
+    /// # Errors
+    /// Any other output, unchanged. The host executes it.
+    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
+        output: Self::Output,
+    ) -> Result<(RequestId, R), Self::Output>;
 
     /// When to call [`handle_timeout`](Self::handle_timeout). O(1).
     fn next_deadline(&self) -> Option<Monotonic>;
@@ -87,6 +111,15 @@ impl Shard for GroupShard {
         self.poll(log, env, store)
     }
 
+    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
+        output: GroupOutput,
+    ) -> Result<(RequestId, R), GroupOutput> {
+        match output {
+            GroupOutput::Respond { request, response } => Ok((request, response.into())),
+            other => Err(other),
+        }
+    }
+
     fn next_deadline(&self) -> Option<Monotonic> {
         self.coordinator
             .next_deadline()
@@ -125,6 +158,15 @@ impl Shard for TransactionShard {
         store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<TransactionOutput> {
         self.poll(log, env, store)
+    }
+
+    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
+        output: TransactionOutput,
+    ) -> Result<(RequestId, R), TransactionOutput> {
+        match output {
+            TransactionOutput::Respond { request, response } => Ok((request, response.into())),
+            other => Err(other),
+        }
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {

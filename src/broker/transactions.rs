@@ -3,6 +3,7 @@
 
 use super::admission::Admission;
 use super::batch::{BatchEncoder, LogBatch, LogError};
+use super::load::Load;
 use super::log::PartitionLog;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
@@ -10,22 +11,23 @@ use crate::error_code::ErrorCode;
 use crate::producer::Origin;
 use crate::request_id::RequestId;
 use crate::transaction::{
-    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
-    TransactionOutput, TransactionStats,
+    MarkId, MarkOutcome, TransactionConfig, TransactionCoordinator, TransactionEffect,
+    TransactionEnv, TransactionOutput, TransactionStats,
 };
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
 ///
 /// [Replay](Self::replay) the stored batches, call [`end_replay`](Self::end_replay), then
-/// [poll](Self::poll). Pass requests, marker results and timeouts to the
-/// [`coordinator`](Self::coordinator), and poll after each call.
+/// [poll](Self::poll). Pass marker results to [`marked`](Self::marked) and requests to the
+/// [`coordinator`](Self::coordinator), and poll after each call. Timeouts go through
+/// [`Shard`](super::Shard), and queries through `as_ref()`.
 #[doc(alias = "TransactionStateManager")]
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) coordinator: TransactionCoordinator,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
-    replayed_end_offset: i64,
+    load: Load,
     encoder: BatchEncoder,
 }
 
@@ -36,7 +38,7 @@ impl TransactionShard {
         Self {
             coordinator,
             leader_epoch: Some(leader_epoch),
-            replayed_end_offset: 0,
+            load: Load::default(),
             encoder: BatchEncoder::default(),
         }
     }
@@ -52,7 +54,7 @@ impl TransactionShard {
         batch: &RecordBatch<'_>,
         decompress: Decompress<'_>,
     ) -> Result<(), LogError> {
-        self.replayed_end_offset = batch.header().last_offset() + 1;
+        self.load.on_batch(batch.header());
         if batch.header().is_control {
             return Ok(());
         }
@@ -69,11 +71,11 @@ impl TransactionShard {
     /// Reports that every stored batch below this log end offset is replayed, as
     /// [`Shard::end_replay`](super::Shard::end_replay) describes.
     pub fn end_replay(&mut self, log_end_offset: i64) {
-        self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
+        self.load.end_replay(log_end_offset);
     }
 
-    /// Returns the coordinator, to which the host passes requests, marker results and timeouts. Do
-    /// not load the coordinator, complete its writes or poll it directly: this shard does that.
+    /// Returns the coordinator, to which a host without `wire::dispatch` passes requests. Do not
+    /// load the coordinator, complete its writes or poll it directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut TransactionCoordinator {
         &mut self.coordinator
     }
@@ -81,6 +83,17 @@ impl TransactionShard {
     /// Returns the coordinator's gauges and counters. O(1).
     pub const fn stats(&self) -> TransactionStats {
         self.coordinator.stats()
+    }
+
+    /// Reports the results of a [marker](TransactionOutput::WriteMarker), by topic and partition, as
+    /// [`TransactionCoordinator::marked`] describes.
+    pub fn marked<'p>(
+        &mut self,
+        mark: MarkId,
+        outcomes: impl IntoIterator<Item = (&'p str, i32, MarkOutcome)>,
+        env: &mut TransactionEnv<'_>,
+    ) {
+        self.coordinator.marked(mark, outcomes, env);
     }
 
     /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
@@ -120,7 +133,7 @@ impl TransactionShard {
             self.coordinator.close();
         }
         if self.leader_epoch.is_some() {
-            if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
+            if self.load.poll(log, env.now) {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
             }
             self.coordinator.committed(log.high_watermark(), env);
@@ -146,6 +159,12 @@ impl TransactionShard {
                 }
             }
         }
+    }
+}
+
+impl AsRef<TransactionCoordinator> for TransactionShard {
+    fn as_ref(&self) -> &TransactionCoordinator {
+        &self.coordinator
     }
 }
 

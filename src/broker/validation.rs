@@ -25,6 +25,35 @@ const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 /// The host's decompression function. It returns the encoded records in the compressed bytes, or
 /// `None` if the bytes are corrupt or expand beyond the host's limit. `&mut |_, _| None` rejects
 /// compressed batches.
+///
+/// A few kilobytes can expand to gigabytes, so stop reading at the limit. With the crate `flate2`:
+///
+/// ```
+/// use flate2::read::{GzEncoder, MultiGzDecoder};
+/// use kafka_coordination::broker::Decompress;
+/// use kafka_coordination::producer::Compression;
+/// use std::io::{Read, repeat};
+///
+/// const MAX_BYTES: u64 = 1 << 20;
+///
+/// let decompress: Decompress<'_> = &mut |compression, bytes| {
+///     let decoder = match compression {
+///         Compression::Gzip => MultiGzDecoder::new(bytes),
+///         // The crates `snap`, `lz4_flex` and `ruzstd` have the others.
+///         _ => return None,
+///     };
+///     let mut records = Vec::new();
+///     let size = decoder.take(MAX_BYTES + 1).read_to_end(&mut records).ok()?;
+///     (size as u64 <= MAX_BYTES).then_some(records)
+/// };
+///
+/// for (size, is_accepted) in [(MAX_BYTES, true), (MAX_BYTES + 1, false)] {
+///     let mut bytes = Vec::new();
+///     GzEncoder::new(repeat(0).take(size), Default::default()).read_to_end(&mut bytes)?;
+///     assert_eq!(decompress(Compression::Gzip, &bytes).is_some(), is_accepted);
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub type Decompress<'a> = &'a mut dyn FnMut(Compression, &[u8]) -> Option<Vec<u8>>;
 
 /// Calls `read` with the records of a batch, compressed or not.

@@ -62,7 +62,8 @@ impl ProducerIdBlock {
 /// Kafka: `RPCProducerIdManager`.
 ///
 /// A broker requests its blocks from the controller (`AllocateProducerIds`), so that all brokers of
-/// a cluster assign different ids. A single broker allocates the blocks itself:
+/// a cluster assign different ids. A single broker uses
+/// [`LocalProducerIds`](crate::broker::LocalProducerIds), or allocates the blocks itself:
 ///
 /// ```
 /// use kafka_coordination::Monotonic;

@@ -3,6 +3,7 @@
 //! - [`log`]: one partition's log.
 //! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
 //!   exactly-once semantics is rejected, or is impossible.
+//! - [`restart_mistakes`]: each mistake in a restart or a load is refused or logged.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
 //!
@@ -21,10 +22,13 @@
 extern crate alloc;
 
 mod cluster;
+#[path = "../support/events.rs"]
+mod events;
 mod host_mistakes;
 mod internal_topics;
 mod log;
 mod replica;
+mod restart_mistakes;
 #[path = "../support/seed.rs"]
 mod seed;
 mod topology;

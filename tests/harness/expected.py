@@ -79,6 +79,7 @@ STOPPED_BROKERS = [
     r"bytes of a torn write are removed",
     # Writes wait for a follower that is still in the ISR, or find too few replicas in it.
     r"transaction record not committed in time",
+    r'the load of a coordinator makes no progress .*waits_for="the high watermark"',
     r"(the log has refused a write|transaction record refused|marker refused).*NOT_ENOUGH_REPLICAS",
     r"marker refused .*(NotEnoughReplicas|RequestTimedOut)",
     r"Error processing append operation[^\n]*\n\S+\.NotEnoughReplicasException",

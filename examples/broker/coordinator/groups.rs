@@ -14,8 +14,7 @@ use kafka_coordination::metadata::{
     ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges,
 };
 use kafka_coordination::topology::TopologyConfig;
-use kafka_coordination::wire::dispatch::Reply;
-use kafka_coordination::{Clock, RequestId, SystemClock};
+use kafka_coordination::{Clock, SystemClock};
 use std::sync::Arc;
 use tracing::error;
 
@@ -48,7 +47,7 @@ impl GroupShardState {
     /// Applies a change of the topics. The shard must receive every change, in order.
     pub(super) fn set_image(&mut self, image: &ClusterImage, changes: &ImageChanges) {
         self.image = image.clone();
-        self.with_env(|shard, env| shard.coordinator().image_changed(changes, env));
+        self.with_env(|shard, env| shard.image_changed(changes, env));
     }
 
     /// Applies the configs of each `GROUP` resource in `resources`. Members get a new heartbeat
@@ -62,10 +61,9 @@ impl GroupShardState {
         resources: impl Iterator<Item = (ConfigResourceType, &'a str)>,
     ) {
         for (kind, group_id) in resources.filter(|it| it.0 == ConfigResourceType::GROUP) {
-            let (overrides, coordinator) =
-                (overrides_in(image, kind, group_id), self.shard.coordinator());
-            coordinator.configure(group_id, group::consumer_settings(&overrides));
-            coordinator.configure_streams(group_id, group::streams_settings(&overrides));
+            let overrides = overrides_in(image, kind, group_id);
+            let consumer = group::consumer_settings(&overrides);
+            self.shard.configure(group_id, consumer, group::streams_settings(&overrides));
         }
     }
 
@@ -134,13 +132,6 @@ impl Coordinator for GroupShardState {
         })
     }
 
-    fn into_reply(output: GroupOutput) -> Result<(RequestId, Reply), GroupOutput> {
-        match output {
-            GroupOutput::Respond { request, response } => Ok((request, response.into())),
-            other => Err(other),
-        }
-    }
-
     fn execute(
         context: &Arc<CoordinatorContext<Self>>,
         outputs: Vec<GroupOutput>,
@@ -154,9 +145,7 @@ impl Coordinator for GroupShardState {
             let Some(image) = context.with(|state| state.image.clone()) else { break };
             regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
                 new_outputs.extend(context.poll_after(Priority::Normal, |state| {
-                    state.with_env(|it, env| {
-                        it.coordinator().resolved(&group_id, resolved, env);
-                    });
+                    state.with_env(|it, env| it.resolved(&group_id, resolved, env));
                 }));
             });
         }

@@ -137,7 +137,7 @@ fn report(
                 let outcomes = transaction
                     .iter()
                     .map(|(_, it, outcome)| (it.topic.as_str(), it.partition, *outcome));
-                shard.coordinator().marked(mark, outcomes, env);
+                shard.marked(mark, outcomes, env);
             }
         });
     })

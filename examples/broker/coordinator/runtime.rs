@@ -63,9 +63,6 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
         false
     }
 
-    /// Converts a response output into its reply. Any other output is returned as `Err`.
-    fn into_reply(output: Output<Self>) -> Result<(RequestId, Reply), Output<Self>>;
-
     /// Executes the outputs that are not responses, without the lock.
     /// [Reports](CoordinatorContext::poll_after) their results to the shard, and returns the new
     /// outputs that this produces.
@@ -358,7 +355,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
                 while let Some(output) =
                     self.partition.poll(priority, |log, store| shard.poll(log, env, store))
                 {
-                    match C::into_reply(output) {
+                    match C::Shard::into_response(output) {
                         Ok((request, reply)) => {
                             if let Some(sender) = reply_senders.remove(&request) {
                                 // This fails if the client has disconnected.

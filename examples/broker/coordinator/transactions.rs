@@ -11,8 +11,7 @@ use kafka_coordination::transaction::{
     ProducerIdSlot, TransactionConfig, TransactionEnv, TransactionOutput, TransactionState,
     TransactionStats,
 };
-use kafka_coordination::wire::dispatch::Reply;
-use kafka_coordination::{Clock, RequestId, SystemClock, TransactionVersion};
+use kafka_coordination::{Clock, SystemClock, TransactionVersion};
 use std::sync::Arc;
 
 /// The config and the components that the transaction coordinators of this broker share.
@@ -42,8 +41,8 @@ impl TransactionShardState {
         self.shard.stats()
     }
 
-    pub(super) fn is_ongoing(&mut self, transactional_id: &str) -> bool {
-        let entry = self.shard.coordinator().describe(transactional_id);
+    pub(super) fn is_ongoing(&self, transactional_id: &str) -> bool {
+        let entry = self.shard.as_ref().describe(transactional_id);
         entry.is_ok_and(|entry| entry.values.state == TransactionState::Ongoing)
     }
 }
@@ -87,13 +86,6 @@ impl Coordinator for TransactionShardState {
     fn before_call(&mut self) {
         if !matches!(self.producer_id, Some(Ok(_))) {
             self.producer_id = Some(self.producer_ids.next());
-        }
-    }
-
-    fn into_reply(output: TransactionOutput) -> Result<(RequestId, Reply), TransactionOutput> {
-        match output {
-            TransactionOutput::Respond { request, response } => Ok((request, response.into())),
-            other => Err(other),
         }
     }
 

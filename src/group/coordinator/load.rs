@@ -50,6 +50,11 @@ impl GroupCoordinator {
         self.replay_record(key, value).inspect_err(|&error| self.skip_record(Some(offset), error))
     }
 
+    /// The number of records and markers that were replayed.
+    pub(crate) const fn replayed_records(&self) -> u64 {
+        self.runtime.journal.replayed
+    }
+
     pub(super) fn skip_record(&mut self, offset: Option<i64>, error: GroupRecordError) {
         warn!(offset, %error, "skipped a record of __consumer_offsets");
         self.stats.skipped_records += 1;

@@ -176,7 +176,7 @@ pub(in crate::group) struct Journal<U, T, S> {
     /// The next write, if the host has polled it and has not reported the result of its append.
     in_flight: Option<GroupWriteId>,
     /// How many records and markers the load has replayed.
-    pub(super) replayed: u64,
+    pub(in crate::group) replayed: u64,
     /// The ids of the last write that was created, and of the last write that was committed.
     last_created: u64,
     last_committed: u64,

@@ -388,7 +388,7 @@ impl Cluster {
 
     /// The stored topology epoch in the record of [`GROUP`], or `None` if the group is gone.
     pub(super) fn stored_epoch(&mut self) -> Option<i32> {
-        let epochs = self.coordinator.shard.coordinator().topology_epochs(GROUP);
+        let epochs = self.coordinator.shard.as_ref().topology_epochs(GROUP);
         epochs.map(|it| it.description.stored)
     }
 
