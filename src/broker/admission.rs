@@ -4,19 +4,23 @@
 
 use super::batch::LogError;
 use super::log::PartitionLog;
+use super::transactions::TransactionShard;
 use super::validation::ValidBatch;
 use crate::error_code::ErrorCode;
 use crate::producer::{Guard, NO_SEQUENCE, TransactionSupport};
+use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
-use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
+use crate::transaction::{
+    AddPartitions, ProducerKey, TopicPartitions, TransactionEnv, TransactionResponse,
+};
 use crate::transaction_version::TransactionVersion;
 
 /// A pending transaction verification (KIP-890): it asks the transaction coordinator whether a
 /// producer may start a transaction in a partition.
 ///
-/// Pass it to [`TransactionShard::admit`](super::TransactionShard::admit), or send
-/// [its request](Self::with_request) to another broker. [`PartitionLog::admit`] takes the response.
+/// Pass it to [`TransactionShard::verify`], or send [its request](Self::with_request) to another
+/// broker. [`PartitionLog::finish_admission`] takes the outcome.
 /// A pending verification does not allow an append:
 ///
 /// ```compile_fail,E0308
@@ -54,6 +58,72 @@ pub struct Admitted {
     created: Timestamp,
 }
 
+/// The outcome of an [`Admission`]: what the transaction coordinator has responded, or why it has
+/// not.
+///
+/// Only a coordinator's response makes a successful outcome: [`TransactionShard::verify`], a
+/// [`TransactionResponse`], or with the feature `wire` a decoded `AddPartitionsToTxn` response
+/// (`AdmissionBatch::outcomes`). An error code does not:
+///
+/// ```compile_fail,E0308
+/// use kafka_coordination::ErrorCode;
+/// use kafka_coordination::broker::{Admission, PartitionLog};
+///
+/// fn skip_the_coordinator(log: &mut PartitionLog, admission: Admission) {
+///     let _ = log.finish_admission(admission, ErrorCode::None);
+/// }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AdmissionOutcome(ErrorCode);
+
+impl AdmissionOutcome {
+    /// A failure, such as `NETWORK_EXCEPTION` if there was no response. `NONE` is no failure, and
+    /// counts as `UNKNOWN_SERVER_ERROR`.
+    pub const fn failed(code: ErrorCode) -> Self {
+        Self(if matches!(code, ErrorCode::None) { ErrorCode::UnknownServerError } else { code })
+    }
+
+    /// The outcome for the error code in a coordinator's response.
+    pub(crate) const fn responded(code: ErrorCode) -> Self {
+        Self(code)
+    }
+
+    /// The error code, or `NONE` if the partition is in the transaction.
+    pub const fn code(self) -> ErrorCode {
+        self.0
+    }
+}
+
+/// Converts the deferred response to [`TransactionShard::verify`]. The response to another kind of
+/// request is a failure.
+impl From<TransactionResponse> for AdmissionOutcome {
+    fn from(response: TransactionResponse) -> Self {
+        match response {
+            TransactionResponse::AddPartitions(Ok(())) => Self(ErrorCode::None),
+            TransactionResponse::AddPartitions(Err(error)) => Self::failed(error.code()),
+            _ => Self::failed(ErrorCode::UnknownServerError),
+        }
+    }
+}
+
+impl TransactionShard {
+    /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
+    /// verifies it, depending on the version of the client's request. Returns the outcome, or
+    /// `None` if it follows as the response to `request`. O(log partitions) to verify, and
+    /// O(partitions of the transaction) to add.
+    #[must_use = "a verification has no other response"]
+    pub fn verify(
+        &mut self,
+        request: RequestId,
+        transactional_id: &str,
+        admission: &Admission,
+        env: &mut TransactionEnv<'_>,
+    ) -> Option<AdmissionOutcome> {
+        #[allow(deprecated, reason = "its code comes from the coordinator")]
+        self.admit(request, transactional_id, admission, env).map(AdmissionOutcome::responded)
+    }
+}
+
 impl Admission {
     /// The partition to verify or to add to the transaction.
     pub const fn partition(&self) -> &TopicPartition {
@@ -80,6 +150,16 @@ impl Admission {
 }
 
 impl PartitionLog {
+    /// Whether the log is open in a `Replication`.
+    #[cfg(feature = "wire")]
+    #[cfg_attr(not(feature = "cluster"), allow(clippy::unused_self, reason = "as with `cluster`"))]
+    pub(crate) const fn is_replicated(&self) -> bool {
+        #[cfg(feature = "cluster")]
+        return self.replica.is_some();
+        #[cfg(not(feature = "cluster"))]
+        false
+    }
+
     /// Starts the transaction verification that a batch needs before the [append](Self::append).
     /// Returns `None` if the batch is not transactional, or its transaction is already open in this
     /// partition. O(1).
@@ -145,12 +225,25 @@ impl PartitionLog {
         }))
     }
 
-    /// Completes a transaction verification with the coordinator's error code for the partition:
-    /// `NONE` on success, and `NETWORK_EXCEPTION` if there was no response. O(1).
+    /// Like [`finish_admission`](Self::finish_admission), but trusts the host that `code` is the
+    /// coordinator's.
+    ///
+    /// # Errors
+    /// [`LogError::NotAdmitted`].
+    pub fn admit(&mut self, admission: Admission, code: ErrorCode) -> Result<Admitted, LogError> {
+        self.finish_admission(admission, AdmissionOutcome::responded(code))
+    }
+
+    /// Completes a transaction verification. O(1).
     ///
     /// # Errors
     /// [`LogError::NotAdmitted`], with the code that Kafka returns for the client's request.
-    pub fn admit(&mut self, admission: Admission, code: ErrorCode) -> Result<Admitted, LogError> {
+    pub fn finish_admission(
+        &mut self,
+        admission: Admission,
+        outcome: AdmissionOutcome,
+    ) -> Result<Admitted, LogError> {
+        let code = outcome.code();
         let Admission { unconfirmed, support, is_offset_commit } = admission;
         if code == ErrorCode::None {
             return Ok(unconfirmed);

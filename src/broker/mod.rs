@@ -111,8 +111,8 @@
 //!
 //! | when | call |
 //! | --- | --- |
-//! | `Produce` | [`validate`](LogValidator::validate), [`admission`](PartitionLog::admission); if the batch needs verification, [`TransactionShard::admit`] and [`PartitionLog::admit`]; then [`append`](PartitionLog::append) |
-//! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission); if the request needs verification, the same two `admit` calls; then [`stage_offsets`](GroupShard::stage_offsets) |
+//! | `Produce` | the calls that [`wire::dispatch`] makes of it, or [`validate`](LogValidator::validate), [`admission`](PartitionLog::admission); if the batch needs verification, [`TransactionShard::verify`] and [`PartitionLog::finish_admission`]; then [`append`](PartitionLog::append) |
+//! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission); if the request needs verification, the same two calls; then [`stage_offsets`](GroupShard::stage_offsets) |
 //! | another request of groups or transactions | the calls that [`wire::dispatch`] makes of it, or a method of the shard's [`coordinator`](GroupShard::coordinator); then [`poll`](Shard::poll) the shard until `None` |
 //! | a shard's [`next_deadline`](Shard::next_deadline) is reached | [`handle_timeout`](Shard::handle_timeout), then poll the shard |
 //! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
@@ -152,7 +152,7 @@ mod topology;
 mod transactions;
 mod validation;
 
-pub use admission::{Admission, Admitted};
+pub use admission::{Admission, AdmissionOutcome, Admitted};
 pub use batch::{LogBatch, LogError, RecordError};
 pub use groups::GroupShard;
 pub use internal_topics::InternalTopics;
@@ -169,3 +169,5 @@ pub use shard::Shard;
 pub use topology::{GetCall, PluginCall};
 pub use transactions::TransactionShard;
 pub use validation::{Decompress, LogValidator, RecordCodec, RecordSummary, ValidBatch};
+#[cfg(feature = "wire")]
+pub(crate) use validation::{DetachedBatch, MAX_RECORD_ERRORS};

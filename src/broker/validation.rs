@@ -18,7 +18,7 @@ const FIRST_VERSION_WITH_ZSTD: i16 = 7;
 /// The maximum number of record errors in a response.
 ///
 /// Deviation: Kafka lists every invalid record, and a small compressed batch can have millions.
-const MAX_RECORD_ERRORS: usize = 10_000;
+pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
 
 const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 
@@ -205,6 +205,38 @@ impl ValidBatch<'_> {
     /// from the request.
     pub const fn is_reencoded(&self) -> bool {
         matches!(self.records, Cow::Owned(_))
+    }
+}
+
+/// A [`ValidBatch`] that does not borrow the produced bytes, so that it can be kept beside them.
+#[cfg(feature = "wire")]
+#[derive(Debug)]
+pub(crate) struct DetachedBatch {
+    header: EncodedHeader,
+    reencoded: Option<Vec<u8>>,
+    support: TransactionSupport,
+}
+
+#[cfg(feature = "wire")]
+impl DetachedBatch {
+    pub(crate) fn new(ValidBatch { header, records, support }: ValidBatch<'_>) -> Self {
+        let reencoded = if let Cow::Owned(records) = records { Some(records) } else { None };
+        Self { header, reencoded, support }
+    }
+
+    /// Returns the batch. `produced` must be the bytes that were validated.
+    pub(crate) fn attach<'a>(&'a self, produced: &'a [u8]) -> ValidBatch<'a> {
+        let records = self.reencoded.as_deref().or_else(|| produced.get(BATCH_HEADER_SIZE..));
+        let records = Cow::Borrowed(records.unwrap_or_default());
+        ValidBatch { header: self.header, records, support: self.support }
+    }
+
+    pub(crate) const fn is_reencoded(&self) -> bool {
+        self.reencoded.is_some()
+    }
+
+    pub(crate) fn has_append_time(&self) -> bool {
+        self.header.fields.timestamp_type == TimestampType::LogAppendTime
     }
 }
 

@@ -23,6 +23,22 @@ impl Replication {
         self.manager.begin_append(log.partition_key()?, acks, None)
     }
 
+    /// Brings `log` up to date, and begins an append to the topic with this id. The topic of a
+    /// waiting request may have been replaced by another of the same name.
+    #[cfg(feature = "wire")]
+    pub(crate) fn begin_produce(
+        &self,
+        log: &mut PartitionLog,
+        topic_id: crate::topic::TopicId,
+        acks: Acks,
+    ) -> Result<PendingAppend, crate::error_code::ErrorCode> {
+        self.copy_state_to(log);
+        if self.partition(log).is_some_and(|it| it.id().topic_id != topic_id) {
+            return Err(crate::error_code::ErrorCode::NotLeaderOrFollower);
+        }
+        self.begin_append(log, acks).map_err(PartitionError::code)
+    }
+
     /// Reports the result of [`PartitionLog::append`] or [`PartitionLog::append_marker`]. With
     /// [`Acks::All`] one [`ProduceResponse`](super::ReplicationEffect::ProduceResponse) follows,
     /// also for a duplicate. O(replicas + log delayed operations), without allocation.

@@ -7,8 +7,11 @@ use core::any::Any;
 use core::fmt;
 use tracing::error;
 
-use super::offsets::AdmissionCall;
-use crate::broker::{GroupShard, PartitionLog, Shard, TransactionShard};
+use super::append::AppendResult;
+use super::{AdmissionCall, AppendCall, CallId, CommitCall, ListOffsetsCall};
+use crate::broker::{
+    Admission, AdmissionOutcome, GroupShard, PartitionLog, Shard, TransactionShard,
+};
 use crate::error_code::ErrorCode;
 use crate::group::GroupResponse;
 use crate::group::offsets::OffsetsAnswer;
@@ -26,8 +29,8 @@ pub enum Call {
     Group(GroupCall),
     /// [Start](ShardCall::start) the call on the shard of a partition of `__transaction_state`.
     Transaction(TransactionCall),
-    /// Send `AddPartitionsToTxn` to the transaction coordinator, which may be on another broker, to
-    /// verify or add the partition (KIP-890), as is done before a transactional `Produce`.
+    /// Ask the transaction coordinator, which may be on another broker, to verify or add the
+    /// partitions of a `Produce` or `TxnOffsetCommit` request (KIP-890).
     Admission(AdmissionCall),
     /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is the error code,
     /// `NONE` once the marker is committed.
@@ -39,6 +42,12 @@ pub enum Call {
     },
     /// Generate a producer id for an idempotent producer, and reply with [`Reply::producer_id`].
     NewProducerId,
+    /// Validate a produced batch, and append it to its partition's log.
+    Append(AppendCall),
+    /// Wait until the high watermark has passed an appended batch.
+    Commit(CommitCall),
+    /// Look up an offset in a partition's log.
+    ListOffsets(ListOffsetsCall),
 }
 
 impl Call {
@@ -174,6 +183,12 @@ pub(super) enum ReplyKind {
     /// The result for each partition of an `AddPartitionsToTxn` with `verifyOnly`.
     Verified(Vec<Result<(), ErrorCode>>),
     Value(Box<dyn Any + Send + Sync>),
+    /// The result of the [`AppendCall`] with this id.
+    Append(CallId, AppendResult),
+    /// The batch of the [`CommitCall`] with this id is committed.
+    Committed(CallId),
+    /// The verifications of a `Produce` request have ended.
+    Admissions(Vec<(Admission, AdmissionOutcome)>),
     /// The next call to run. Its reply becomes the reply to the original call.
     Continue(Box<Call>),
 }
@@ -185,8 +200,7 @@ impl Reply {
         Self::value(id)
     }
 
-    /// The error code of an [`AddPartitionsToTxn` call](TransactionCall::admit), for
-    /// [`PartitionLog::admit`].
+    /// The error code in the reply to an `AddPartitionsToTxn` call or to a marker.
     pub fn error_code(&self) -> ErrorCode {
         let result = match &self.0 {
             ReplyKind::Code(code) => Err(*code),
@@ -239,6 +253,24 @@ impl Reply {
             other => Err(other.into_error_code()),
         }
     }
+}
+
+/// Checks that the host has passed the log of a call's partition, and that a call without a
+/// `Replication` does not bypass the log's.
+pub(super) fn check_log(
+    log: &PartitionLog,
+    expected: &TopicPartition,
+    has_replication: bool,
+) -> Result<(), ErrorCode> {
+    let TopicPartition { topic, partition } = log.partition();
+    if log.partition() != expected {
+        error!(%topic, partition, ?expected, "call on the wrong partition");
+    } else if log.is_replicated() && !has_replication {
+        error!(%topic, partition, "call on a replicated log without its `Replication`");
+    } else {
+        return Ok(());
+    }
+    Err(ErrorCode::UnknownServerError)
 }
 
 impl ReplyKind {

@@ -3,12 +3,17 @@
 
 use alloc::boxed::Box;
 use core::fmt;
+use core::hash::BuildHasher as _;
 use core::net::IpAddr;
+use foldhash::fast::FixedState;
 use kafka_protocol::messages::RequestHeader;
 
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
+#[cfg(feature = "cluster")]
+use crate::metadata::{ClusterImage, ListenerView};
 use crate::metadata::{MetadataImage, TopicView};
+use crate::topic::{TopicId, TopicName};
 
 /// An ACL operation: Kafka's `AclOperation`. The discriminant is its code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -58,6 +63,8 @@ pub enum Resource<'a> {
 /// A compiled regular expression. Returns whether it matches a whole transactional id.
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
+type Authorizer<'a> = &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync);
+
 /// The context of a request: Kafka's `RequestContext`, with the metadata image and the broker's
 /// callbacks. The in-flight request ([`Exchange`](super::Exchange)) does not borrow the context. It
 /// invokes the callbacks only when it is created and when it builds the response, never under a
@@ -70,9 +77,11 @@ pub struct Context<'a> {
     pub(super) image: &'a (dyn MetadataImage + Sync),
     pub(super) group_partitions: u32,
     pub(super) transaction_partitions: u32,
-    authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
+    authorizer: Option<Authorizer<'a>>,
     pub(super) is_valid_regex: &'a (dyn Fn(&str) -> bool + Sync),
     pub(super) compile_id_pattern: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync),
+    #[cfg(feature = "cluster")]
+    leaders: Option<ListenerView<'a>>,
 }
 
 impl<'a> Context<'a> {
@@ -94,9 +103,11 @@ impl<'a> Context<'a> {
             image,
             group_partitions,
             transaction_partitions,
-            authorizer: &|_, _| true,
+            authorizer: None,
             is_valid_regex: &|_| false,
             compile_id_pattern: &|_| None,
+            #[cfg(feature = "cluster")]
+            leaders: None,
         }
     }
 
@@ -106,7 +117,7 @@ impl<'a> Context<'a> {
         self,
         authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
     ) -> Self {
-        Self { authorizer, ..self }
+        Self { authorizer: Some(authorizer), ..self }
     }
 
     /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then
@@ -122,6 +133,23 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with_id_patterns(self, compile: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync)) -> Self {
         Self { compile_id_pattern: compile, ..self }
+    }
+
+    /// Lets `Produce` and `Fetch` responses name the leader of a partition that this broker does not
+    /// lead, with its address on the client's `listener` (KIP-951). By default they name none, and
+    /// the client refreshes its metadata.
+    #[cfg(feature = "cluster")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+    #[must_use]
+    pub const fn with_leader_hints(self, image: &'a ClusterImage, listener: &'a str) -> Self {
+        Self { leaders: Some(image.on_listener(listener)), ..self }
+    }
+
+    /// Identifies the request, so that a reply to another request's call is recognized.
+    pub(super) fn request_fingerprint(&self) -> u64 {
+        let Self { header, client_address, .. } = self;
+        let client = (client_address, header.client_id.as_deref());
+        FixedState::default().hash_one((client, header.request_api_key, header.correlation_id))
     }
 
     pub(super) const fn version(&self) -> i16 {
@@ -146,7 +174,22 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        (self.authorizer)(operation, resource)
+        self.authorizer.is_none_or(|authorizer| authorizer(operation, resource))
+    }
+
+    #[allow(dead_code, reason = "for `Fetch`")]
+    pub(super) const fn has_authorizer(&self) -> bool {
+        self.authorizer.is_some()
+    }
+
+    /// The name of a topic. It allocates, unless a `ClusterImage` can share its own.
+    #[allow(dead_code, reason = "for `Fetch`")]
+    pub(super) fn topic_name(&self, id: TopicId) -> Option<TopicName> {
+        #[cfg(feature = "cluster")]
+        if let Some(leaders) = self.leaders {
+            return crate::metadata::TopicNames::topic_name(leaders.image(), id);
+        }
+        self.image.topic_by_id(id).map(|topic| topic.name().into())
     }
 
     pub(super) fn may_read(&self, topic: &str) -> bool {
@@ -183,6 +226,34 @@ impl<'a> Context<'a> {
     pub(super) fn check_partition(&self, topic: &str, partition: i32) -> Result<(), ErrorCode> {
         let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
         (0..count).contains(&partition).then_some(()).ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+}
+
+#[cfg(feature = "cluster")]
+impl<'a> Context<'a> {
+    /// The id of a partition's leader, or -1, and its leader epoch.
+    pub(super) fn current_leader(&self, topic: TopicId, partition: i32) -> Option<(i32, i32)> {
+        let registration = self.leaders?.image().partition(topic, partition)?;
+        Some((registration.leader().unwrap_or(-1), registration.leader_epoch()))
+    }
+
+    /// The host, port and rack of a live broker. No client can connect to port 0.
+    pub(super) fn endpoint(&self, id: i32) -> Option<(&'a str, u16, Option<&'a str>)> {
+        let node = self.leaders?.alive_node(id).filter(|node| node.port != 0)?;
+        Some((node.host, node.port, node.rack))
+    }
+}
+
+/// Without `cluster` the image has no leaders and no addresses.
+#[cfg(not(feature = "cluster"))]
+#[allow(clippy::unused_self, reason = "as with `cluster`")]
+impl<'a> Context<'a> {
+    pub(super) const fn current_leader(&self, _: TopicId, _: i32) -> Option<(i32, i32)> {
+        None
+    }
+
+    pub(super) const fn endpoint(&self, _: i32) -> Option<(&'a str, u16, Option<&'a str>)> {
+        None
     }
 }
 

@@ -1,10 +1,12 @@
-//! Serves the APIs of groups and transactions on the [`broker`](crate::broker) layer: Kafka's
-//! `KafkaApis` and `GroupCoordinatorService`.
+//! Serves the APIs of records, groups and transactions on the [`broker`](crate::broker) layer:
+//! Kafka's `KafkaApis` and `GroupCoordinatorService`.
 //!
 //! An [`Exchange`] is one in-flight request. It authorizes the request, looks up its topics, and
 //! splits it into [`Call`]s, one for each coordinator or partition involved. The host (the broker
 //! that embeds this crate) runs the calls and passes back each [`Reply`]. The `Exchange` then
 //! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
+//! [`ProduceExchange`] and [`Exchange::list_offsets`] serve `Produce` and `ListOffsets` in the same
+//! way.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -71,6 +73,8 @@
 //!
 //! | API | needs |
 //! | --- | --- |
+//! | `Produce` | `WRITE` on each topic, and on the transactional id if a batch is transactional |
+//! | `ListOffsets` | `DESCRIBE` on each topic |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
@@ -83,27 +87,33 @@
 //! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id |
 
 mod admin;
+mod admission;
+mod append;
 mod call;
 mod context;
 mod discovery;
+mod list_offsets;
 mod members;
 mod offsets;
+mod produce;
+mod repeats;
 mod streams;
 mod transactions;
 
+pub use admission::AdmissionCall;
+pub use append::{AppendCall, CommitCall, PreparedAppend};
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
 pub use context::{Context, IdMatcher, Operation, Resource};
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
 #[cfg(feature = "cluster")]
 pub(super) use discovery::{add_features, coordinators_response};
-pub use offsets::AdmissionCall;
+pub use list_offsets::{ListOffsetsCall, RecordSearch};
+pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
-use core::hash::BuildHasher as _;
-use foldhash::fast::FixedState;
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 
 use super::group::error_response;
@@ -115,6 +125,8 @@ use crate::error_code::ErrorCode;
 pub struct CallId {
     request_fingerprint: u64,
     index: usize,
+    /// Distinguishes the successive calls of a [`ProduceExchange`] that have the same index.
+    step: u8,
 }
 
 type ResponseFn<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync>;
@@ -205,16 +217,13 @@ impl<R> Exchange<R> {
 
     /// Ties the ids of the calls to the request of `context`.
     fn of_request(self, context: &Context<'_>) -> Self {
-        let Context { header, client_address, .. } = context;
-        let client = (client_address, header.client_id.as_deref());
-        let request = (client, header.request_api_key, header.correlation_id);
-        Self { request_fingerprint: FixedState::default().hash_one(request), ..self }
+        Self { request_fingerprint: context.request_fingerprint(), ..self }
     }
 
     /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
     pub fn next_call(&mut self) -> Option<(CallId, Call)> {
         let (index, call) = self.calls.pop_front()?;
-        Some((CallId { request_fingerprint: self.request_fingerprint, index }, call))
+        Some((CallId { request_fingerprint: self.request_fingerprint, index, step: 0 }, call))
     }
 
     /// Records the reply to a call. Later replies to the same call are ignored, and so are replies

@@ -6,10 +6,10 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
 };
 
+use super::admission::{AdmissionCall, Writer};
 use super::call::ReplyKind;
 use super::{Call, Context, Exchange, GroupCall, Operation, Reply, Resource};
-use crate::broker::{Admission, Admitted, GroupShard};
-use crate::error_code::ErrorCode;
+use crate::broker::{Admission, AdmissionOutcome, Admitted, GroupShard};
 use crate::group::offsets::{OffsetsAnswer, OffsetsError, RefusedPartitions};
 use crate::group::{GroupEnv, GroupResponse};
 use crate::request_id::RequestId;
@@ -54,14 +54,16 @@ pub(super) fn commit_in_transaction(
         Err(response) => return Exchange::from_response(response),
     };
     let (partition, commit) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let transaction_partitions = context.transaction_partitions;
     let call = GroupCall::new(partition, move |shard, log, id, env| {
         match log.offset_commit_admission(commit.producer().into(), version, env.time) {
             Ok(None) => commit_txn_offsets(shard, id, &commit, None, env),
-            Ok(Some(admission)) => Some(Reply::continue_with(Call::Admission(AdmissionCall {
-                admission,
-                partition,
-                commit,
-            }))),
+            Ok(Some(admission)) => {
+                let writer = Writer::OffsetCommit { partition, commit };
+                let call =
+                    AdmissionCall::new(writer, admission, Vec::new(), transaction_partitions);
+                Some(Reply::continue_with(Call::Admission(call)))
+            }
             Err(error) => Some(error.code().into()),
         }
     });
@@ -82,39 +84,19 @@ fn commit_txn_offsets(
     None
 }
 
-/// The first `TxnOffsetCommit` of a transaction, which waits for the transaction coordinator to
-/// verify or add the group's `__consumer_offsets` partition (KIP-890).
-#[derive(Debug)]
-#[must_use = "the request waits for its reply"]
-pub struct AdmissionCall {
-    admission: Admission,
+/// Returns the call that commits a transaction's first offsets, once its verification has ended.
+pub(super) fn commit_after_admission(
     partition: u32,
     commit: Arc<PendingTxnCommit>,
-}
-
-impl AdmissionCall {
-    /// The transactional id, by which the host finds the coordinator.
-    pub fn transactional_id(&self) -> &str {
-        self.commit.transactional_id()
-    }
-
-    /// The pending verification, which supplies the `AddPartitionsToTxn` request for the
-    /// transaction coordinator.
-    pub const fn admission(&self) -> &Admission {
-        &self.admission
-    }
-
-    /// Builds the reply from the coordinator's error code: `NONE` on success, and
-    /// `NETWORK_EXCEPTION` if there was no response.
-    pub fn finish(self, code: ErrorCode) -> Reply {
-        let Self { admission, partition, commit } = self;
-        Reply::continue_with(GroupCall::new(partition, move |shard, log, id, env| {
-            match log.admit(admission, code) {
-                Ok(admitted) => commit_txn_offsets(shard, id, &commit, Some(admitted), env),
-                Err(error) => Some(error.code().into()),
-            }
-        }))
-    }
+    admission: Admission,
+    outcome: AdmissionOutcome,
+) -> GroupCall {
+    GroupCall::new(partition, move |shard, log, id, env| {
+        match log.finish_admission(admission, outcome) {
+            Ok(admitted) => commit_txn_offsets(shard, id, &commit, Some(admitted), env),
+            Err(error) => Some(error.code().into()),
+        }
+    })
 }
 
 pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Exchange {

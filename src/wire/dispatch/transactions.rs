@@ -31,7 +31,11 @@ impl TransactionCall {
         })
     }
 
-    fn add_partitions(add: &AddPartitions<'_>, verify_only: bool, partitions: u32) -> Self {
+    pub(super) fn add_partitions(
+        add: &AddPartitions<'_>,
+        verify_only: bool,
+        partitions: u32,
+    ) -> Self {
         let &AddPartitions { transactional_id, producer, client_version, .. } = add;
         let topics = add.partitions.iter().map(|it| (it.topic.clone(), it.partitions.to_vec()));
         let (id, topics): (Box<str>, Vec<_>) = (transactional_id.into(), topics.collect());

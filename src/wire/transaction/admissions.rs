@@ -7,7 +7,7 @@ use core::slice;
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 use super::{add_partitions_request, add_partitions_results};
-use crate::broker::Admission;
+use crate::broker::{Admission, AdmissionOutcome};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicPartition;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
@@ -19,22 +19,21 @@ use crate::transaction_version::TransactionVersion;
 /// such as a channel sender.
 ///
 /// ```
-/// use kafka_coordination::ErrorCode;
-/// use kafka_coordination::broker::Admission;
+/// use kafka_coordination::broker::{Admission, AdmissionOutcome};
 /// use kafka_coordination::wire::transaction::AdmissionBatch;
 /// use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 ///
-/// /// Returns the error codes for `PartitionLog::admit`, in the order of `admissions`.
+/// /// Returns the outcomes for `PartitionLog::finish_admission`, in the order of `admissions`.
 /// fn admit(
 ///     admissions: &[(&str, Admission)],
 ///     send: impl Fn(AddPartitionsToTxnRequest) -> Option<AddPartitionsToTxnResponse>,
-/// ) -> Vec<ErrorCode> {
+/// ) -> Vec<AdmissionOutcome> {
 ///     let mut batch = AdmissionBatch::default();
 ///     for (transactional_id, admission) in admissions {
 ///         batch.push(transactional_id, admission, ());
 ///     }
 ///     let response = send(batch.request());
-///     batch.results(response.as_ref()).map(|((), code)| code).collect()
+///     batch.outcomes(response.as_ref()).map(|((), outcome)| outcome).collect()
 /// }
 /// ```
 #[doc(alias = "AddPartitionsToTxnManager")]
@@ -93,16 +92,24 @@ impl<W> AdmissionBatch<W> {
         }))
     }
 
-    /// Returns each waiter with the error code for [`admit`](crate::broker::PartitionLog::admit),
-    /// in push order. O(n log n), with n partitions in the batch and the response.
-    ///
-    /// The request has one producer id and epoch per transactional id, and the result applies only
-    /// to that producer. An entry with an earlier epoch gets `INVALID_PRODUCER_EPOCH`. Any other
-    /// entry without a result from the coordinator gets the retriable `NETWORK_EXCEPTION`.
+    /// Like [`outcomes`](Self::outcomes), with error codes.
     pub fn results(
         self,
         response: Option<&AddPartitionsToTxnResponse>,
     ) -> impl Iterator<Item = (W, ErrorCode)> {
+        self.outcomes(response).map(|(waiter, outcome)| (waiter, outcome.code()))
+    }
+
+    /// Returns each waiter with its outcome, in push order. Pass `None` if there was no response.
+    /// O(n log n), with n partitions in the batch and the response.
+    ///
+    /// The request has one producer id and epoch per transactional id, and the result applies only
+    /// to that producer. An entry with an earlier epoch gets `INVALID_PRODUCER_EPOCH`. Any other
+    /// entry without a result from the coordinator gets the retriable `NETWORK_EXCEPTION`.
+    pub fn outcomes(
+        self,
+        response: Option<&AddPartitionsToTxnResponse>,
+    ) -> impl Iterator<Item = (W, AdmissionOutcome)> {
         let request = self.request();
         let sent = request.transactions.iter().map(|it| {
             let producer = ProducerKey::new(*it.producer_id, it.producer_epoch);
@@ -125,7 +132,7 @@ impl<W> AdmissionBatch<W> {
         };
         let codes =
             self.admissions.iter().map(|(it, _)| code(it).unwrap_or(ErrorCode::NetworkException));
-        let codes: Vec<_> = codes.collect();
-        self.admissions.into_iter().map(|(_, waiter)| waiter).zip(codes)
+        let outcomes: Vec<_> = codes.map(AdmissionOutcome::responded).collect();
+        self.admissions.into_iter().map(|(_, waiter)| waiter).zip(outcomes)
     }
 }

@@ -11,7 +11,7 @@
 //! | `EndTxn` | 0 to 5 | [`end_transaction`] | [`end_transaction_response`] |
 //! | `DescribeTransactions` | 0 | its `transactional_ids` field | [`transaction_state`], for each transactional id |
 //! | `ListTransactions` | 0 to 2 | [`ListFilters`] | [`ListFilters::response`] |
-//! | `AddPartitionsToTxn`, from a partition's leader | 4 and 5 | [`AdmissionBatch`], or [`add_partitions_request`] | [`AdmissionBatch::results`], or [`add_partitions_results`] |
+//! | `AddPartitionsToTxn`, from a partition's leader | 4 and 5 | [`AdmissionBatch`], or [`add_partitions_request`] | [`AdmissionBatch::outcomes`], or [`add_partitions_results`] |
 //! | `WriteTxnMarkers`, from a coordinator | 1 and 2 | [`MarkerBatch`] | [`MarkerBatch::outcomes`] |
 //! | `WriteTxnMarkers`, at a partition's leader | 1 and 2 | [`markers()`] | [`markers_response`] |
 //! | `AllocateProducerIds` | 0 | [`allocate_producer_ids`] | [`allocated_producer_ids`] |

@@ -1,0 +1,387 @@
+//! The calls for one partition of a `Produce` request: the append, and the wait for the high
+//! watermark.
+
+use alloc::boxed::Box;
+use bytes::Bytes;
+use tracing::error;
+
+use super::call::{ReplyKind, check_log};
+use super::{CallId, Reply};
+use crate::broker::{
+    Admission, AdmissionOutcome, Appended, Decompress, DetachedBatch, LogBatch, LogError,
+    LogValidator, PartitionLog, RecordCodec, ValidBatch,
+};
+use crate::codec::RecordBatch;
+use crate::error_code::ErrorCode;
+use crate::time::Timestamp;
+use crate::topic::{TopicId, TopicPartition};
+#[cfg(feature = "cluster")]
+use crate::{
+    broker::Replication,
+    partition::{Acks, PendingAppend},
+    request_id::RequestId,
+    time::Monotonic,
+};
+
+/// The records for one partition of a `Produce` request. [Validate](Self::validate) them, and
+/// [append](PreparedAppend) the result.
+///
+/// The partition is in the metadata image. A broker that has no log for it replies with
+/// `NOT_LEADER_OR_FOLLOWER`.
+#[derive(Debug)]
+#[must_use = "the request waits for its reply"]
+pub struct AppendCall {
+    pub(super) id: CallId,
+    pub(super) partition: TopicPartition,
+    pub(super) topic_id: TopicId,
+    pub(super) records: Bytes,
+    pub(super) version: i16,
+    /// The request's timeout with `acks=all`, otherwise `None`.
+    pub(super) timeout_ms: Option<i32>,
+    /// `Some` if an earlier call for these records has started a transaction verification.
+    pub(super) verification: Option<Box<Verification>>,
+}
+
+/// What a batch keeps while its transaction coordinator is asked.
+#[derive(Debug)]
+pub(super) struct Verification {
+    /// `None` if the batch was re-encoded. The copy can be far larger than the request, so it is
+    /// made again after the wait.
+    batch: Option<DetachedBatch>,
+    pub(super) ended: Option<(Admission, AdmissionOutcome)>,
+}
+
+/// The result of an [`AppendCall`].
+#[derive(Debug)]
+pub(super) enum AppendResult {
+    Appended {
+        base_offset: i64,
+        append_time_ms: i64,
+        log_start_offset: i64,
+        wait: Option<Wait>,
+    },
+    Rejected(Rejection),
+    /// The call has to be repeated after this verification.
+    Unverified(Box<(AppendCall, Admission)>),
+}
+
+/// What an `acks=all` write waits for.
+#[derive(Debug)]
+pub(super) enum Wait {
+    HighWatermark(Box<CommitCall>),
+    #[cfg(feature = "cluster")]
+    Replication,
+}
+
+#[derive(Debug)]
+pub(super) struct Rejection {
+    pub(super) error: LogError,
+    /// The log start offset, or -1. A producer uses it to tell lost records from deleted records.
+    pub(super) log_start_offset: i64,
+}
+
+impl From<LogError> for Rejection {
+    fn from(error: LogError) -> Self {
+        Self { error, log_start_offset: -1 }
+    }
+}
+
+impl AppendCall {
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The id of the partition's topic.
+    pub const fn topic_id(&self) -> TopicId {
+        self.topic_id
+    }
+
+    /// Validates the records with the topic's config, as [`LogValidator::validate`] does. It needs
+    /// no lock on the log. If they are invalid, the next steps store nothing and build the error.
+    /// O(bytes).
+    pub fn validate(
+        self,
+        validator: &LogValidator,
+        now: Timestamp,
+        decompress: Decompress<'_>,
+    ) -> PreparedAppend {
+        self.prepare(|records, version| validator.validate(records, version, now, decompress))
+    }
+
+    /// Like [`validate`](Self::validate), for a host that [re-encodes](LogValidator::validate_with)
+    /// batches.
+    pub fn validate_with(
+        self,
+        validator: &LogValidator,
+        now: Timestamp,
+        codec: &mut dyn RecordCodec,
+    ) -> PreparedAppend {
+        self.prepare(|records, version| validator.validate_with(records, version, now, codec))
+    }
+
+    fn prepare(
+        mut self,
+        validate: impl FnOnce(&[u8], i16) -> Result<ValidBatch<'_>, LogError>,
+    ) -> PreparedAppend {
+        let batch = match self.verification.as_mut().and_then(|it| it.batch.take()) {
+            Some(batch) => Ok(batch),
+            None => validate(&self.records, self.version).map(DetachedBatch::new),
+        };
+        PreparedAppend {
+            call: self,
+            batch,
+            #[cfg(feature = "cluster")]
+            pending: None,
+            progress: None,
+        }
+    }
+
+    fn is_one_batch(&self) -> bool {
+        RecordBatch::read_first(&self.records).is_ok_and(|(_, rest)| rest.is_empty())
+    }
+
+    /// Adds the log start offset to an error of the append, if Kafka's response has it.
+    fn reject(&self, error: LogError, log: &PartitionLog) -> Rejection {
+        let has_start_offset = self.is_one_batch()
+            && !matches!(
+                error.code(),
+                ErrorCode::CorruptMessage
+                    | ErrorCode::KafkaStorageError
+                    | ErrorCode::MessageTooLarge
+                    | ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::RecordListTooLarge
+                    | ErrorCode::UnsupportedCompressionType
+            );
+        Rejection {
+            error,
+            log_start_offset: if has_start_offset { log.start_offset() } else { -1 },
+        }
+    }
+}
+
+/// An [`AppendCall`] after the validation of its records.
+///
+/// Lock the log, and call [`append`](Self::append) and [`finish`](Self::finish). If the log is open
+/// in a `Replication`, call `begin_replicated`, `append` and `finish_replicated`. If a step is left
+/// out, or gets the log of another partition, an error is logged and the partition fails.
+#[derive(Debug)]
+#[must_use = "the request waits for its reply"]
+pub struct PreparedAppend {
+    call: AppendCall,
+    batch: Result<DetachedBatch, LogError>,
+    /// `Some` after `begin_replicated`.
+    #[cfg(feature = "cluster")]
+    pending: Option<Result<PendingAppend, ErrorCode>>,
+    /// `Some` after `append`.
+    progress: Option<Result<Progress, Rejection>>,
+}
+
+#[derive(Debug)]
+enum Progress {
+    Appended(Appended),
+    Unverified(Admission),
+}
+
+impl PreparedAppend {
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.call.partition
+    }
+
+    /// Appends the batch with [`PartitionLog::append`], which calls `store` at most once. Returns
+    /// its result, for the host's metrics and to wake fetches. O(1).
+    ///
+    /// Returns `None` if the batch is rejected, or has to wait for its transaction coordinator. The
+    /// reply tells the exchange which.
+    pub fn append(
+        &mut self,
+        log: &mut PartitionLog,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Option<Appended> {
+        if self.progress.is_none() {
+            self.progress = Some(self.try_append(log, now, store));
+        }
+        match &self.progress {
+            Some(Ok(Progress::Appended(appended))) => Some(appended.clone()),
+            _ => None,
+        }
+    }
+
+    /// Builds the reply. With `acks=all` a [`CommitCall`] follows, unless the log's high watermark
+    /// has passed the batch. So a host whose `store` is synchronous advances it first. O(1).
+    pub fn finish(self, log: &PartitionLog) -> Reply {
+        if let Err(code) = check_log(log, self.partition(), false) {
+            return code.into();
+        }
+        let wait = self.uncommitted(log).map(|(end_offset, timeout_ms)| {
+            let (id, partition) = (self.call.id.next_step(), self.partition().clone());
+            let leader_epoch = log.leader_epoch();
+            let call = CommitCall { id, partition, leader_epoch, end_offset, timeout_ms };
+            Wait::HighWatermark(Box::new(call))
+        });
+        self.into_reply(log, wait)
+    }
+
+    /// Whether the leader accepts a write, or `None` if `Replication` has not been asked.
+    #[cfg_attr(not(feature = "cluster"), allow(clippy::unused_self, reason = "as with `cluster`"))]
+    fn replication_check(&self) -> Option<Result<(), ErrorCode>> {
+        #[cfg(feature = "cluster")]
+        return self.pending.as_ref().map(|it| it.as_ref().map(|_| ()).map_err(|code| *code));
+        #[cfg(not(feature = "cluster"))]
+        None
+    }
+
+    fn try_append(
+        &mut self,
+        log: &mut PartitionLog,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Progress, Rejection> {
+        let not_stored = |code| LogError::Storage { code };
+        let replication_check = self.replication_check();
+        check_log(log, self.partition(), replication_check.is_some()).map_err(not_stored)?;
+        let leader_check = match replication_check {
+            Some(check) => check.map_err(not_stored),
+            None => log.leader_epoch().map(|_| ()).ok_or(LogError::NotLeader),
+        };
+        let ended = self.call.verification.take().and_then(|it| it.ended);
+        let admitted = ended.map(|(it, outcome)| log.finish_admission(it, outcome)).transpose()?;
+        let call = &self.call;
+        let batch = match &self.batch {
+            Ok(batch) => batch.attach(&call.records),
+            Err(error) => {
+                // Kafka checks the framing and the codec first, then the leader, then the rest.
+                let is_early =
+                    !call.is_one_batch() || error.code() == ErrorCode::UnsupportedCompressionType;
+                let leader_error = leader_check.err().filter(|_| !is_early);
+                return Err(call.reject(leader_error.unwrap_or_else(|| error.clone()), log));
+            }
+        };
+        if admitted.is_none()
+            && let Some(admission) = log.admission(&batch, now)?
+        {
+            return Ok(Progress::Unverified(admission));
+        }
+        let appended = leader_check.and_then(|()| log.append(&batch, admitted, now, store));
+        appended.map(Progress::Appended).map_err(|error| call.reject(error, log))
+    }
+
+    /// The batch's end offset and the timeout, if the response has to wait for the high watermark.
+    fn uncommitted(&self, log: &PartitionLog) -> Option<(i64, i32)> {
+        let Some(Ok(Progress::Appended(appended))) = &self.progress else { return None };
+        Some(appended.offsets.end).filter(|it| *it > log.high_watermark()).zip(self.call.timeout_ms)
+    }
+
+    fn into_reply(self, log: &PartitionLog, wait: Option<Wait>) -> Reply {
+        let Self { mut call, batch, progress, .. } = self;
+        let id = call.id;
+        let result = match progress {
+            Some(Ok(Progress::Appended(appended))) => {
+                let has_append_time = batch.is_ok_and(|it| it.has_append_time());
+                let timestamp = appended.max_timestamp.as_millis();
+                AppendResult::Appended {
+                    base_offset: appended.offsets.start,
+                    append_time_ms: if has_append_time { timestamp } else { -1 },
+                    log_start_offset: log.start_offset(),
+                    wait,
+                }
+            }
+            Some(Ok(Progress::Unverified(admission))) => {
+                let batch = batch.ok().filter(|it| !it.is_reencoded());
+                call.verification = Some(Box::new(Verification { batch, ended: None }));
+                AppendResult::Unverified(Box::new((call, admission)))
+            }
+            Some(Err(rejection)) => AppendResult::Rejected(rejection),
+            None => {
+                error!(partition = ?call.partition, "an append was finished before it was made");
+                return ErrorCode::UnknownServerError.into();
+            }
+        };
+        Reply(ReplyKind::Append(id, result))
+    }
+}
+
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+impl PreparedAppend {
+    /// Checks the leader and the ISR, before the [append](Self::append). Each call needs its own
+    /// `request` id. Keep the log locked until [`finish_replicated`](Self::finish_replicated);
+    /// `replication` need not stay locked. O(replicas).
+    pub fn begin_replicated(
+        &mut self,
+        replication: &Replication,
+        log: &mut PartitionLog,
+        request: RequestId,
+    ) {
+        let AppendCall { topic_id, timeout_ms, .. } = self.call;
+        let acks = timeout_ms.map_or(Acks::Leader, |timeout_ms| Acks::All { request, timeout_ms });
+        self.pending = Some(replication.begin_produce(log, topic_id, acks));
+    }
+
+    /// Reports the append to `replication`, whose effects the host polls afterwards. Returns the
+    /// reply, and whether the batch awaits replication. O(replicas + log delayed operations).
+    ///
+    /// If it does, pass the [`ProduceResponse`](crate::broker::ReplicationEffect::ProduceResponse)
+    /// for `request` to [`ProduceExchange::replicated`](super::ProduceExchange::replicated).
+    /// Otherwise that effect can be ignored.
+    pub fn finish_replicated(
+        mut self,
+        replication: &mut Replication,
+        log: &mut PartitionLog,
+        now: Monotonic,
+    ) -> (Reply, bool) {
+        if let Err(code) = check_log(log, self.partition(), true) {
+            return (code.into(), false);
+        }
+        if let Some(Ok(Progress::Appended(appended))) = &self.progress {
+            let pending = self.pending.take().and_then(Result::ok);
+            // This fails if the partition was closed while the batch was stored.
+            if pending.is_none_or(|it| replication.appended(it, log, appended, now).is_err()) {
+                self.progress = Some(Err(LogError::NotLeader.into()));
+            }
+        }
+        let waits = self.uncommitted(log).is_some();
+        (self.into_reply(log, waits.then_some(Wait::Replication)), waits)
+    }
+}
+
+/// A batch with `acks=all` that is appended but not committed, in a log that is not open in a
+/// `Replication`.
+///
+/// [Poll](Self::poll) it at once, and whenever the log's high watermark or leader epoch has
+/// changed. After the [timeout](Self::timeout_ms), reply with `REQUEST_TIMED_OUT`. If the log is
+/// recovered because its storage has lost a queued batch, reply with `KAFKA_STORAGE_ERROR`.
+#[derive(Debug)]
+#[must_use = "the request waits for its reply"]
+pub struct CommitCall {
+    pub(super) id: CallId,
+    partition: TopicPartition,
+    leader_epoch: Option<i32>,
+    end_offset: i64,
+    timeout_ms: i32,
+}
+
+impl CommitCall {
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The request's timeout. It may be 0 or less.
+    pub const fn timeout_ms(&self) -> i32 {
+        self.timeout_ms
+    }
+
+    /// Returns the reply, if the batch is committed or the leader epoch has ended. O(1).
+    pub fn poll(&self, log: &PartitionLog) -> Option<Reply> {
+        if let Err(code) = check_log(log, &self.partition, false) {
+            return Some(code.into());
+        }
+        if log.leader_epoch() != self.leader_epoch {
+            return Some(ErrorCode::NotLeaderOrFollower.into());
+        }
+        (log.high_watermark() >= self.end_offset).then_some(Reply(ReplyKind::Committed(self.id)))
+    }
+}
