@@ -2,12 +2,14 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::ops::Range;
 use thiserror::Error;
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
+use super::read::ReadLimits;
 use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _};
 use crate::codec::RecordBatch;
@@ -146,6 +148,9 @@ pub struct PartitionLog {
     /// The end of the batches that this log has recovered or replicated.
     pub(super) replayed_end_offset: i64,
     pub(super) logged: LoggedMistakes,
+    /// Changes when the log is truncated, or compaction removes aborted transactions. Batches that
+    /// were read in an earlier generation may not match the transaction index.
+    pub(crate) generation: u64,
     /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
@@ -172,6 +177,7 @@ impl PartitionLog {
             high_watermark: 0,
             replayed_end_offset: 0,
             logged: LoggedMistakes::default(),
+            generation: 0,
             #[cfg(feature = "cluster")]
             replica: None,
         }
@@ -311,7 +317,11 @@ impl PartitionLog {
     /// Removes the aborted transactions for which `keep` returns false. Call it when compaction has
     /// removed their records. O(aborted transactions).
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
+        let count = self.aborted.len();
         self.aborted.retain(keep);
+        if self.aborted.len() < count {
+            self.generation = self.generation.wrapping_add(1);
+        }
         self.shrink_transaction_index();
     }
 
@@ -321,38 +331,86 @@ impl PartitionLog {
         }
     }
 
-    /// Serves a consumer's fetch. `read` is called with the range of offsets that the consumer may
-    /// read. It must return the whole batches that end within that range (or their position in a
-    /// file), and the offset after the last batch.
+    /// Serves a consumer's fetch of this partition, for a host that does not use `wire::dispatch`.
     ///
-    /// O(log n) in the aborted transactions, plus O(1) for each aborted transaction that is
-    /// scanned. The scan starts at `offset`, and stops once every transaction that overlaps the
+    /// `read` is called with the offsets that the consumer may read, unless there are none. It
+    /// returns stored batches within the host's byte limits, starting with the batch that contains
+    /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
+    /// last batch are cut off, without a copy.
+    ///
+    /// O(batches), O(log n) in the aborted transactions, plus O(1) for each aborted transaction that
+    /// is scanned. The scan starts at `offset`, and stops once every transaction that overlaps the
     /// batches has ended.
     ///
     /// # Errors
-    /// `OFFSET_OUT_OF_RANGE`.
+    /// `OFFSET_OUT_OF_RANGE`. `CORRUPT_MESSAGE` if the first batch is partial or has a damaged
+    /// header, or if the batches are out of order.
+    pub fn fetch_batches(
+        &self,
+        offset: i64,
+        isolation: IsolationLevel,
+        read: impl FnOnce(Range<i64>) -> Bytes,
+    ) -> Result<Fetched<Bytes>, ErrorCode> {
+        let offsets = self.readable_offsets(offset, isolation)?;
+        let buffer = (!offsets.is_empty()).then(|| read(offsets.clone()));
+        let limits = ReadLimits {
+            offsets,
+            max_bytes: usize::MAX,
+            min_one_batch: true,
+            max_offsets: i64::MAX,
+        };
+        let mut records = Bytes::new();
+        let selection = limits.select(&self.partition, buffer, |kept| records = kept)?;
+        Ok(self.fetched(records, offset..selection.end_offset, isolation))
+    }
+
+    /// Like [`fetch_batches`](Self::fetch_batches), but trusts the host. `read` must return the
+    /// whole batches that end within the range (or their position in a file), and the offset after
+    /// the last batch.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE`. `UNKNOWN_SERVER_ERROR` if that offset is beyond the range.
     pub fn fetch<R>(
         &self,
         offset: i64,
         isolation: IsolationLevel,
         read: impl FnOnce(Range<i64>) -> (R, i64),
     ) -> Result<Fetched<R>, ErrorCode> {
+        let offsets = self.readable_offsets(offset, isolation)?;
+        let (records, end) = read(offsets.clone());
+        if end > offsets.end {
+            error!(partition = %self.partition, ?offsets, end, "a fetch has read beyond its range");
+            return Err(ErrorCode::UnknownServerError);
+        }
+        Ok(self.fetched(records, offset..end, isolation))
+    }
+
+    /// The offsets that a consumer may read from `offset` on, or `OFFSET_OUT_OF_RANGE`.
+    pub(crate) fn readable_offsets(
+        &self,
+        offset: i64,
+        isolation: IsolationLevel,
+    ) -> Result<Range<i64>, ErrorCode> {
         if !(self.start_offset..=self.end_offset).contains(&offset) {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        let (records, end) = read(offset..self.latest_offset(isolation).max(offset));
+        Ok(offset..self.latest_offset(isolation).max(offset))
+    }
+
+    fn fetched<R>(&self, records: R, offsets: Range<i64>, isolation: IsolationLevel) -> Fetched<R> {
         let is_read_committed = isolation == IsolationLevel::ReadCommitted;
-        Ok(Fetched {
+        Fetched {
             records,
-            aborted_transactions: is_read_committed.then(|| self.aborted_between(offset, end)),
+            aborted_transactions: is_read_committed
+                .then(|| self.aborted_between(offsets.start, offsets.end)),
             high_watermark: self.high_watermark,
             last_stable_offset: self.latest_offset(IsolationLevel::ReadCommitted),
             log_start_offset: self.start_offset,
-        })
+        }
     }
 
     /// Returns the aborted transactions that may have records in `from..until`, as a
-    /// [fetch](Self::fetch) of these offsets lists them.
+    /// [fetch](Self::fetch_batches) of these offsets lists them.
     pub fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|it| it.last_offset < from);
         let mut overlapping = Vec::new();

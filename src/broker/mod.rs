@@ -115,7 +115,7 @@
 //! | `TxnOffsetCommit` | [`offset_commit_admission`](PartitionLog::offset_commit_admission); if the request needs verification, the same two calls; then [`stage_offsets`](GroupShard::stage_offsets) |
 //! | another request of groups or transactions | the calls that [`wire::dispatch`] makes of it, or a method of the shard's [`coordinator`](GroupShard::coordinator); then [`poll`](Shard::poll) the shard until `None` |
 //! | a shard's [`next_deadline`](Shard::next_deadline) is reached | [`handle_timeout`](Shard::handle_timeout), then poll the shard |
-//! | `Fetch`, `ListOffsets` | [`fetch`](PartitionLog::fetch), [`latest_offset`](PartitionLog::latest_offset) |
+//! | `Fetch`, `ListOffsets` | the steps of [`wire::dispatch`], or [`fetch_batches`](PartitionLog::fetch_batches) and [`latest_offset`](PartitionLog::latest_offset) |
 //! | a transaction marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
 //! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay); after a truncation, [`restore`](PartitionLog::restore) the log first |
 //! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the result of each call |
@@ -147,6 +147,7 @@ mod internal_topics;
 mod load;
 mod log;
 mod producer_ids;
+mod read;
 mod shard;
 mod topology;
 mod transactions;
@@ -162,6 +163,8 @@ pub use log::{
 };
 pub use producer_ids::LocalProducerIds;
 // The released paths. If they were hidden, the API check would no longer follow these items.
+#[cfg(feature = "wire")]
+pub(crate) use read::{ReadLimits, Selection};
 #[cfg(feature = "cluster")]
 #[doc(no_inline)]
 pub use replication::*;

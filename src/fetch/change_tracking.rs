@@ -12,6 +12,8 @@ use hashbrown::hash_table::Entry;
 
 use super::cache::FetchCache;
 use super::config::ChangeTracking;
+#[cfg(feature = "wire")]
+use super::context::{FetchContext, FetchState};
 use super::dirty_list::TrackingState;
 use super::read::Slot;
 use super::request::{FetcherKind, Profile};
@@ -210,6 +212,39 @@ impl FetchCache {
         if topic.watcher_key != UNWATCHED {
             self.watch_index.remove(topic.watcher_key, &topic.watch_key(session.uses_topic_ids));
             topic.watcher_key = UNWATCHED;
+        }
+    }
+}
+
+#[cfg(feature = "wire")]
+impl FetchCache {
+    /// Whether [`mark`](Self::mark) reports the changes of this fetch's partitions.
+    pub(crate) const fn tracks_changes_of(&self, context: &FetchContext) -> bool {
+        self.tracks_changes() && matches!(context.fetch, FetchState::Cached(..))
+    }
+
+    /// Whether the fetch's session has been removed, or has accepted a later request.
+    pub(crate) fn is_stale(&self, context: &FetchContext) -> bool {
+        let FetchState::Cached(pending, _) = &context.fetch else { return false };
+        self.sessions.get_if_pending(pending).is_none()
+    }
+
+    /// Makes a fetch visit all partitions of its session if `matches` accepts one of its topics.
+    /// O(topics of the session), and O(1) if the fetch visits all partitions anyway.
+    pub(crate) fn mark_session_if_any(
+        &mut self,
+        context: &FetchContext,
+        matches: impl FnMut(&str) -> bool,
+    ) {
+        if let FetchState::Cached(pending, _) = &context.fetch
+            && let Some(session) = self.sessions.get_mut_if_pending(pending)
+            && let Some(dirty_list) = &mut session.dirty_list
+            && !dirty_list.is_full_visit(self.mark_all_count)
+        {
+            let topics = session.table.topics.as_slice().iter().filter(|it| it.partitions > 0);
+            if topics.filter_map(|it| it.name.as_deref()).any(matches) {
+                dirty_list.mark_all();
+            }
         }
     }
 }

@@ -123,7 +123,7 @@ impl FetchContext {
         Self::uncached(request.version, Uncached::Sessionless(table))
     }
 
-    pub(super) const fn rejected(version: i16, error: ErrorCode) -> Self {
+    pub(crate) const fn rejected(version: i16, error: ErrorCode) -> Self {
         Self::uncached(version, Uncached::Error(error))
     }
 

@@ -11,6 +11,9 @@ extern crate alloc;
 
 mod altered;
 mod dispatch;
+#[path = "../support/events.rs"]
+mod events;
+mod fetch_dispatch;
 mod fetch_encoding;
 mod fetch_requests;
 mod fetch_responses;

@@ -68,19 +68,25 @@ impl PartitionChange {
     /// `on_marked` for each session, so that the host can complete its delayed fetch. O(sessions
     /// that have the topic).
     pub fn mark(&self, cache: &mut FetchCache, on_marked: impl FnMut(Marked)) {
+        if let Some(change) = self.fetch_change() {
+            cache.mark(self.id.topic_id, &self.topic, self.id.partition, change, on_marked);
+        }
+    }
+
+    /// The change as fetches see it. `None` if it affects no fetch.
+    pub(crate) const fn fetch_change(&self) -> Option<Change> {
         let Changes {
             leadership, isr, truncated, appended, high_watermark, log_start_offset, ..
         } = self.changes;
         // Every change except an append affects all sessions. An append alone never moves the last
         // stable offset.
-        let change = if leadership || isr || truncated || high_watermark || log_start_offset {
-            Change::Unspecified
+        if leadership || isr || truncated || high_watermark || log_start_offset {
+            Some(Change::Unspecified)
         } else if appended {
-            Change::Appended
+            Some(Change::Appended)
         } else {
-            return;
-        };
-        cache.mark(self.id.topic_id, &self.topic, self.id.partition, change, on_marked);
+            None
+        }
     }
 }
 

@@ -61,6 +61,11 @@ impl FetchOrigin {
     pub fn profile(&self) -> u64 {
         FixedState::default().hash_one(&self.sender)
     }
+
+    /// Makes the reads from now on those of a delayed fetch, which acknowledge nothing.
+    pub(crate) const fn delay(&mut self) {
+        self.is_delayed = true;
+    }
 }
 
 /// The offsets that a fetch may read from one partition, or the partition's error. Keep the log
@@ -68,12 +73,12 @@ impl FetchOrigin {
 #[derive(Debug)]
 #[must_use = "pass it to `PartitionLog::read_batches`"]
 pub struct PendingRead {
-    result: Result<FetchRead, ErrorCode>,
+    pub(crate) result: Result<FetchRead, ErrorCode>,
     is_read_committed: bool,
     is_follower: bool,
     /// The request's `partition_max_bytes`.
     max_bytes: usize,
-    current_leader: Option<(i32, i32)>,
+    pub(crate) current_leader: Option<(i32, i32)>,
 }
 
 /// The batches that a host has read for a fetch.
@@ -229,7 +234,7 @@ impl Replication {
         {
             self.manager.record_fetch_request(replica_id, broker_epoch, now);
         }
-        origin.is_delayed = true;
+        origin.delay();
     }
 
     /// Handles one partition of `ListOffsets`. O(1).

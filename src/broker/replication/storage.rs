@@ -150,8 +150,7 @@ impl PartitionLog {
         read_result.map_err(|code| LogError::Storage { code }).and(replay_result)?;
         log.advance_start_offset(start_offset);
         log.advance_high_watermark(high_watermark);
-        log.replica = self.replica;
-        *self = log;
+        self.replace_with(log);
         Ok(())
     }
 
@@ -231,9 +230,14 @@ impl PartitionLog {
         storage.truncate_fully(start_offset).map_err(|_| UpdateOutcome::Refused)?;
         let mut log = Self::new(self.partition().clone(), self.producers.config().clone());
         log.advance_start_offset(start_offset);
-        log.replica = self.replica;
-        *self = log;
+        self.replace_with(log);
         Ok(())
+    }
+
+    /// Replaces the log's contents. It stays open, and the reads that have begun become stale.
+    fn replace_with(&mut self, mut log: Self) {
+        (log.replica, log.generation) = (self.replica, self.generation.wrapping_add(1));
+        *self = log;
     }
 
     /// Restores this log from the storage's latest checkpoint that is not corrupt. Returns an empty

@@ -177,13 +177,11 @@ impl<'a> Context<'a> {
         self.authorizer.is_none_or(|authorizer| authorizer(operation, resource))
     }
 
-    #[allow(dead_code, reason = "for `Fetch`")]
     pub(super) const fn has_authorizer(&self) -> bool {
         self.authorizer.is_some()
     }
 
     /// The name of a topic. It allocates, unless a `ClusterImage` can share its own.
-    #[allow(dead_code, reason = "for `Fetch`")]
     pub(super) fn topic_name(&self, id: TopicId) -> Option<TopicName> {
         #[cfg(feature = "cluster")]
         if let Some(leaders) = self.leaders {

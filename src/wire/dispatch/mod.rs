@@ -6,7 +6,7 @@
 //! that embeds this crate) runs the calls and passes back each [`Reply`]. The `Exchange` then
 //! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
 //! [`ProduceExchange`] and [`Exchange::list_offsets`] serve `Produce` and `ListOffsets` in the same
-//! way.
+//! way. [`FetchExchange`] serves `Fetch`, and has its own example.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -74,6 +74,7 @@
 //! | API | needs |
 //! | --- | --- |
 //! | `Produce` | `WRITE` on each topic, and on the transactional id if a batch is transactional |
+//! | `Fetch` | `READ` on each topic. From a follower, `CLUSTER_ACTION` instead |
 //! | `ListOffsets` | `DESCRIBE` on each topic |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
@@ -92,6 +93,7 @@ mod append;
 mod call;
 mod context;
 mod discovery;
+mod fetch;
 mod list_offsets;
 mod members;
 mod offsets;
@@ -107,6 +109,7 @@ pub use context::{Context, IdMatcher, Operation, Resource};
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
 #[cfg(feature = "cluster")]
 pub(super) use discovery::{add_features, coordinators_response};
+pub use fetch::{BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
 pub use list_offsets::{ListOffsetsCall, RecordSearch};
 pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
 

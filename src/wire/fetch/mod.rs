@@ -100,11 +100,11 @@ mod vectored;
 mod versions;
 
 pub use request::{FetchSender, RequestBuilder, replica_id, with_request};
-#[cfg(feature = "cluster")]
 pub(super) use response::aborted_transactions;
 pub use response::{
     ResponseBuilder, answered_topics, error_response, partition_result, response_head,
 };
+pub(super) use vectored::encode_buffers;
 pub use vectored::encode_response_vectored;
 
 #[doc(hidden)]

@@ -29,6 +29,14 @@ pub fn encode_response_vectored(
     response: &FetchResponse,
     records: &[impl AsRef<[Bytes]>],
 ) -> Result<Vec<Bytes>, WireError> {
+    encode_buffers(request, response, records.iter().map(AsRef::as_ref))
+}
+
+pub(in crate::wire) fn encode_buffers<'a>(
+    request: Preamble,
+    response: &FetchResponse,
+    records: impl ExactSizeIterator<Item = &'a [Bytes]>,
+) -> Result<Vec<Bytes>, WireError> {
     let Preamble { api_key, api_version: version, .. } = request;
     let malformed = malformed(api_key, version);
     if api_key != ApiKey::Fetch as i16 {
@@ -45,7 +53,7 @@ pub fn encode_response_vectored(
     let encoded = encoded.freeze();
     let (mut buffers, mut position) = (Vec::new(), 0);
     for (field, records) in fields.into_iter().zip(records) {
-        let size: usize = records.as_ref().iter().map(Bytes::len).sum();
+        let size: usize = records.iter().map(Bytes::len).sum();
         if size == 0 {
             continue;
         }
@@ -59,7 +67,7 @@ pub fn encode_response_vectored(
             put_count(size, &mut length);
         }
         buffers.push([&encoded.slice(position..field.start)[..], &length].concat().into());
-        buffers.extend_from_slice(records.as_ref());
+        buffers.extend_from_slice(records);
         position = field.end;
     }
     buffers.push(encoded.slice(position..));

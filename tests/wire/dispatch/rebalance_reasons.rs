@@ -1,11 +1,8 @@
 //! The reason in a `JoinGroup` or `LeaveGroup` request (KIP-800) is logged with the rebalance.
 
-#[path = "../../support/events.rs"]
-mod events;
-
 use super::host::Host;
 use super::requests::{consumer_join, join_group, str_bytes};
-use events::events;
+use crate::events::events;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{JoinGroupRequest, LeaveGroupRequest};
 

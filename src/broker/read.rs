@@ -1,0 +1,142 @@
+//! Selecting the batches of a fetch response from the bytes that the host has read.
+
+use bytes::Bytes;
+use core::ops::Range;
+use tracing::error;
+
+use crate::codec::{RecordBatch, RecordBatchError};
+use crate::error_code::ErrorCode;
+use crate::topic::TopicPartition;
+
+/// What one partition of a fetch response may contain.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadLimits {
+    /// The offsets that the fetcher may read. No batch ends beyond them.
+    pub(crate) offsets: Range<i64>,
+    pub(crate) max_bytes: usize,
+    /// Whether the first batch may exceed `max_bytes` (KIP-74).
+    pub(crate) min_one_batch: bool,
+    /// The maximum distance from the first batch's base offset to the end of the last batch.
+    pub(crate) max_offsets: i64,
+}
+
+/// The batches that [`ReadLimits::select`] has kept.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection {
+    pub(crate) size: usize,
+    /// The offset after the last batch; the fetch offset if there is none.
+    pub(crate) end_offset: i64,
+    /// Whether a limit keeps a batch out, or would keep out the next one.
+    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` lets a fetch wait"))]
+    pub(crate) is_full: bool,
+}
+
+/// Why a selection ends.
+#[derive(Debug)]
+enum Stop {
+    EndOfRange,
+    Limit,
+    Unreadable(RecordBatchError),
+    OutOfOrder,
+}
+
+impl ReadLimits {
+    /// Passes the parts of `buffers` that are within the limits to `keep`. Only batch headers are
+    /// read, and no buffer is taken after the last batch that fits. O(batches).
+    ///
+    /// The batches before damaged bytes are kept, so the next fetch starts at the damage and gets
+    /// the error, which is `CORRUPT_MESSAGE`. After an error, discard what was kept.
+    pub(crate) fn select(
+        &self,
+        partition: &TopicPartition,
+        buffers: impl IntoIterator<Item = Bytes>,
+        mut keep: impl FnMut(Bytes),
+    ) -> Result<Selection, ErrorCode> {
+        let selection = Selection { size: 0, end_offset: self.offsets.start, is_full: false };
+        let mut scan = Scan { limits: self, selection, max_end_offset: i64::MAX };
+        let stop = buffers.into_iter().find_map(|buffer| {
+            let (kept, stop) = scan.scan(&buffer);
+            if kept.len() == buffer.len() && !kept.is_empty() {
+                keep(buffer);
+            } else if !kept.is_empty() {
+                keep(buffer.slice(kept));
+            }
+            stop
+        });
+        let Selection { size, end_offset, .. } = scan.selection;
+        let has_records = size > 0 || !self.min_one_batch;
+        let is_full = match stop {
+            Some(Stop::EndOfRange) => size >= self.max_bytes.max(1),
+            Some(Stop::Limit) => true,
+            // The host has stopped at a limit or at the end of a segment. If it has found no batch
+            // for an empty response, the rest of the range is a gap that compaction has left.
+            None => has_records,
+            Some(Stop::Unreadable(RecordBatchError::Incomplete { .. })) if has_records => true,
+            Some(Stop::Unreadable(_)) if size > 0 => true,
+            Some(Stop::Unreadable(error)) => {
+                error!(%partition, offset = end_offset, %error, "a stored batch is unreadable");
+                return Err(ErrorCode::CorruptMessage);
+            }
+            Some(Stop::OutOfOrder) => {
+                error!(%partition, offset = end_offset, "stored batches were read out of order");
+                return Err(ErrorCode::CorruptMessage);
+            }
+        };
+        Ok(Selection { size, end_offset, is_full })
+    }
+}
+
+struct Scan<'a> {
+    limits: &'a ReadLimits,
+    selection: Selection,
+    max_end_offset: i64,
+}
+
+impl Scan<'_> {
+    /// Returns the bytes of `buffer` to keep, and why no more follow, if so.
+    fn scan(&mut self, buffer: &[u8]) -> (Range<usize>, Option<Stop>) {
+        let (mut kept, mut rest) = (0..0, buffer);
+        while !rest.is_empty() {
+            let (batch, after) = match RecordBatch::read_first(rest) {
+                Ok(split) => split,
+                Err(error) => return (kept, Some(Stop::Unreadable(error))),
+            };
+            let position = buffer.len() - after.len();
+            rest = after;
+            if self.selection.size == 0 && batch.header().last_offset() < self.limits.offsets.start
+            {
+                kept = position..position;
+                continue;
+            }
+            if let Err(stop) = self.add(&batch) {
+                return (kept, Some(stop));
+            }
+            kept.end = position;
+            if self.selection.end_offset == self.limits.offsets.end {
+                return (kept, Some(Stop::EndOfRange));
+            }
+        }
+        (kept, None)
+    }
+
+    fn add(&mut self, batch: &RecordBatch<'_>) -> Result<(), Stop> {
+        let (limits, header) = (self.limits, batch.header());
+        let is_first = self.selection.size == 0;
+        let end_offset = header.last_offset().saturating_add(1);
+        let size = self.selection.size.saturating_add(batch.bytes().len());
+        if is_first {
+            self.max_end_offset = header.base_offset.saturating_add(limits.max_offsets);
+        } else if header.base_offset < self.selection.end_offset {
+            return Err(Stop::OutOfOrder);
+        }
+        if end_offset > limits.offsets.end {
+            return Err(Stop::EndOfRange);
+        }
+        let is_too_large = size > limits.max_bytes && !(is_first && limits.min_one_batch);
+        if is_too_large || end_offset > self.max_end_offset {
+            return Err(Stop::Limit);
+        }
+        (self.selection.size, self.selection.end_offset) = (size, end_offset);
+        Ok(())
+    }
+}
