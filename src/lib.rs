@@ -29,6 +29,7 @@
 //! | --- | --- | --- | --- |
 //! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
 //! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
+//! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) | `LogSegment`, `UnifiedLog`, `Cleaner` |
 //! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
 //! | [`group`] | the members of classic, consumer and streams groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
 //! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
@@ -113,6 +114,7 @@ pub mod kraft;
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 pub mod lifecycle;
+pub mod log;
 pub mod metadata;
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]

@@ -55,8 +55,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules that are state machines. None imports another.
-const STATE_MACHINES: [&str; 8] =
-    ["fetch", "lifecycle", "partition", "producer", "kraft", "group", "topology", "transaction"];
+const STATE_MACHINES: [&str; 9] = [
+    "fetch",
+    "lifecycle",
+    "log",
+    "partition",
+    "producer",
+    "kraft",
+    "group",
+    "topology",
+    "transaction",
+];
 
 /// Returns the relative path and the contents of each Rust file under a directory.
 fn rust_files(root: &Path) -> Vec<(PathBuf, String)> {

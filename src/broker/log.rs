@@ -14,6 +14,7 @@ use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
+pub use crate::log::AbortedTransaction;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;
 use crate::producer::{
@@ -39,22 +40,6 @@ pub struct Appended {
     pub max_timestamp: Timestamp,
     /// Whether the log had the batch already, so that nothing was stored.
     pub is_duplicate: bool,
-}
-
-/// An entry of the transaction index: Kafka's `AbortedTxn`.
-#[doc(alias = "AbortedTxn")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the fields of Kafka's index")]
-pub struct AbortedTransaction {
-    /// The producer id.
-    pub producer_id: i64,
-    /// The offset of the transaction's first record.
-    pub first_offset: i64,
-    /// The offset of the abort marker.
-    pub last_offset: i64,
-    /// The last stable offset when the transaction ended. No later entry of the index has a first
-    /// offset below this value.
-    pub last_stable_offset: i64,
 }
 
 /// A consumer's `isolation.level`: which records it may read.

@@ -142,6 +142,7 @@ pub mod replication;
 
 mod admission;
 mod batch;
+mod cleaning;
 mod groups;
 mod internal_topics;
 mod load;

@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 pub(crate) const BATCH_HEADER_SIZE: usize = 61;
 
 /// The size of the base offset and batch length fields, which the batch length excludes.
-pub(super) const LOG_OVERHEAD: usize = 12;
+pub(crate) const LOG_OVERHEAD: usize = 12;
 
 /// The position of the CRC field.
 const CRC_POSITION: usize = 17;
@@ -29,6 +29,7 @@ const COMPRESSION_MASK: i16 = 0b111;
 const TIMESTAMP_TYPE_MASK: i16 = 1 << 3;
 const TRANSACTIONAL_MASK: i16 = 1 << 4;
 const CONTROL_MASK: i16 = 1 << 5;
+const DELETE_HORIZON_MASK: i16 = 1 << 6;
 
 /// The compression type of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -239,6 +240,18 @@ const fn compression(attributes: i16) -> Result<Compression, RecordBatchError> {
         4 => Compression::Zstd,
         _ => return Err(RecordBatchError::UnknownCompression { attributes }),
     })
+}
+
+/// Whether the base timestamp of a batch is its delete horizon (KIP-534).
+pub(crate) fn has_delete_horizon(batch: &[u8]) -> bool {
+    BatchHeader::read_fields(batch)
+        .is_ok_and(|(_, attributes)| attributes & DELETE_HORIZON_MASK != 0)
+}
+
+/// Marks the base timestamp of an encoded header as the delete horizon.
+pub(crate) const fn set_delete_horizon_flag(header: &mut [u8; BATCH_HEADER_SIZE]) {
+    // The attributes are the first field that the CRC covers.
+    header[CRC_COVERAGE_START + 1] |= DELETE_HORIZON_MASK.to_be_bytes()[1];
 }
 
 /// Fills in the length and the CRC. `batch` must be exactly one batch.

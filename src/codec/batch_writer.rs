@@ -3,8 +3,9 @@
 use alloc::vec::Vec;
 
 use super::batch_header::{BATCH_HEADER_SIZE, BatchHeader, Compression, set_length_and_crc};
-use super::record_batch::RecordBatchError;
-use super::writer::put_varint;
+use super::reader::Reader;
+use super::record_batch::{Record, RecordBatchError};
+use super::writer::{put_varint, put_varlong};
 
 /// The length that encodes null.
 const NULL_LENGTH: i32 = -1;
@@ -39,6 +40,28 @@ pub(crate) fn put_record(
         out.extend_from_slice(field.unwrap_or_default());
     }
     out.push(0);
+    Some(())
+}
+
+/// Writes a copy of `record` with another timestamp delta. Returns `None`, and writes nothing, if
+/// the record's size overflows an `i32`.
+#[inline]
+pub(crate) fn put_record_with_timestamp_delta(
+    record: &Record<'_>,
+    timestamp_delta: i64,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    // The record has been read, so it has both fields.
+    let mut fields = Reader::new(record.bytes);
+    fields.int8("record attributes").ok()?;
+    fields.varlong("timestamp delta").ok()?;
+    let bits = ((timestamp_delta << 1) ^ (timestamp_delta >> (i64::BITS - 1))).cast_unsigned() | 1;
+    let delta_size = (bits.ilog2() / 7 + 1) as usize;
+    put_varint(i32::try_from(1 + delta_size + fields.len()).ok()?, out);
+    // No attribute of a record is in use.
+    out.push(0);
+    put_varlong(timestamp_delta, out);
+    out.extend_from_slice(fields.rest());
     Some(())
 }
 

@@ -9,6 +9,7 @@
 mod batch_header;
 mod batch_writer;
 mod checksum;
+mod control_record;
 mod flexible;
 mod list;
 mod reader;
@@ -17,7 +18,8 @@ mod text;
 mod writer;
 
 pub use batch_writer::encode_records;
-pub(crate) use batch_writer::put_record;
+pub(crate) use batch_writer::{put_record, put_record_with_timestamp_delta};
+pub(crate) use control_record::{CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, reader_after_version};
 pub(crate) use flexible::{Flexible, Nullable, flexible_struct};
 pub(crate) use list::Encoding;
 pub use list::{Element, List, ListIter};
@@ -25,12 +27,15 @@ pub use text::Text;
 pub use writer::TextTooLong;
 
 pub(crate) use batch_header::{
-    BATCH_HEADER_SIZE, MAGIC, checksums, set_header_length_and_crc, set_length_and_crc,
+    BATCH_HEADER_SIZE, LOG_OVERHEAD, MAGIC, checksums, has_delete_horizon, set_delete_horizon_flag,
+    set_header_length_and_crc, set_length_and_crc,
 };
 pub use batch_header::{BatchHeader, Compression, TimestampType};
 pub(crate) use checksum::crc32c;
 pub(crate) use reader::{Malformed, Reader};
-pub(crate) use record_batch::split_first_batch;
+pub(crate) use record_batch::{
+    MAGIC_POSITION, MIN_BATCH_LENGTH_V0, MIN_BATCH_LENGTH_V2, split_first_batch,
+};
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
 pub(crate) use writer::{
     FixedWriter, MAX_STRING_LEN, check_string_len, put_bytes, put_compact_bytes, put_compact_count,

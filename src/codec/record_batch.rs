@@ -14,13 +14,13 @@ use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 
 /// The position of the magic byte, in older formats too.
-const MAGIC_POSITION: usize = 16;
+pub(crate) const MAGIC_POSITION: usize = 16;
 
 /// The minimum batch length in format 0, which is the lowest of all record formats.
-const MIN_BATCH_LENGTH_V0: i32 = 14;
+pub(crate) const MIN_BATCH_LENGTH_V0: i32 = 14;
 
 /// The minimum batch length in format 2.
-const MIN_BATCH_LENGTH_V2: i32 = 49;
+pub(crate) const MIN_BATCH_LENGTH_V2: i32 = 49;
 
 /// Why bytes are not a valid record batch, or why a producer's batch is invalid.
 ///
@@ -301,17 +301,35 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
+    /// Reads the record at the start of `bytes`, as a record of the same batch.
     #[inline]
-    fn read(&mut self) -> Result<Record<'a>, RecordBatchError> {
-        let bytes = read_bytes(&mut self.rest, "record length")?;
-        let mut rest = Reader::new(bytes);
-        let _attributes = rest.int8("record attributes")?;
-        let delta = rest.varlong("timestamp delta")?;
-        let offset_delta = rest.varint("offset delta")?;
+    pub(crate) fn read_from<'r>(&self, bytes: &'r [u8]) -> Result<Record<'r>, RecordBatchError> {
+        let &Self { base_timestamp, append_time, .. } = self;
+        Records { rest: Reader::new(bytes), remaining_count: 1, base_timestamp, append_time }.read()
+    }
+
+    /// Reads the fields of a record that precede its key. Returns the offset delta and the
+    /// timestamp.
+    #[inline(always)]
+    pub(crate) fn read_prefix(
+        &self,
+        record: &mut Reader<'_>,
+    ) -> Result<(i32, Timestamp), RecordBatchError> {
+        let _attributes = record.int8("record attributes")?;
+        let delta = record.varlong("timestamp delta")?;
+        let offset_delta = record.varint("offset delta")?;
         let timestamp = match self.append_time {
             Some(timestamp) => timestamp,
             None => self.timestamp(delta)?,
         };
+        Ok((offset_delta, timestamp))
+    }
+
+    #[inline]
+    fn read(&mut self) -> Result<Record<'a>, RecordBatchError> {
+        let bytes = read_bytes(&mut self.rest, "record length")?;
+        let mut rest = Reader::new(bytes);
+        let (offset_delta, timestamp) = self.read_prefix(&mut rest)?;
         let key = read_nullable_bytes(&mut rest, "key length")?;
         let value = read_nullable_bytes(&mut rest, "value length")?;
         let header_count = read_length(&mut rest, "headers count", 0)?;

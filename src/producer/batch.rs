@@ -3,8 +3,8 @@
 use core::cmp::Ordering;
 
 use crate::codec::{
-    BATCH_HEADER_SIZE, BatchHeader, FixedWriter, Reader, Record, RecordBatch, RecordBatchError,
-    set_length_and_crc,
+    BATCH_HEADER_SIZE, BatchHeader, CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, FixedWriter, Record,
+    RecordBatch, RecordBatchError, reader_after_version, set_length_and_crc,
 };
 use crate::time::Timestamp;
 
@@ -199,11 +199,7 @@ pub const fn compare(one: i32, other: i32) -> Ordering {
     if is_before { Ordering::Less } else { Ordering::Greater }
 }
 
-const KEY_FIELD: &str = "control record key";
 const VALUE_FIELD: &str = "end transaction marker";
-
-const CONTROL_TYPE_ABORT: i16 = 0;
-const CONTROL_TYPE_COMMIT: i16 = 1;
 
 impl RecordBatch<'_> {
     /// Converts the batch to the input of [`ProducerStates::push`](super::ProducerStates::push),
@@ -268,8 +264,7 @@ impl RecordBatch<'_> {
 /// Key: version 0, type. Value: version 0, coordinator epoch. Later versions append fields, which
 /// are not read.
 fn end_marker(record: &Record<'_>) -> Result<EndMarker, RecordBatchError> {
-    let mut key = reader_after_version(record.key, KEY_FIELD)?;
-    let kind = match key.int16(KEY_FIELD)? {
+    let kind = match record.control_type()? {
         CONTROL_TYPE_ABORT => MarkerKind::Abort,
         CONTROL_TYPE_COMMIT => MarkerKind::Commit,
         control_type => return Err(RecordBatchError::ControlType { control_type }),
@@ -277,19 +272,6 @@ fn end_marker(record: &Record<'_>) -> Result<EndMarker, RecordBatchError> {
     let mut value = reader_after_version(record.value, VALUE_FIELD)?;
     let coordinator_epoch = value.int32(VALUE_FIELD)?;
     Ok(EndMarker { kind, coordinator_epoch, timestamp: record.timestamp })
-}
-
-/// Checks the version prefix, and returns a reader of the fields after it.
-fn reader_after_version<'a>(
-    bytes: Option<&'a [u8]>,
-    field: &'static str,
-) -> Result<Reader<'a>, RecordBatchError> {
-    let mut reader = Reader::new(bytes.ok_or(RecordBatchError::Missing { field })?);
-    let version = reader.int16(field)?;
-    if version < 0 {
-        return Err(RecordBatchError::ControlVersion { field, version });
-    }
-    Ok(reader)
 }
 
 /// The size of a marker's record: its length, attributes, timestamp and offset deltas, a

@@ -62,6 +62,10 @@ mod kraft_records;
 mod kraft_vote_rpc;
 mod kraft_voter_history;
 mod kraft_voter_set;
+mod log_cleaner;
+mod log_index;
+mod log_retention;
+mod log_values;
 #[cfg(all(feature = "cluster", feature = "wire"))]
 mod metadata_image;
 #[cfg(all(feature = "cluster", feature = "wire"))]
@@ -85,6 +89,9 @@ mod producer_state;
 mod quorum;
 mod runner;
 mod snapshot_file;
+#[path = "../support/stored_log.rs"]
+#[allow(dead_code, reason = "each program of tests uses a part of it")]
+mod stored_log;
 mod streams_assignor;
 #[path = "../support/streams_broker/mod.rs"]
 #[allow(dead_code, reason = "each program of tests uses a part of it")]
@@ -140,6 +147,9 @@ one_test_per_folder! {
     kraft_vote_rpc,
     kraft_voter_history,
     kraft_voter_set,
+    log_cleaner,
+    log_index,
+    log_retention,
     #[cfg(all(feature = "cluster", feature = "wire"))]
     metadata_image,
     #[cfg(feature = "cluster")]

@@ -1,0 +1,264 @@
+//! The second pass of a round: which batches and records stay.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::CleanerError;
+use super::offset_map::OffsetMap;
+use super::plan::{CleaningPlan, Group};
+use super::progress::{Progress, RecordOffsets};
+use super::rewrite::{Selection, write_empty};
+use crate::codec::{
+    CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, RecordBatch, RecordBatchError, has_delete_horizon,
+};
+use crate::log::records::{RecordStream, StreamCodec};
+use crate::log::segment::Segment;
+use crate::log::transaction_index::AbortedTransaction;
+use crate::time::Timestamp;
+
+/// The second pass of a round, which filters the batches of each group of segments.
+///
+/// Replace each group before the next one: a later group may lose the tombstones of an earlier
+/// group's values. Dropping the cleaner cancels the rest of the round.
+///
+/// | removed | when |
+/// | --- | --- |
+/// | a record | it is aborted, has no key, or a later record has its key |
+/// | a tombstone | its *delete horizon* has passed, `delete.retention.ms` after the first round that kept it |
+/// | a marker | likewise, after the first round that found no batch of its transaction |
+/// | a batch without records | unless it is the last of an active producer, or ends at the high watermark |
+#[derive(Debug)]
+#[must_use]
+pub struct Cleaner {
+    map: OffsetMap,
+    /// The current group and the later ones.
+    groups: VecDeque<Group>,
+    progress: Progress,
+    /// What the first pass has counted, and whether that was everything. For a host without
+    /// segments it is the only measure of the second pass.
+    mapped_bytes: (u64, bool),
+    is_changed: bool,
+    has_failed: bool,
+    selection: Selection,
+    /// The last rewritten batch.
+    rewritten: Vec<u8>,
+}
+
+/// A group of segments whose batches are filtered. They become one segment, even if no batch is
+/// left.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use = "with its old transaction index, consumers skip committed records of the group"]
+#[non_exhaustive]
+pub struct CleanedGroup {
+    /// From the base offset of the new segment to that of the next one.
+    pub offsets: Range<i64>,
+    /// The modification time of the new segment: that of the group's last segment.
+    pub modified: Timestamp,
+    /// The transaction index of the new segment.
+    pub aborted: Vec<AbortedTransaction>,
+    /// Whether a batch has changed, or the group has several segments. If not, the stored batches
+    /// may stay. The transaction index may still have lost entries.
+    pub is_changed: bool,
+}
+
+/// What becomes of a batch.
+enum Outcome {
+    Removed,
+    Unchanged,
+    Rewritten,
+}
+
+/// Which records of a batch stay.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Retain {
+    None,
+    All,
+    /// A marker until its delete horizon.
+    UntilHorizon,
+    LatestOfKey,
+}
+
+impl Cleaner {
+    pub(super) fn new(map: OffsetMap, mapped_bytes: u64, is_complete: bool) -> Self {
+        let groups = map.plan.groups(map.end_offset);
+        Self {
+            progress: begin(&map.plan, groups.front()),
+            map,
+            groups,
+            mapped_bytes: (mapped_bytes, is_complete),
+            is_changed: false,
+            has_failed: false,
+            selection: Selection::default(),
+            rewritten: Vec::new(),
+        }
+    }
+
+    /// The base offsets of the batches to [`clean`](Self::clean) for the current group; `None`
+    /// after the last group. Batches that end below the log start offset may be left out. O(1).
+    pub fn group(&self) -> Option<Range<i64>> {
+        self.groups.front().map(|group| group.offsets.clone())
+    }
+
+    /// Returns what stays of the next batch. Offsets never change. O(bytes); it allocates only for
+    /// a compressed batch, or to hold a larger batch than before.
+    ///
+    /// # Errors
+    /// [`CleanerError`], which ends the round.
+    pub fn clean<'a>(
+        &'a mut self,
+        batch: &RecordBatch<'a>,
+        codec: Option<&dyn StreamCodec>,
+    ) -> Result<Option<&'a [u8]>, CleanerError> {
+        if self.has_failed {
+            return Err(CleanerError::Ended);
+        }
+        let outcome = self.filter(batch, codec).inspect_err(|_| self.has_failed = true)?;
+        self.is_changed |= !matches!(outcome, Outcome::Unchanged);
+        Ok(match outcome {
+            Outcome::Removed => None,
+            Outcome::Unchanged => Some(batch.bytes()),
+            Outcome::Rewritten => Some(&self.rewritten),
+        })
+    }
+
+    /// Ends the current group, after its last batch. Then replace its segments, and pass the result
+    /// to [`apply_cleaned`](crate::broker::PartitionLog::apply_cleaned). O(segments of the group).
+    ///
+    /// # Errors
+    /// [`CleanerError::Incomplete`] if batches were left out, and [`CleanerError::Ended`].
+    pub fn finish_group(&mut self) -> Result<CleanedGroup, CleanerError> {
+        let plan = &self.map.plan;
+        let group = self.groups.front().filter(|_| !self.has_failed).ok_or(CleanerError::Ended)?;
+        let segments = segments_of(plan, group);
+        let (expected, is_exact) = if plan.is_segmented {
+            (self.progress.expected_bytes(segments), true)
+        } else {
+            self.mapped_bytes
+        };
+        self.progress.check(expected, is_exact).inspect_err(|_| self.has_failed = true)?;
+        let cleaned = CleanedGroup {
+            offsets: group.offsets.clone(),
+            modified: segments.last().map_or(plan.now, |segment| segment.modified),
+            aborted: self.map.transactions.take_retained(),
+            is_changed: core::mem::take(&mut self.is_changed) || segments.len() > 1,
+        };
+        self.groups.pop_front();
+        self.progress = begin(plan, self.groups.front());
+        Ok(cleaned)
+    }
+
+    /// The checkpoint for the next plan, which may be inside a batch. It rises above the first
+    /// dirty offset only when the last group is finished. Store it once that group is replaced.
+    pub fn end_offset(&self) -> i64 {
+        let first_dirty_offset = self.map.plan.first_dirty_offset;
+        if self.groups.is_empty() {
+            self.map.end_offset.max(first_dirty_offset)
+        } else {
+            first_dirty_offset
+        }
+    }
+
+    fn filter(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        codec: Option<&dyn StreamCodec>,
+    ) -> Result<Outcome, CleanerError> {
+        self.progress.advance(batch)?;
+        let (header, retain) = (batch.header(), self.classify(batch)?);
+        let horizon = has_delete_horizon(batch.bytes()).then_some(header.base_timestamp);
+        let plan = &self.map.plan;
+        let has_expired = !plan.has_delete_retention || horizon.is_some_and(|it| it <= plan.now);
+        let wants_horizon = self.select(batch, retain, has_expired, codec)?;
+
+        let plan = &self.map.plan;
+        if self.selection.count() == 0 {
+            // A new follower reaches the high watermark only through a batch that ends there.
+            let is_last = header.last_offset().saturating_add(1) == plan.offsets.high_watermark;
+            if !is_last && !self.map.transactions.is_last_of_producer(header) {
+                return Ok(Outcome::Removed);
+            }
+            write_empty(header, &mut self.rewritten);
+            let is_unchanged = self.rewritten == batch.bytes();
+            return Ok(if is_unchanged { Outcome::Unchanged } else { Outcome::Rewritten });
+        }
+
+        let max_bytes = plan.batch_bytes_max.min(i32::MAX as u64).max(batch.bytes().len() as u64);
+        let new_horizon = plan.now.as_millis().checked_add(plan.config.delete_retention_ms);
+        let new_horizon = new_horizon.filter(|it| *it >= 0 && wants_horizon && horizon.is_none());
+        let mut write =
+            |horizon| self.selection.write(batch, horizon, max_bytes, codec, &mut self.rewritten);
+        // A horizon makes each timestamp delta longer, so it may not fit.
+        if new_horizon.is_some() && write(new_horizon.map(Timestamp::from_millis))? {
+            Ok(Outcome::Rewritten)
+        } else if self.selection.count() == header.count {
+            Ok(Outcome::Unchanged)
+        } else if write(horizon)? {
+            Ok(Outcome::Rewritten)
+        } else {
+            Err(CleanerError::TooLarge { offset: header.base_offset })
+        }
+    }
+
+    /// Notes the batch's part in a transaction, and decides by that.
+    fn classify(&mut self, batch: &RecordBatch<'_>) -> Result<Retain, RecordBatchError> {
+        let (header, transactions) = (batch.header(), &mut self.map.transactions);
+        if !header.is_control {
+            let is_aborted = transactions.on_data(header);
+            return Ok(if is_aborted { Retain::None } else { Retain::LatestOfKey });
+        }
+        let Some(record) = batch.records()?.next().transpose()? else { return Ok(Retain::None) };
+        let is_needed = match record.control_type()? {
+            CONTROL_TYPE_ABORT => transactions.on_abort(header.producer_id),
+            CONTROL_TYPE_COMMIT => transactions.on_commit(header.producer_id),
+            _ => true,
+        };
+        Ok(if is_needed { Retain::All } else { Retain::UntilHorizon })
+    }
+
+    /// Selects the records that stay. Returns whether the batch needs a delete horizon.
+    ///
+    /// Deviation: Kafka also sets the horizon of tombstones beyond a full map, though older values
+    /// of their keys remain. A later round can remove both at once, and a consumer that has just
+    /// read the value misses the deletion.
+    fn select(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        retain: Retain,
+        has_expired: bool,
+        codec: Option<&dyn StreamCodec>,
+    ) -> Result<bool, CleanerError> {
+        self.selection.clear();
+        if retain == Retain::None || (retain == Retain::UntilHorizon && has_expired) {
+            return Ok(false);
+        }
+        let OffsetMap { ref keys, end_offset, .. } = self.map;
+        let mut offsets = RecordOffsets::of(batch.header());
+        let mut records = RecordStream::new(batch, codec)?;
+        let mut has_tombstone = false;
+        while let Some(record) = records.next()? {
+            let offset = offsets.offset_of(&record)?;
+            let is_latest = |key| keys.get(key).is_none_or(|latest| latest <= offset);
+            let stays = retain != Retain::LatestOfKey
+                || offset >= end_offset
+                || ((record.value.is_some() || !has_expired) && record.key.is_some_and(is_latest));
+            has_tombstone |= stays && record.value.is_none();
+            self.selection.push(stays, record.timestamp);
+        }
+        Ok(match retain {
+            Retain::LatestOfKey => has_tombstone && batch.header().last_offset() < end_offset,
+            _ => retain == Retain::UntilHorizon,
+        })
+    }
+}
+
+fn segments_of<'a>(plan: &'a CleaningPlan, group: &Group) -> &'a [Segment] {
+    plan.segments.get(group.segments.clone()).unwrap_or_default()
+}
+
+/// Begins the pass over a group. Without a group it accepts no batch.
+fn begin(plan: &CleaningPlan, group: Option<&Group>) -> Progress {
+    let (offsets, segments) =
+        group.map_or((0..0, &[][..]), |group| (group.offsets.clone(), segments_of(plan, group)));
+    Progress::new(offsets, segments, plan.offsets.start)
+}

@@ -1,0 +1,152 @@
+//! Encodes a batch anew, with some of its records. Offsets and sequence numbers do not change.
+
+use alloc::vec::Vec;
+
+use super::CleanerError;
+use crate::codec::{
+    BatchHeader, Compression, RecordBatch, put_record_with_timestamp_delta,
+    set_delete_horizon_flag, set_length_and_crc,
+};
+use crate::log::batch::NO_TIMESTAMP;
+use crate::log::records::{DecodeError, RecordStream, StreamCodec};
+use crate::time::Timestamp;
+
+/// How many bytes of records a compressor gets at a time, at least.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// The records of a batch that stay.
+#[derive(Debug, Default)]
+pub(super) struct Selection {
+    /// One bit for each record of the batch.
+    bits: Vec<u64>,
+    len: usize,
+    count: i32,
+    /// The timestamp of the first record that stays, and the largest of all that stay.
+    timestamps: Option<(Timestamp, Timestamp)>,
+}
+
+impl Selection {
+    pub(super) fn clear(&mut self) {
+        self.bits.clear();
+        (self.len, self.count, self.timestamps) = (0, 0, None);
+    }
+
+    /// Adds the next record of the batch.
+    #[inline]
+    pub(super) fn push(&mut self, stays: bool, timestamp: Timestamp) {
+        let bit = self.len % 64;
+        self.len += 1;
+        if bit == 0 {
+            self.bits.push(0);
+        }
+        if stays && let Some(word) = self.bits.last_mut() {
+            *word |= 1 << bit;
+            self.count += 1;
+            let (_, largest) = self.timestamps.get_or_insert((timestamp, NO_TIMESTAMP));
+            *largest = timestamp.max(*largest);
+        }
+    }
+
+    /// The number of records that stay.
+    pub(super) const fn count(&self) -> i32 {
+        self.count
+    }
+
+    #[inline]
+    fn contains(&self, index: usize) -> bool {
+        self.bits.get(index / 64).is_some_and(|word| word & (1 << (index % 64)) != 0)
+    }
+
+    /// Replaces `out` with the batch of the records that stay. Returns `false` if it would exceed
+    /// `max_bytes`, or a field would overflow.
+    pub(super) fn write(
+        &self,
+        batch: &RecordBatch<'_>,
+        delete_horizon: Option<Timestamp>,
+        max_bytes: u64,
+        codec: Option<&dyn StreamCodec>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, CleanerError> {
+        let (first, max_timestamp) = self.timestamps.unwrap_or((NO_TIMESTAMP, NO_TIMESTAMP));
+        let base_timestamp = delete_horizon.unwrap_or(first);
+        let header =
+            BatchHeader { base_timestamp, max_timestamp, count: self.count, ..*batch.header() };
+        let mut header_bytes = header.to_bytes();
+        if delete_horizon.is_some() {
+            set_delete_horizon_flag(&mut header_bytes);
+        }
+        out.clear();
+        out.extend_from_slice(&header_bytes);
+
+        let mut writer = RecordWriter {
+            selection: self,
+            records: RecordStream::new(batch, codec)?,
+            base_timestamp,
+            index: 0,
+            unwritten: self.count,
+            has_overflowed: false,
+        };
+        if let Some(codec) = codec.filter(|_| header.compression != Compression::None) {
+            let mut failure = None;
+            let mut fill = |chunk: &mut Vec<u8>| {
+                let before = chunk.len();
+                if failure.is_none() {
+                    failure = writer.write(chunk, before.saturating_add(CHUNK_BYTES)).err();
+                }
+                chunk.len() > before
+            };
+            let compressed = codec.compress(header.compression, core::mem::take(out), &mut fill);
+            *out = failure.map_or_else(|| compressed.map_err(DecodeError::Codec), Err)?;
+            if (writer.unwritten > 0 && !writer.has_overflowed) || !out.starts_with(&header_bytes) {
+                let message = "the codec has not appended all records to its output".into();
+                return Err(CleanerError::Codec { message });
+            }
+        } else {
+            writer.write(out, usize::MAX)?;
+        }
+        set_length_and_crc(out);
+        Ok(!writer.has_overflowed && out.len() as u64 <= max_bytes)
+    }
+}
+
+/// Copies the records that stay.
+struct RecordWriter<'a> {
+    selection: &'a Selection,
+    records: RecordStream<'a>,
+    base_timestamp: Timestamp,
+    /// The index of the next record in its batch.
+    index: usize,
+    /// How many records are still to be copied.
+    unwritten: i32,
+    has_overflowed: bool,
+}
+
+impl RecordWriter<'_> {
+    /// Appends records until `out` has `len` bytes, or none is left.
+    fn write(&mut self, out: &mut Vec<u8>, len: usize) -> Result<(), DecodeError> {
+        while self.unwritten > 0
+            && !self.has_overflowed
+            && out.len() < len
+            && let Some(record) = self.records.next()?
+        {
+            if self.selection.contains(self.index) {
+                let delta =
+                    record.timestamp.as_millis().checked_sub(self.base_timestamp.as_millis());
+                let written =
+                    delta.and_then(|it| put_record_with_timestamp_delta(&record, it, out));
+                self.has_overflowed = written.is_none();
+                self.unwritten -= 1;
+            }
+            self.index += 1;
+        }
+        Ok(())
+    }
+}
+
+/// Replaces `out` with a batch that has this header and no records.
+pub(super) fn write_empty(header: &BatchHeader, out: &mut Vec<u8>) {
+    let (compression, base_timestamp) = (Compression::None, NO_TIMESTAMP);
+    out.clear();
+    out.extend(BatchHeader { compression, base_timestamp, count: 0, ..*header }.to_bytes());
+    set_length_and_crc(out);
+}

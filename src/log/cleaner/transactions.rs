@@ -1,0 +1,104 @@
+//! What a round knows of producers and their transactions.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use crate::codec::BatchHeader;
+use crate::log::transaction_index::AbortedTransaction;
+
+/// An active producer. Compaction keeps the header of its last batch, so that a replay of the log
+/// restores its epoch and its sequence number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
+pub struct LastRecord {
+    /// The producer id.
+    pub producer_id: i64,
+    /// The producer's epoch.
+    pub producer_epoch: i16,
+    /// The last offset of its last data batch, if it has one in this epoch.
+    pub last_data_offset: Option<i64>,
+}
+
+/// Kafka: `CleanedTransactionMetadata`.
+#[derive(Debug)]
+pub(super) struct Transactions {
+    /// Sorted by producer id.
+    producers: Vec<LastRecord>,
+    /// The log's transaction index, sorted by producer id and offset.
+    index: Vec<AbortedTransaction>,
+    /// For each producer, the aborted transaction of which the second pass has seen a batch, but
+    /// not yet the marker.
+    ongoing_aborted: BTreeMap<i64, AbortedTransaction>,
+    /// The producers with any other such transaction.
+    ongoing_committed: BTreeSet<i64>,
+    /// The aborted transactions of the current group that stay in the index.
+    retained: Vec<AbortedTransaction>,
+}
+
+impl Transactions {
+    pub(super) fn new(mut index: Vec<AbortedTransaction>, mut producers: Vec<LastRecord>) -> Self {
+        index.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
+        producers.sort_unstable_by_key(|it| it.producer_id);
+        Self {
+            producers,
+            index,
+            ongoing_aborted: BTreeMap::new(),
+            ongoing_committed: BTreeSet::new(),
+            retained: Vec::new(),
+        }
+    }
+
+    /// The aborted transaction that a data batch belongs to.
+    ///
+    /// Deviation: Kafka tracks this from the start of the segment, but reads from the first dirty
+    /// offset. It misses the markers in between, and does not map later committed batches.
+    pub(super) fn aborted(&self, batch: &BatchHeader) -> Option<AbortedTransaction> {
+        if !batch.is_transactional {
+            return None;
+        }
+        let (producer_id, offset) = (batch.producer_id, batch.last_offset());
+        let next = self
+            .index
+            .partition_point(|it| (it.producer_id, it.last_offset) < (producer_id, offset));
+        let next = self.index.get(next).copied();
+        next.filter(|it| it.producer_id == producer_id && it.first_offset <= offset)
+    }
+
+    /// Notes a data batch of the second pass. Returns whether it is aborted.
+    pub(super) fn on_data(&mut self, batch: &BatchHeader) -> bool {
+        let aborted = self.aborted(batch);
+        if let Some(aborted) = aborted {
+            self.ongoing_aborted.insert(batch.producer_id, aborted);
+        } else if batch.is_transactional {
+            self.ongoing_committed.insert(batch.producer_id);
+        }
+        aborted.is_some()
+    }
+
+    /// Notes a commit marker. Returns whether its transaction had a batch.
+    pub(super) fn on_commit(&mut self, producer_id: i64) -> bool {
+        self.ongoing_committed.remove(&producer_id)
+    }
+
+    /// Notes an abort marker. Returns whether its transaction had a batch.
+    pub(super) fn on_abort(&mut self, producer_id: i64) -> bool {
+        let aborted = self.ongoing_aborted.remove(&producer_id);
+        self.retained.extend(aborted);
+        aborted.is_some()
+    }
+
+    /// Takes the transaction index of the batches since the last call.
+    pub(super) fn take_retained(&mut self) -> Vec<AbortedTransaction> {
+        core::mem::take(&mut self.retained)
+    }
+
+    /// Whether the batch holds the sequence number or the epoch of an active producer.
+    pub(super) fn is_last_of_producer(&self, batch: &BatchHeader) -> bool {
+        let index = self.producers.binary_search_by_key(&batch.producer_id, |it| it.producer_id);
+        let producer = index.ok().and_then(|index| self.producers.get(index));
+        producer.is_some_and(|producer| match producer.last_data_offset {
+            Some(offset) => batch.last_offset() == offset,
+            None => batch.is_control && batch.producer_epoch == producer.producer_epoch,
+        })
+    }
+}
