@@ -42,6 +42,10 @@
     feature = "cluster",
     doc = "| [`partition`] | the high watermark, the ISR, when a write is acknowledged, and what a follower appends or truncates | [`ReplicaManager`](partition::ReplicaManager) | `ReplicaManager`, `Partition`, `ReplicaFetcherThread`, `LeaderEpochFileCache` |"
 )]
+#![cfg_attr(
+    feature = "access",
+    doc = "| [`access`] | whether a client may perform an operation on a resource, by Kafka's ACLs | [`Authorizer`](access::Authorizer) | `StandardAuthorizer`, `AclBindingFilter` |"
+)]
 //!
 //! The other modules hold or convert data:
 //!
@@ -91,6 +95,7 @@
 //!
 //! - `std`, on by default: `SystemClock`, quorum-state files, the topic hash of KIP-1101's first
 //!   draft, and hardware-accelerated checksums. Without it the crate needs only `alloc`.
+//! - `access`: the module `access`, an authorizer for Kafka's ACLs. It works without `std`.
 //! - `cluster`: what a broker in a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
 //! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
@@ -106,6 +111,9 @@ extern crate alloc;
 #[cfg(any(feature = "std", test))]
 extern crate std;
 
+#[cfg(feature = "access")]
+#[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+pub mod access;
 pub mod broker;
 pub mod fetch;
 pub mod group;
@@ -126,6 +134,8 @@ pub mod transaction;
 #[cfg_attr(docsrs, doc(cfg(feature = "wire")))]
 pub mod wire;
 
+#[cfg(any(feature = "access", feature = "wire"))]
+mod authorization;
 mod base64_id;
 mod codec;
 mod coordinator;

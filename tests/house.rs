@@ -55,7 +55,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules that are state machines. None imports another.
-const STATE_MACHINES: [&str; 9] = [
+const STATE_MACHINES: [&str; 10] = [
+    "access",
     "fetch",
     "lifecycle",
     "log",
@@ -383,6 +384,12 @@ const _: () = {
     assert_send_sync::<QuorumDescription>();
     assert_send_sync::<ChangeError>();
     assert_send_sync::<UpgradeError>();
+};
+
+#[cfg(feature = "access")]
+const _: () = {
+    assert_send_sync::<kafka_coordination::access::Authorizer>();
+    assert_send_sync::<kafka_coordination::access::Permissions<'_>>();
 };
 
 #[cfg(feature = "std")]

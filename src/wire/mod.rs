@@ -36,6 +36,7 @@ pub mod transaction;
 mod decode;
 mod encode;
 mod error;
+mod hook;
 mod validation;
 
 pub use {bytes, kafka_protocol};

@@ -29,6 +29,8 @@
     reason = "a test program, which fails by panicking"
 )]
 
+#[cfg(feature = "access")]
+mod authorizer;
 #[cfg(all(feature = "cluster", feature = "wire"))]
 mod broker_lifecycle;
 mod fetch_session_handler;
@@ -122,6 +124,8 @@ macro_rules! one_test_per_folder {
 }
 
 one_test_per_folder! {
+    #[cfg(feature = "access")]
+    authorizer,
     #[cfg(all(feature = "cluster", feature = "wire"))]
     broker_lifecycle,
     fetch_session_handler,

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 pub(crate) struct VectorSuite {
     /// The folder's name.
     pub(crate) folder: &'static str,
-    /// Files that the folder's `FORMAT.md` marks as documentation. They are not replayed.
+    /// Files that the folder's `FORMAT.md` marks as documentation. They are not replayed. A
+    /// final `*` stands for the rest of a name.
     pub(crate) excluded_files: &'static [&'static str],
     /// Replays one scenario from its start.
     pub(crate) replay: fn(&Fields<'_>) -> Result<Outcome, String>,
@@ -89,7 +90,10 @@ pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
 pub(crate) fn replay_folder(suite: &VectorSuite) {
     let is_documentation = |file: &PathBuf| {
         let name = file.file_name().and_then(|name| name.to_str());
-        name.is_some_and(|name| suite.excluded_files.contains(&name))
+        let matches = |name: &str, it: &str| {
+            it.strip_suffix('*').map_or_else(|| name == it, |prefix| name.starts_with(prefix))
+        };
+        name.is_some_and(|name| suite.excluded_files.iter().any(|it| matches(name, it)))
     };
     let mut counts = ScenarioCounts::default();
     let mut failures = Vec::new();

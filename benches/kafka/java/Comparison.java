@@ -82,6 +82,8 @@ public final class Comparison {
             "MetadataImages.snapshot", "metadata", "loader/snapshot/#", 100, 10_000),
         new Operation("metadata change of one partition, # in a topic",
             "MetadataImages.oneChange", "metadata", "loader/one change/#", 100, 10_000),
+        new Operation("decision among # ACLs",
+            "Acls.decision", "access", "acls/decision/#", 10_000),
         new Operation("replication: fetch that moves the high watermark, # partitions",
             "Partitions.movesHighWatermark", "partition", "leader/high watermark/#", 10_000),
         new Operation("replication: fetch of # idle partitions",
@@ -161,8 +163,8 @@ public final class Comparison {
     /** Runs the bench, and returns its time for the case. `--list` skips the Criterion measurements. */
     private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
-        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "cluster", "--bench", operation.bench,
-            "--", "--list", "--exact", name)
+        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster", "--bench",
+            operation.bench, "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start();
         String output = new String(bench.getInputStream().readAllBytes(), StandardCharsets.UTF_8);

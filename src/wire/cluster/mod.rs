@@ -14,7 +14,7 @@
 //! a forwarded request can take seconds.
 //!
 //! [`ClusterView`] builds the responses to `Metadata`, `DescribeCluster`, `DescribeTopicPartitions`
-//! and `FindCoordinator` from a metadata image.
+//! and `FindCoordinator` from a metadata image, for [one client](ClusterView::with_authorizer).
 
 mod connection;
 mod forward;

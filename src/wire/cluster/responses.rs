@@ -1,6 +1,7 @@
 //! The responses that a broker builds from its metadata image. Kafka: `KafkaApis`,
 //! `KRaftMetadataCache`.
 
+use crate::authorization::{Operation, Resource};
 use crate::error_code::ErrorCode;
 use crate::metadata::features::KRAFT_VERSION;
 use crate::metadata::{
@@ -10,6 +11,7 @@ use crate::metadata::{
 use crate::sort::sort;
 use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
 use crate::wire::dispatch::{add_features, coordinators_response};
+use crate::wire::hook::Hook;
 use crate::wire::str_bytes;
 use alloc::vec::Vec;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -26,14 +28,11 @@ use kafka_protocol::messages::{
     FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 
-/// The `authorized_operations` of a topic and of the cluster without an authorizer: all operations.
-const ALL_TOPIC_OPERATIONS: i32 = 3576;
-const ALL_CLUSTER_OPERATIONS: i32 = 8096;
-
 /// A metadata image as seen by the clients of one listener, with the relevant broker configs.
 ///
-/// The responses assume a broker without an authorizer. Brokers, topics and partitions are in
-/// ascending order. Each response costs O(its size × log *n*).
+/// All operations are authorized, unless the view has an [authorizer](Self::with_authorizer).
+/// Brokers, topics and partitions are in ascending order. Each response costs O(its size × log
+/// *n*), and a decision for each topic that it omits.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClusterView<'a> {
@@ -50,6 +49,7 @@ pub struct ClusterView<'a> {
     pub partitions_max: i32,
     /// The partition counts that map group ids and transactional ids to coordinators.
     pub coordinator_partitions: CoordinatorPartitions,
+    authorizer: Hook<'a>,
 }
 
 impl<'a> ClusterView<'a> {
@@ -62,7 +62,29 @@ impl<'a> ClusterView<'a> {
             auto_create_topics: true,
             partitions_max: 2_000,
             coordinator_partitions: CoordinatorPartitions::default(),
+            authorizer: Hook(None),
         }
+    }
+
+    /// Sets the authorizer, which returns whether the client's principal may perform an operation.
+    /// It is the same function as that of a [`Context`](crate::wire::dispatch::Context).
+    ///
+    /// | API | needs |
+    /// | --- | --- |
+    /// | `Metadata` | `DESCRIBE` on each topic. To auto-create a topic, `CREATE` on it or on the cluster |
+    /// | `DescribeTopicPartitions` | `DESCRIBE` on each topic |
+    /// | `DescribeCluster` | nothing |
+    /// | `FindCoordinator` | `DESCRIBE` on the group or the transactional id. For a share partition, `CLUSTER_ACTION` on the cluster |
+    ///
+    /// A response for all topics omits those that the client may not describe. A denied name gets
+    /// the same entry whether or not its topic exists, and a denied topic id gets no name. Nothing
+    /// is created for a denied request.
+    #[must_use]
+    pub fn with_authorizer(
+        self,
+        authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
+    ) -> Self {
+        Self { authorizer: Hook(Some(authorizer)), ..self }
     }
 
     /// The response to `Metadata`, and the topics that the broker should ask the controller to
@@ -88,7 +110,9 @@ impl<'a> ClusterView<'a> {
             return (metadata_error(entries, ErrorCode::UnknownServerError), Vec::new());
         }
         let names = match requested {
-            None => image.topics().map(TopicView::name).collect(),
+            None => {
+                image.topics().map(TopicView::name).filter(|it| self.may_describe(it)).collect()
+            }
             Some(_) if ids.is_empty() => sorted_distinct(
                 entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())),
             ),
@@ -110,8 +134,28 @@ impl<'a> ClusterView<'a> {
             let topic_image = image.topic_by_name(name);
             let mut topic = MetadataResponseTopic::default()
                 .with_name(Some(str_bytes(name).into()))
-                .with_topic_id(topic_image.map(TopicView::id).unwrap_or_default().into())
-                .with_is_internal(is_internal(name));
+                .with_topic_id(topic_image.map(TopicView::id).unwrap_or_default().into());
+            if requested.is_some()
+                && let Err(code) = self.authorize_describe(name)
+            {
+                // The entry repeats the name or the id of the request, and does not add the other.
+                let topic = topic.with_error_code(code.code());
+                let is_by_name = ids.is_empty();
+                topics.push(if is_by_name {
+                    topic.with_topic_id(TopicId::ZERO.into())
+                } else {
+                    topic.with_name(None)
+                });
+                continue;
+            }
+            topic.is_internal = is_internal(name);
+            if may_create
+                && topic_image.is_none()
+                && let Err(code) = self.authorize_create(name)
+            {
+                topics.push(topic.with_error_code(code.code()));
+                continue;
+            }
             if let Some(topic_image) = topic_image.filter(|topic| topic.partition_count() > 0) {
                 let partitions = image.partitions(topic_image.id());
                 topic.partitions =
@@ -126,7 +170,7 @@ impl<'a> ClusterView<'a> {
                 }
             }
             if request.include_topic_authorized_operations {
-                topic.topic_authorized_operations = ALL_TOPIC_OPERATIONS;
+                topic.topic_authorized_operations = self.topic_operations(name);
             }
             topics.push(topic);
         }
@@ -143,7 +187,7 @@ impl<'a> ClusterView<'a> {
             .with_controller_id(self.controller_id.unwrap_or(-1).into())
             .with_topics(topics);
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = ALL_CLUSTER_OPERATIONS;
+            response.cluster_authorized_operations = self.cluster_operations();
         }
         (response, topics_to_create)
     }
@@ -206,7 +250,7 @@ impl<'a> ClusterView<'a> {
             .with_controller_id(controller.unwrap_or(-1).into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(if include_operations {
-                ALL_CLUSTER_OPERATIONS
+                self.cluster_operations()
             } else {
                 i32::MIN
             })
@@ -218,13 +262,10 @@ impl<'a> ClusterView<'a> {
         request: &DescribeTopicPartitionsRequest,
     ) -> DescribeTopicPartitionsResponse {
         let image = self.view.image();
-        let topic_entry = |name| {
-            DescribeTopicPartitionsResponseTopic::default().with_name(Some(str_bytes(name).into()))
-        };
         let requested = || request.topics.iter().map(|topic| topic.name.as_str());
         let cursor = request.cursor.as_ref().map(|it| (it.topic_name.as_str(), it.partition_index));
         let (cursor_topic, cursor_partition) = cursor.unwrap_or_default();
-        let mut response = DescribeTopicPartitionsResponse::default();
+        let response = DescribeTopicPartitionsResponse::default();
         let is_all_topics = request.topics.is_empty();
         if cursor_partition < 0
             || cursor.is_some() && !is_all_topics && !requested().any(|it| it == cursor_topic)
@@ -235,10 +276,31 @@ impl<'a> ClusterView<'a> {
         }
         let all_names =
             is_all_topics.then(|| image.topic_names_from(cursor_topic)).into_iter().flatten();
-        let mut remaining = request.response_partition_limit.min(self.partitions_max).max(1);
-        for name in
-            all_names.chain(sorted_distinct(requested().filter(|&name| name >= cursor_topic)))
-        {
+        let mut names = sorted_distinct(requested().filter(|&name| name >= cursor_topic));
+        let mut denied = Vec::new();
+        names.retain(|name| {
+            let error = self.authorize_describe(name).err();
+            denied.extend(error.map(|code| topic_entry(name).with_error_code(code.code())));
+            error.is_none()
+        });
+        let names = all_names.filter(|name| self.may_describe(name)).chain(names);
+        let limit = request.response_partition_limit.min(self.partitions_max).max(1);
+        let mut response = self.page(names, (cursor_topic, cursor_partition), limit);
+        // As in Kafka, the denied topics from the cursor on are at the end of every page.
+        response.topics.extend(denied);
+        response
+    }
+
+    /// Describes the partitions of these topics from the cursor on, until none is `remaining`.
+    fn page<'n>(
+        &self,
+        names: impl Iterator<Item = &'n str>,
+        (cursor_topic, cursor_partition): (&str, i32),
+        mut remaining: i32,
+    ) -> DescribeTopicPartitionsResponse {
+        let image = self.view.image();
+        let mut response = DescribeTopicPartitionsResponse::default();
+        for name in names {
             let cursor = |index| {
                 Cursor::default()
                     .with_topic_name(str_bytes(name).into())
@@ -247,8 +309,9 @@ impl<'a> ClusterView<'a> {
             if remaining == 0 {
                 return response.with_next_cursor(Some(cursor(0)));
             }
-            let topic = topic_entry(name).with_topic_authorized_operations(ALL_TOPIC_OPERATIONS);
-            let topic = topic.with_is_internal(is_internal(name));
+            let topic = topic_entry(name)
+                .with_topic_authorized_operations(self.topic_operations(name))
+                .with_is_internal(is_internal(name));
             let Some(topic_image) = image.topic_by_name(name) else {
                 response.topics.push(topic.with_error_code(missing_topic_error(name).code()));
                 continue;
@@ -302,14 +365,15 @@ impl<'a> ClusterView<'a> {
             2 if version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
             _ => Err(ErrorCode::InvalidRequest),
         };
-        let response = coordinators_response(request, version, |key| {
+        let mut has_authorized_key = false;
+        let response = coordinators_response(request, version, self.authorizer, |key| {
+            has_authorized_key = true;
             let node = self.view.coordinator(kind?, key, &self.coordinator_partitions);
             node.map(|it| (it.id, it.host, it.port)).ok_or(ErrorCode::CoordinatorNotAvailable)
         });
-        let has_keys = version < 4 || !request.coordinator_keys.is_empty();
         let is_missing =
             |&kind: &_| self.coordinator_partitions.get(self.view.image(), kind).is_none();
-        (response, kind.ok().filter(|kind| has_keys && is_missing(kind)))
+        (response, kind.ok().filter(|kind| has_authorized_key && is_missing(kind)))
     }
 
     /// Adds features to an `ApiVersions` response: the supported features of the broker's
@@ -330,6 +394,37 @@ impl<'a> ClusterView<'a> {
         add_features(response, version, supported, image.features().chain(kraft))
             .with_finalized_features_epoch(image.metadata_version().map_or(-1, |_| image.offset()))
     }
+
+    fn may_describe(&self, topic: &str) -> bool {
+        self.authorizer.allows(Operation::Describe, Resource::Topic(topic))
+    }
+
+    fn authorize_describe(&self, topic: &str) -> Result<(), ErrorCode> {
+        self.authorizer.authorize(Operation::Describe, Resource::Topic(topic))
+    }
+
+    fn authorize_create(&self, topic: &str) -> Result<(), ErrorCode> {
+        if self.authorizer.allows(Operation::Create, Resource::Cluster) {
+            return Ok(());
+        }
+        self.authorizer.authorize(Operation::Create, Resource::Topic(topic))
+    }
+
+    fn topic_operations(&self, topic: &str) -> i32 {
+        self.authorizer.authorized_operations(Resource::Topic(topic))
+    }
+
+    /// The authorized operations on the cluster: none for a client that may not describe it.
+    fn cluster_operations(&self) -> i32 {
+        if !self.authorizer.allows(Operation::Describe, Resource::Cluster) {
+            return 0;
+        }
+        self.authorizer.authorized_operations(Resource::Cluster)
+    }
+}
+
+fn topic_entry(name: &str) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic::default().with_name(Some(str_bytes(name).into()))
 }
 
 fn sorted_distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {

@@ -29,7 +29,7 @@ use crate::wire::str_bytes;
 use crate::wire::transaction::{ListFilters, transaction_state};
 
 /// The group ids or transactional ids of a request, grouped by coordinator partition. Unauthorized
-/// ids are kept separately: as in Kafka, they come first in the response.
+/// ids are kept separately, and come first in the response. Clients do not depend on the order.
 pub(super) struct IdsByPartition {
     unauthorized: Vec<(Box<str>, ErrorCode)>,
     by_partition: Vec<(u32, Arc<[Box<str>]>)>,
@@ -131,8 +131,10 @@ pub(super) fn describe_consumer_groups(
                 group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
             let topics = assignments.flat_map(|it| &it.topic_partitions);
             let topics: BTreeSet<&str> = topics.map(|it| it.topic_name.as_str()).collect();
-            if !topics.into_iter().all(|topic| context.may_describe(topic)) {
-                *group = error_result(&group.group_id, ErrorCode::TopicAuthorizationFailed)
+            let describe = |topic| context.authorize(Operation::Describe, Resource::Topic(topic));
+            let authorization = topics.into_iter().try_for_each(describe);
+            if let Err(code) = authorization {
+                *group = error_result(&group.group_id, code)
                     .with_error_message(Some(StrBytes::from_static_str(UNAUTHORIZED_TOPICS)));
             } else if include_operations {
                 group.authorized_operations = context.authorized_group_operations(&group.group_id);

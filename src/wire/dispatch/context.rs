@@ -8,62 +8,17 @@ use core::net::IpAddr;
 use foldhash::fast::FixedState;
 use kafka_protocol::messages::RequestHeader;
 
+use crate::authorization::{Operation, Resource};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
 #[cfg(feature = "cluster")]
 use crate::metadata::{ClusterImage, ListenerView};
 use crate::metadata::{MetadataImage, TopicView};
 use crate::topic::{TopicId, TopicName};
-
-/// An ACL operation: Kafka's `AclOperation`. The discriminant is its code.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-#[doc(alias = "AclOperation")]
-pub enum Operation {
-    /// `READ`.
-    Read = 3,
-    /// `WRITE`.
-    Write = 4,
-    /// `CREATE`.
-    Create = 5,
-    /// `DELETE`.
-    Delete = 6,
-    /// `ALTER`.
-    Alter = 7,
-    /// `DESCRIBE`. Kafka's ACLs for `READ`, `WRITE`, `DELETE` and `ALTER` imply it.
-    Describe = 8,
-    /// `CLUSTER_ACTION`.
-    ClusterAction = 9,
-    /// `DESCRIBE_CONFIGS`.
-    DescribeConfigs = 10,
-    /// `ALTER_CONFIGS`.
-    AlterConfigs = 11,
-    /// `IDEMPOTENT_WRITE`.
-    IdempotentWrite = 12,
-    /// `TWO_PHASE_COMMIT`.
-    TwoPhaseCommit = 15,
-}
-
-/// The ACL resource that an [`Operation`] applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Resource<'a> {
-    /// The cluster.
-    Cluster,
-    /// The topic with this name.
-    Topic(&'a str),
-    /// At least one topic: Kafka's `authorizeByResourceType`.
-    AnyTopic,
-    /// The group with this id.
-    Group(&'a str),
-    /// A transactional id.
-    TransactionalId(&'a str),
-}
+use crate::wire::hook::Hook;
 
 /// A compiled regular expression. Returns whether it matches a whole transactional id.
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
-
-type Authorizer<'a> = &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync);
 
 /// The context of a request: Kafka's `RequestContext`, with the metadata image and the broker's
 /// callbacks. The in-flight request ([`Exchange`](super::Exchange)) does not borrow the context. It
@@ -77,7 +32,7 @@ pub struct Context<'a> {
     pub(super) image: &'a (dyn MetadataImage + Sync),
     pub(super) group_partitions: u32,
     pub(super) transaction_partitions: u32,
-    authorizer: Option<Authorizer<'a>>,
+    pub(super) authorizer: Hook<'a>,
     pub(super) is_valid_regex: &'a (dyn Fn(&str) -> bool + Sync),
     pub(super) compile_id_pattern: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync),
     #[cfg(feature = "cluster")]
@@ -103,7 +58,7 @@ impl<'a> Context<'a> {
             image,
             group_partitions,
             transaction_partitions,
-            authorizer: None,
+            authorizer: Hook(None),
             is_valid_regex: &|_| false,
             compile_id_pattern: &|_| None,
             #[cfg(feature = "cluster")]
@@ -117,7 +72,7 @@ impl<'a> Context<'a> {
         self,
         authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
     ) -> Self {
-        Self { authorizer: Some(authorizer), ..self }
+        Self { authorizer: Hook(Some(authorizer)), ..self }
     }
 
     /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then
@@ -174,7 +129,7 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.is_none_or(|authorizer| authorizer(operation, resource))
+        self.authorizer.allows(operation, resource)
     }
 
     pub(super) const fn has_authorizer(&self) -> bool {
@@ -203,21 +158,12 @@ impl<'a> Context<'a> {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        match resource {
-            _ if self.allows(operation, resource) => Ok(()),
-            Resource::Cluster | Resource::AnyTopic => Err(ErrorCode::ClusterAuthorizationFailed),
-            Resource::Topic(_) => Err(ErrorCode::TopicAuthorizationFailed),
-            Resource::Group(_) => Err(ErrorCode::GroupAuthorizationFailed),
-            Resource::TransactionalId(_) => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-        }
+        self.authorizer.authorize(operation, resource)
     }
 
     /// The `authorized_operations` of a group (KIP-430).
     pub(super) fn authorized_group_operations(&self, group_id: &str) -> i32 {
-        use Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read};
-        let operations = [Read, Delete, Describe, DescribeConfigs, AlterConfigs].into_iter();
-        let allowed = operations.filter(|&it| self.allows(it, Resource::Group(group_id)));
-        allowed.map(|it| 1 << it as u32).sum()
+        self.authorizer.authorized_operations(Resource::Group(group_id))
     }
 
     /// Checks that the partition exists in the metadata image.

@@ -13,6 +13,7 @@ use super::{Context, Operation, Resource};
 use crate::broker::{GroupShard, Shard as _, TransactionShard};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
+use crate::wire::hook::Hook;
 use crate::wire::str_bytes;
 
 /// The APIs that [`Exchange`](super::Exchange) and [`find_coordinator`] serve, in all versions of
@@ -108,41 +109,51 @@ pub(in crate::wire) fn add_features<'a>(
 }
 
 /// The response to `FindCoordinator`. Key types other than group and transaction get
-/// `INVALID_REQUEST`. O(keys).
+/// `INVALID_REQUEST`, unless authorization fails. O(keys).
 ///
-/// `leader` is called with a partition of an internal topic, and returns the id, host and port of
-/// its leader, or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If the topic does not exist,
-/// `leader` should start its creation.
+/// For each authorized key, `leader` is called with a partition of an internal topic, and returns
+/// the id, host and port of its leader, or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If
+/// the topic does not exist, `leader` should start its creation.
 #[allow(clippy::needless_pass_by_value, reason = "consistent with `Exchange::new`")]
 pub fn find_coordinator<'a>(
     request: FindCoordinatorRequest,
     context: &Context<'_>,
     mut leader: impl FnMut(&'static str, u32) -> Result<(i32, &'a str, u16), ErrorCode>,
 ) -> FindCoordinatorResponse {
-    coordinators_response(&request, context.version(), |key| {
-        let (resource, topic, partitions) = match request.key_type {
-            0 => (Resource::Group(key), GroupShard::TOPIC, context.group_partitions),
-            1 => {
-                let partitions = context.transaction_partitions;
-                (Resource::TransactionalId(key), TransactionShard::TOPIC, partitions)
-            }
+    coordinators_response(&request, context.version(), context.authorizer, |key| {
+        let (topic, partitions) = match request.key_type {
+            0 => (GroupShard::TOPIC, context.group_partitions),
+            1 => (TransactionShard::TOPIC, context.transaction_partitions),
             _ => return Err(ErrorCode::InvalidRequest),
         };
-        context.authorize(Operation::Describe, resource)?;
         leader(topic, partition_of(key, partitions))
     })
 }
 
-/// The response to `FindCoordinator`, from the id, host and port that `find` returns for each key.
+/// The response to `FindCoordinator`, from the id, host and port that `find` returns for each
+/// authorized key.
 pub(in crate::wire) fn coordinators_response<'a>(
     request: &FindCoordinatorRequest,
     version: i16,
+    authorizer: Hook<'_>,
     mut find: impl FnMut(&str) -> Result<(i32, &'a str, u16), ErrorCode>,
 ) -> FindCoordinatorResponse {
     /// The first version with several keys.
     const BATCHED_VERSION: i16 = 4;
+    /// The first version with the key type of share partitions.
+    const SHARE_VERSION: i16 = 6;
+    let request_authorization = if request.key_type == 2 && version >= SHARE_VERSION {
+        authorizer.authorize(Operation::ClusterAction, Resource::Cluster)
+    } else {
+        Ok(())
+    };
     let mut find = |key: &str| {
-        let (error, id, host, port) = match find(key) {
+        let authorization = match request.key_type {
+            0 => authorizer.authorize(Operation::Describe, Resource::Group(key)),
+            1 => authorizer.authorize(Operation::Describe, Resource::TransactionalId(key)),
+            _ => request_authorization,
+        };
+        let (error, id, host, port) = match authorization.and_then(|()| find(key)) {
             Ok((id, host, port)) => (ErrorCode::None, id, host, port.into()),
             Err(error) => (error, -1, "", -1),
         };

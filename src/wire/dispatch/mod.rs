@@ -85,14 +85,26 @@
 //! | `StreamsGroupHeartbeat` | `READ` on the group, `DESCRIBE` on the topics of its topology. Creating internal topics needs `CREATE` on the cluster or on every topic to create |
 //! | `StreamsGroupDescribe` | `DESCRIBE` on the group and on the topics of its topology |
 //! | `StreamsGroupTopologyDescriptionUpdate` | `READ` on the group |
-//! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id |
+//! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id. For a share partition, `CLUSTER_ACTION` |
+//!
+//! The feature `access` has an authorizer for Kafka's ACLs. Give the same authorizer to the context
+//! of [`Exchange::into_response`], which omits what the client may not describe. Each denial that
+//! becomes an error code is an `INFO` event with the operation and the resource. The host adds the
+//! principal in a span, and limits the rate.
+//!
+//! The host resolves regular expressions, so it must leave out the topics that the client of
+//! [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes) may not describe.
 
+#[cfg(feature = "access")]
+mod acls;
 mod admin;
 mod admission;
 mod append;
 mod call;
 mod context;
 mod discovery;
+#[cfg(feature = "cluster")]
+mod epochs;
 mod fetch;
 mod list_offsets;
 mod members;
@@ -102,13 +114,20 @@ mod repeats;
 mod streams;
 mod transactions;
 
+pub use crate::authorization::{Operation, Resource};
+#[cfg(feature = "access")]
+#[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+pub use acls::describe_acls;
 pub use admission::AdmissionCall;
 pub use append::{AppendCall, CommitCall, PreparedAppend};
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
-pub use context::{Context, IdMatcher, Operation, Resource};
+pub use context::{Context, IdMatcher};
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
 #[cfg(feature = "cluster")]
 pub(super) use discovery::{add_features, coordinators_response};
+#[cfg(feature = "cluster")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
+pub use epochs::offset_for_leader_epoch;
 pub use fetch::{BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
 pub use list_offsets::{ListOffsetsCall, RecordSearch};
 pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
@@ -119,7 +138,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 
-use super::group::error_response;
+use super::group::{error_response, lacks_protocol};
 use crate::error_code::ErrorCode;
 
 /// Identifies a [`Call`] within its [`Exchange`]. The exchange of a request with another client
@@ -272,6 +291,10 @@ fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), E
     let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
     match request {
         RequestKind::JoinGroup(it) => read(&it.group_id),
+        // As in Kafka, this check comes before authorization.
+        RequestKind::SyncGroup(it) if lacks_protocol(it, context.version()) => {
+            Err(ErrorCode::InconsistentGroupProtocol)
+        }
         RequestKind::SyncGroup(it) => read(&it.group_id),
         RequestKind::Heartbeat(it) => read(&it.group_id),
         RequestKind::LeaveGroup(it) => read(&it.group_id),

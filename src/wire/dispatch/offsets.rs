@@ -28,8 +28,13 @@ fn offset_write_result(reply: Reply) -> Result<RefusedPartitions, OffsetsError> 
     }
 }
 
+/// The check of the topics that a request names, whose denials become error codes.
+fn topic_check(operation: Operation, context: &Context<'_>) -> impl Fn(&str) -> bool {
+    move |topic| context.authorize(operation, Resource::Topic(topic)).is_ok()
+}
+
 pub(super) fn commit(request: OffsetCommitRequest, context: &Context<'_>) -> Exchange {
-    let may_read = |topic: &str| context.may_read(topic);
+    let may_read = topic_check(Operation::Read, context);
     let pending = match PendingCommit::new(request, context.version(), context.image, may_read) {
         Ok(pending) => Arc::new(pending),
         Err(response) => return Exchange::from_response(response),
@@ -48,7 +53,7 @@ pub(super) fn commit_in_transaction(
     request: TxnOffsetCommitRequest,
     context: &Context<'_>,
 ) -> Exchange {
-    let (version, may_read) = (context.version(), |topic: &str| context.may_read(topic));
+    let (version, may_read) = (context.version(), topic_check(Operation::Read, context));
     let pending = match PendingTxnCommit::new(request, version, context.image, may_read) {
         Ok(pending) => Arc::new(pending),
         Err(response) => return Exchange::from_response(response),
@@ -100,7 +105,7 @@ pub(super) fn commit_after_admission(
 }
 
 pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Exchange {
-    let (version, may_describe) = (context.version(), |topic: &str| context.may_describe(topic));
+    let (version, may_describe) = (context.version(), topic_check(Operation::Describe, context));
     let (mut calls, mut groups) = (Vec::new(), Vec::new());
     for pending in PendingFetch::each(request, version, context.image, may_describe) {
         let pending = Arc::new(pending);
@@ -131,7 +136,8 @@ pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Excha
 }
 
 pub(super) fn delete(request: OffsetDeleteRequest, context: &Context<'_>) -> Exchange {
-    let pending = match PendingDelete::new(request, context.image, |it| context.may_read(it)) {
+    let may_read = topic_check(Operation::Read, context);
+    let pending = match PendingDelete::new(request, context.image, may_read) {
         Ok(pending) => Arc::new(pending),
         Err(response) => return Exchange::from_response(response),
     };

@@ -131,9 +131,10 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
 }
 
 fn described_group(group_id: String, reply: Reply, context: &Context<'_>) -> DescribedGroup {
+    let describe = |topic: &str| context.authorize(Operation::Describe, Resource::Topic(topic));
     match reply.0 {
         ReplyKind::Group(GroupResponse::StreamsGroupDescribe(Ok(group)))
-            if !group.topology.topics().all(|topic| context.may_describe(topic)) =>
+            if group.topology.topics().try_for_each(describe).is_err() =>
         {
             DescribedGroup::failed(group_id, ErrorCode::TopicAuthorizationFailed)
         }

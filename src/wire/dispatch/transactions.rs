@@ -171,9 +171,11 @@ pub(super) fn add_partitions(
 
 pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
+    let id = &request.transactional_id;
     let authorization = context
-        .authorize_transaction(Operation::Write, &request.transactional_id)
-        .and_then(|_| context.authorize(Operation::Read, Resource::Group(&request.group_id)));
+        .authorize(Operation::Write, Resource::TransactionalId(id))
+        .and_then(|()| context.authorize(Operation::Read, Resource::Group(&request.group_id)))
+        .and_then(|()| if id.is_empty() { Err(ErrorCode::InvalidRequest) } else { Ok(()) });
     if authorization.is_err() {
         return Exchange::from_response(add_offsets_response(authorization, version));
     }
@@ -217,9 +219,11 @@ pub(super) fn end_txn(request: EndTxnRequest, context: &Context<'_>) -> Exchange
 /// Deviation: Kafka writes a marker once per occurrence of its partition in the request, so a small
 /// request could fill a log.
 pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<'_>) -> Exchange {
-    let authorization = context
-        .authorize(Operation::Alter, Resource::Cluster)
-        .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
+    let authorization = if context.allows(Operation::Alter, Resource::Cluster) {
+        Ok(())
+    } else {
+        context.authorize(Operation::ClusterAction, Resource::Cluster)
+    };
     let (mut calls, mut partitions) = (Vec::new(), Vec::new());
     // A topic key is a number that stands for the topic name in `seen`.
     let (mut seen, mut topic_keys) = (BTreeSet::new(), BTreeMap::new());

@@ -113,8 +113,7 @@ pub fn with_sync_group<T>(
     version: i16,
     call: impl FnOnce(&SyncGroup<'_>) -> T,
 ) -> Result<T, ClassicGroupError> {
-    let (protocol_type, protocol) = (&request.protocol_type, &request.protocol_name);
-    if version >= PROTOCOL_NAME_VERSION && (protocol_type.is_none() || protocol.is_none()) {
+    if lacks_protocol(request, version) {
         return Err(ClassicGroupError::Protocols);
     }
     let assignments: Vec<Bytes> =
@@ -127,10 +126,16 @@ pub fn with_sync_group<T>(
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_deref(),
         generation: request.generation_id,
-        protocol_type: protocol_type.as_deref(),
-        protocol: protocol.as_deref(),
+        protocol_type: request.protocol_type.as_deref(),
+        protocol: request.protocol_name.as_deref(),
         assignments: &assignments,
     }))
+}
+
+/// Whether a `SyncGroup` request lacks the protocol type or name that its version requires.
+pub(in crate::wire) const fn lacks_protocol(request: &SyncGroupRequest, version: i16) -> bool {
+    version >= PROTOCOL_NAME_VERSION
+        && (request.protocol_type.is_none() || request.protocol_name.is_none())
 }
 
 /// The response to a `SyncGroup` request.

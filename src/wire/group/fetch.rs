@@ -148,7 +148,7 @@ impl PendingFetch {
         mut may_describe: impl FnMut(&str) -> bool,
     ) -> OffsetFetchResponseGroup {
         let mut topics: Vec<_> = match result {
-            Err(error) => return group_error(&self.group, self.version, error.code()),
+            Err(error) => return self.error_entry(error.code()),
             Ok(FetchedOffsets::Asked(offsets)) => {
                 let mut offsets = offsets.into_iter();
                 let topics = self.group.topics.into_iter().flatten().map(|topic| {
@@ -181,6 +181,19 @@ impl PendingFetch {
         };
         topics.extend(self.rejected_topics);
         OffsetFetchResponseGroup::default().with_group_id(self.group.group_id).with_topics(topics)
+    }
+
+    /// The entry of a group that fails as a whole. A version without a group-level error code has
+    /// the error on every requested partition, also on those of rejected topics.
+    fn error_entry(mut self, error: ErrorCode) -> OffsetFetchResponseGroup {
+        let mut entry = group_error(&self.group, self.version, error);
+        if self.version < GROUP_ERROR_VERSION {
+            for partition in self.rejected_topics.iter_mut().flat_map(|it| &mut it.partitions) {
+                partition.error_code = error.code();
+            }
+            entry.topics.extend(self.rejected_topics);
+        }
+        entry
     }
 }
 

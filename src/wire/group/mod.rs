@@ -140,11 +140,11 @@ mod fetch;
 mod requested_topics;
 
 pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
-pub(super) use classic::join_error_response;
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,
     sync_group_response, with_join_group, with_leave_group, with_sync_group,
 };
+pub(super) use classic::{join_error_response, lacks_protocol};
 pub use commit::{PendingCommit, PendingDelete, PendingTxnCommit};
 pub use consumer::{
     consumer_heartbeat_response, described_consumer_group, with_consumer_heartbeat,

@@ -90,18 +90,31 @@ pub struct EpochQuery<'a> {
 /// For each partition `lookup` authorizes the client (`CLUSTER_ACTION`, or `DESCRIBE` on the
 /// topic), finds the partition's `PartitionKey`, and calls
 /// [`offset_for_leader_epoch`](partition::ReplicaManager::offset_for_leader_epoch).
+/// [`dispatch::offset_for_leader_epoch`](super::dispatch::offset_for_leader_epoch) does the
+/// authorization for the host.
 pub fn offset_for_leader_epoch_response(
     request: &OffsetForLeaderEpochRequest,
+    lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
+) -> OffsetForLeaderEpochResponse {
+    authorized_epoch_response(request, |_| Ok(()), lookup)
+}
+
+/// Calls `authorize` once for each topic, and `lookup` for the partitions of those that pass.
+pub(super) fn authorized_epoch_response(
+    request: &OffsetForLeaderEpochRequest,
+    authorize: impl Fn(&str) -> Result<(), ErrorCode>,
     mut lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.iter().map(|topic| {
+        let authorization = authorize(&topic.topic);
         let partitions = topic.partitions.iter().map(|data| {
-            let result = lookup(EpochQuery {
+            let query = EpochQuery {
                 topic: &topic.topic,
                 partition: data.partition,
                 current_leader_epoch: Some(data.current_leader_epoch).filter(|epoch| *epoch != -1),
                 leader_epoch: data.leader_epoch,
-            });
+            };
+            let result = authorization.and_then(|()| lookup(query));
             let end = result.ok().flatten().unwrap_or(OffsetAndEpoch::new(-1, -1));
             EpochEndOffset::default()
                 .with_error_code(result.err().unwrap_or(ErrorCode::None).code())

@@ -1,6 +1,7 @@
 //! `wire::dispatch` splits a request into calls to the coordinators (the `broker` module), and
 //! merges their results into one response.
 
+mod denials;
 mod host;
 mod rebalance_reasons;
 mod requests;

@@ -1,0 +1,59 @@
+//! The host's authorizer, as the code that builds responses calls it.
+
+use core::fmt;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+use tracing::info;
+
+use crate::authorization::{Operation, Resource};
+use crate::error_code::ErrorCode;
+
+type Allows<'a> = &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync);
+
+/// Decides whether the client of a request may perform an operation. `None` allows everything.
+#[derive(Clone, Copy)]
+pub(super) struct Hook<'a>(pub(super) Option<Allows<'a>>);
+
+impl Hook<'_> {
+    pub(super) const fn is_some(self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Decides without an event: for an entry that a list omits, or the first of two alternatives.
+    pub(super) fn allows(self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.is_none_or(|allows| allows(operation, resource))
+    }
+
+    /// Decides, and turns a denial into an event and the error code of the resource's type.
+    pub(super) fn authorize(
+        self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        if self.allows(operation, resource) {
+            return Ok(());
+        }
+        info!(?operation, ?resource, "an operation was denied");
+        Err(match resource {
+            Resource::Cluster | Resource::AnyTopic => ErrorCode::ClusterAuthorizationFailed,
+            Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
+            Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
+            Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
+        })
+    }
+
+    /// The `authorized_operations` of a resource (KIP-430).
+    pub(super) fn authorized_operations(self, resource: Resource<'_>) -> i32 {
+        resource.authorized_operations(|operation| self.allows(operation, resource))
+    }
+}
+
+impl fmt::Debug for Hook<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_some() { "Some(..)" } else { "None" })
+    }
+}
+
+// A view that holds a hook keeps these auto traits. The function is `Sync`, so it already has to
+// tolerate a panic on another thread.
+impl UnwindSafe for Hook<'_> {}
+impl RefUnwindSafe for Hook<'_> {}
