@@ -101,6 +101,8 @@ STOPPED_CONTROLLERS = [
     r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
+    # A controller of Kafka's drops its features before it has handled the last requests.
+    r"apiKey=API_VERSIONS.*\n.*NullPointerException: .*ControllerServer\.featuresPublisher\(\)\" is null",
     # A leader that shuts down waits for a successor, which a quorum without a majority does not elect.
     r"Graceful shutdown timed out|Graceful shutdown of RaftClient failed",
 ]
@@ -160,8 +162,8 @@ def of_cluster(scenario: str) -> list[str]:
 CONTROLLERS = [
     *KAFKA_NODES,
     *STOPPED_CONTROLLERS,
-    # The Admin client asks a controller that has not loaded any metadata yet.
-    r"apiKey=DESCRIBE_CLUSTER.*\n\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
+    # The Admin client asks a controller of Kafka's that has not loaded any metadata yet. Both log the error.
+    r"(apiKey=DESCRIBE_CLUSTER|AdminMetadataManager).*\n\S+Exception: There is no finalized MetadataVersion",
     # The example controller has no metadata image, so as a leader it does not serve registrations.
     r"UnsupportedVersionException: The node does not support CONTROLLER_REGISTRATION",
 ]
