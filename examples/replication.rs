@@ -4,10 +4,11 @@
 //! `cargo run --features cluster,wire --example replication`
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]
 
+use bytes::Bytes;
 use core::error::Error;
 use kafka_coordination::broker::{
-    Checkpoint, FetchResult, LogStorage, LogValidator, MetadataStep, PartitionLog, ReadRecords,
-    Replication, ReplicationEffect,
+    Checkpoint, LogStorage, LogValidator, MetadataStep, PartitionLog, Replication,
+    ReplicationEffect,
 };
 use kafka_coordination::fetch::{CacheConfig, ChangeTracking, FetchCache};
 use kafka_coordination::kraft::log::encode_data_batch;
@@ -17,15 +18,15 @@ use kafka_coordination::metadata::record::{
 use kafka_coordination::metadata::{ClusterImage, ImageUpdate, MetadataLoader};
 use kafka_coordination::partition::{Acks, ReplicationConfig};
 use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
-use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
+use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchSessions};
 use kafka_coordination::wire::partition::{
-    fetch_origin, fetched_partitions, partition_data, replica_fetch_request, replica_fetch_response,
+    fetched_partitions, replica_fetch_request, replica_fetch_response,
 };
 use kafka_coordination::{
     ErrorCode, LeaderEpochs, Monotonic, RequestId, SeededRandom, Timestamp, TopicId,
     TopicIdPartition, TopicPartition,
 };
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse, RequestHeader};
 use std::collections::BTreeMap;
 
 type Result<T = (), E = Box<dyn Error>> = core::result::Result<T, E>;
@@ -91,7 +92,7 @@ fn publish<'a>(
     Ok(loader.publish().ok_or("nothing new")?)
 }
 
-/// A multi-threaded broker has a lock for each log, one for `replication` and one for `cache`, and
+/// A multi-threaded broker has a lock for each log, one for `replication` and one for `sessions`, and
 /// acquires them in that order.
 struct Broker {
     id: i32,
@@ -99,7 +100,7 @@ struct Broker {
     logs: BTreeMap<TopicIdPartition, (PartitionLog, Storage)>,
     replication: Replication,
     /// The fetch sessions of followers and consumers.
-    cache: FetchCache,
+    sessions: FetchSessions,
     random: SeededRandom,
 }
 
@@ -110,7 +111,7 @@ impl Broker {
         let cache =
             FetchCache::new(CacheConfig::default().with_change_tracking(ChangeTracking::On));
         let (image, logs, random) = (ClusterImage::new(), BTreeMap::new(), SeededRandom::new(1));
-        Ok(Self { id, image, logs, replication, cache, random })
+        Ok(Self { id, image, logs, replication, sessions: FetchSessions::new(cache), random })
     }
 
     fn apply(&mut self, update: &ImageUpdate) -> Result {
@@ -157,7 +158,7 @@ impl Broker {
         let append =
             self.replication.begin_append(log, Acks::All { request, timeout_ms: 30_000 })?;
         let appended = log.append(&batch, None, WALL_CLOCK_TIME, |batch| {
-            storage.0.insert(batch.offsets().end - 1, batch.parts().concat());
+            storage.0.insert(batch.offsets().end - 1, batch.parts().concat().into());
             Ok(())
         })?;
         self.replication.appended(append, log, &appended, NOW)?;
@@ -187,49 +188,35 @@ impl Broker {
         self.execute_effects()
     }
 
-    /// The leader's side of one fetch. It neither waits for records nor limits their size.
+    /// The leader's side of one fetch. It does not wait for records.
     fn serve(&mut self, request: &FetchRequest) -> Result<FetchResponse> {
-        let mut origin = fetch_origin(request, FETCH_VERSION);
-        let sender = FetchSender { profile: origin.profile(), principal: 0 };
-        let context = with_request(request, FETCH_VERSION, sender, |request| {
-            self.cache.begin(request, &self.image, NOW)
-        });
-        let (mut reads, mut partitions) = (Vec::new(), Vec::new());
-        for requested in self.cache.visit(&context) {
-            let id = TopicIdPartition::new(requested.topic_id, requested.partition);
-            let result = match self.logs.get_mut(&id) {
-                Some((log, storage)) => {
-                    let read = self.replication.read(log, &origin, &requested.params, NOW);
-                    let find_batch = |offset| storage.find_batch(offset);
-                    log.read_batches(read, usize::MAX, find_batch, |offsets, max_bytes| {
-                        storage.read(offsets, max_bytes)
-                    })
-                }
-                None => FetchResult::failed(ErrorCode::NotLeaderOrFollower),
+        let header = RequestHeader::default().with_request_api_key(ApiKey::Fetch as i16);
+        let header = header.with_request_api_version(FETCH_VERSION);
+        let context = Context::new(&header, [127, 0, 0, 1].into(), &self.image, 0, 0);
+        let mut fetch = FetchExchange::new(request, 0, &context, &mut self.sessions, NOW);
+        while let Some(call) = fetch.next_call() {
+            let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
+            let Some((log, storage)) = self.logs.get_mut(&id) else {
+                fetch.fail(&call, ErrorCode::NotLeaderOrFollower);
+                continue;
             };
-            reads.push(result.session_read(requested.slot));
-            let data = partition_data(id.partition, &result);
-            partitions.push((id.topic_id, data.with_records(result.records.map(Into::into))));
-        }
-        self.replication.finish_read(&mut origin, NOW);
-        println!("broker {} reads {}", self.id, reads.len());
-
-        let top_level_fields = self.cache.finish(context, &mut reads, &mut self.random, NOW);
-        let mut response = ResponseBuilder::of(FETCH_VERSION, &top_level_fields);
-        for (read, (topic_id, data)) in reads.iter().zip(partitions) {
-            if read.is_included() {
-                response.push(topic_id, "", data);
+            if let Some(read) = fetch.start_replicated(&call, &mut self.replication, log, NOW) {
+                let batches = storage.0.range(read.offsets.start..);
+                fetch.complete(&call, log, batches.map(|(_, batch)| batch.clone()));
             }
         }
+        fetch.end_pass_replicated(&mut self.replication, NOW);
+        println!("broker {} reads {}", self.id, fetch.partition_count());
+        let outcome = fetch.finish(&context, &mut self.sessions, &mut self.random, 0, NOW);
         self.execute_effects()?;
-        Ok(response.finish())
+        Ok(outcome.into_response())
     }
 
     fn execute_effects(&mut self) -> Result {
         while let Some(effect) = self.replication.poll_effect() {
             match effect {
                 // A real broker also completes delayed fetches, and checkpoints the leader epochs.
-                ReplicationEffect::Changed(change) => change.mark(&mut self.cache, |_| {}),
+                ReplicationEffect::Changed(change) => self.sessions.partition_changed(&change),
                 ReplicationEffect::ProduceResponse { request, error, .. } => {
                     println!("  write {} completes: {}", request.0, error.name());
                 }
@@ -244,31 +231,11 @@ impl Broker {
 
 /// The batches of a partition, by their last offset.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Storage(BTreeMap<i64, Vec<u8>>);
-
-impl Storage {
-    fn find_batch(&self, offset: i64) -> Option<core::ops::Range<i64>> {
-        let (last_offset, batch) = self.0.range(offset..).next()?;
-        Some(RecordBatch::read(batch).ok()?.header().base_offset..last_offset + 1)
-    }
-
-    fn read(&self, offsets: core::ops::Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
-        let (mut records, mut end_offset) = (Vec::new(), offsets.start);
-        for (last_offset, batch) in self.0.range(offsets) {
-            if !records.is_empty() && records.len() + batch.len() > max_bytes {
-                break;
-            }
-            records.extend(batch);
-            end_offset = last_offset + 1;
-        }
-        let size_bytes = records.len().try_into().unwrap_or(u32::MAX);
-        ReadRecords { records, size_bytes, end_offset }
-    }
-}
+struct Storage(BTreeMap<i64, Bytes>);
 
 impl LogStorage for Storage {
     fn append(&mut self, batch: &RecordBatch<'_>, _: &PartitionLog) -> Result<(), ErrorCode> {
-        self.0.insert(batch.header().last_offset(), batch.bytes().to_vec());
+        self.0.insert(batch.header().last_offset(), Bytes::copy_from_slice(batch.bytes()));
         Ok(())
     }
 

@@ -9,7 +9,7 @@
 //! with or without a group. See `--help` for its options. `broker.rs` creates and connects the
 //! parts. Where to start reading, by state machine:
 //!
-//! - fetch sessions: `fetch/mod.rs`, which passes every fetch to the fetch session cache;
+//! - fetch sessions: `fetch/mod.rs`, which serves every fetch with a `FetchExchange`;
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
 //!   for changes of the metadata;
 //! - broker registration and heartbeats in a Kafka cluster: `metadata/member.rs`;

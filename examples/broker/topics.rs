@@ -8,7 +8,7 @@ use crate::partition::Partition;
 use crate::sync::lock;
 use kafka_coordination::metadata::{
     BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage,
-    SupportedFeature, TopicNames, TopicView,
+    SupportedFeature, TopicView,
 };
 use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use rpds::HashTrieMapSync;
@@ -102,12 +102,6 @@ impl MetadataCache {
     pub(crate) fn publish(&self, topics: Arc<Topics>) {
         // The previous topics are freed after the lock is released.
         let _previous = std::mem::replace(&mut *lock(&self.topics), topics);
-    }
-}
-
-impl TopicNames for Topics {
-    fn topic_name(&self, id: TopicId) -> Option<TopicName> {
-        self.image.topic_name(id)
     }
 }
 

@@ -1,10 +1,9 @@
 //! Encoding responses into frames.
 
-use crate::fetch::FetchResponseParts;
 use crate::net::Frame;
 use crate::net::server::RequestOutcome;
 use bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::fetch::encode_response_vectored;
+use kafka_coordination::wire::dispatch::FetchOutcome;
 use kafka_coordination::wire::{Preamble, WireError, encode_response};
 use kafka_protocol::messages::ResponseKind;
 
@@ -17,9 +16,8 @@ pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutco
 
 /// Encodes a `Fetch` response. Its records are not copied: the frame shares their bytes with the
 /// logs.
-pub(super) fn encode_fetch(request: Preamble, fetched: FetchResponseParts) -> RequestOutcome {
-    let FetchResponseParts { response, records } = fetched;
-    reply(encode_response_vectored(request, &response, &records))
+pub(super) fn encode_fetch(outcome: &FetchOutcome) -> RequestOutcome {
+    reply(outcome.encode())
 }
 
 fn reply(buffers: Result<Vec<Bytes>, WireError>) -> RequestOutcome {

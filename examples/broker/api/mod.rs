@@ -125,12 +125,14 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         (None, bytes)
     };
     if let RequestKind::Fetch(request) = request {
-        let client_id = header.client_id.as_deref().unwrap_or_default();
-        let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
+        let encode = |outcome: &dispatch::FetchOutcome| {
+            let errors = error_codes::of_fetch(outcome.without_records());
+            broker.stats.requests.add_errors(api_key, errors);
+            codec::encode_fetch(outcome)
+        };
+        let outcome = fetch_handler(broker).handle(peer, &header, request, encode).await;
         peer.client.record_api_call(api_key, version);
-        broker.stats.requests.add_errors(api_key, error_codes::of_fetch(&fetched.response));
-        let encoding_cost = fetched.cost();
-        return block_if_large(encoding_cost, || codec::encode_fetch(header_prefix, fetched));
+        return outcome;
     }
     let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {

@@ -3,9 +3,7 @@
 
 use super::FetchHandler;
 use crate::stats::ClientStats;
-use crate::sync::lock;
 use kafka_coordination::fetch::FetchMetadata;
-use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::FetchRequest;
 
 /// The number of incremental fetches after which a client gets each error.
@@ -22,12 +20,7 @@ pub(crate) struct SessionFaults {
 }
 
 impl FetchHandler<'_> {
-    pub(super) fn inject_fault(
-        &self,
-        client: &ClientStats,
-        version: i16,
-        request: &mut FetchRequest,
-    ) {
+    pub(super) fn inject_fault(&self, client: &ClientStats, request: &mut FetchRequest) {
         if request.session_id == 0 || request.session_epoch <= 0 {
             return;
         }
@@ -41,18 +34,7 @@ impl FetchHandler<'_> {
             && fetches >= FETCHES_BEFORE_ID_NOT_FOUND
             && client.injected_session_not_found.add(1) == 0
         {
-            self.close_session(version, request.session_id);
+            self.replicas.sessions.update(|state| state.fetches.cache().close(request.session_id));
         }
-    }
-
-    fn close_session(&self, version: i16, session_id: i32) {
-        let close = FetchRequest::default()
-            .with_replica_id((-1).into())
-            .with_session_id(session_id)
-            .with_session_epoch(FetchMetadata::FINAL_EPOCH);
-        with_request(&close, version, FetchSender::default(), |close| {
-            let mut cache = lock(&self.sessions().cache);
-            drop(cache.begin(close, &*self.metadata.topics(), self.replicas.now()));
-        });
     }
 }

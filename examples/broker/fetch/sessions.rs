@@ -1,26 +1,40 @@
-//! The fetch session cache, and the fetches that wait for a change.
+//! The fetch sessions, and the tasks whose fetches wait for a change.
 
-use super::purgatory::FetchPurgatory;
 use crate::random::SystemRandom;
 use crate::sync::lock;
 use kafka_coordination::broker::PartitionChange;
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, Change, ChangeTracking, ConfigError, FetchCache,
 };
-use kafka_coordination::{TopicId, TopicName};
-use std::hash::RandomState;
-use std::sync::Mutex;
+use kafka_coordination::wire::dispatch::{FetchExchange, FetchSessions};
+use kafka_coordination::{RequestId, TopicId, TopicName};
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Locked for one call at a time, never while the broker reads or waits.
-    pub(super) cache: Mutex<FetchCache>,
-    /// Generates session ids. Locked only while the cache is locked.
-    pub(super) random: Mutex<SystemRandom>,
-    pub(super) purgatory: FetchPurgatory,
-    /// Hashes a client's IP address and `client.id` to the principal that owns the client's
-    /// sessions.
-    pub(super) principal_hasher: RandomState,
+    state: Mutex<State>,
+    principal_hasher: RandomState,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) fetches: FetchSessions,
+    /// Generates session ids.
+    pub(super) random: SystemRandom,
+    delayed: HashMap<RequestId, Arc<Notify>>,
+    last_id: u64,
+}
+
+/// A fetch that waits. Dropping it ends the watch.
+#[derive(Debug)]
+pub(super) struct DelayedFetch<'a> {
+    sessions: &'a Sessions,
+    id: RequestId,
+    notify: Arc<Notify>,
 }
 
 impl Sessions {
@@ -35,29 +49,67 @@ impl Sessions {
             .with_principal_sessions_max((max_sessions / 2).max(2))
             .with_hash_seed(random.next_u64())
             .with_change_tracking(ChangeTracking::On);
-        Ok(Self {
-            cache: Mutex::new(FetchCache::new(config)),
-            random: Mutex::new(random),
-            purgatory: FetchPurgatory::default(),
-            principal_hasher: RandomState::new(),
-        })
+        let fetches = FetchSessions::new(FetchCache::new(config));
+        let state = State { fetches, random, delayed: HashMap::new(), last_id: 0 };
+        Ok(Self { state: Mutex::new(state), principal_hasher: RandomState::new() })
     }
 
     pub(crate) fn stats(&self) -> CacheStats {
-        lock(&self.cache).stats()
+        lock(&self.state).fetches.cache().stats()
     }
 
     /// Marks a partition as changed in its sessions, and wakes the fetches that wait for it.
     pub(crate) fn partition_changed(&self, change: &PartitionChange) {
-        self.purgatory.wake_partition(&change.topic, change.id.partition);
-        change.mark(&mut lock(&self.cache), |marked| self.purgatory.wake_session(marked));
+        self.update(|state| state.fetches.partition_changed(change));
     }
 
     /// Like `partition_changed`, for a partition that was created, moved or deleted. Call it after
     /// the new topics are published.
     pub(crate) fn metadata_changed(&self, id: TopicId, topic: &TopicName, partition: i32) {
-        self.purgatory.wake_partition(topic, partition);
-        let wake = |marked| self.purgatory.wake_session(marked);
-        lock(&self.cache).mark(id, topic, partition, Change::Metadata, wake);
+        self.update(|state| state.fetches.mark(id, topic, partition, Change::Metadata));
+    }
+
+    /// The principal that owns a client's sessions.
+    pub(super) fn principal(&self, address: IpAddr, client_id: Option<&str>) -> u64 {
+        self.principal_hasher.hash_one((address, client_id.unwrap_or_default()))
+    }
+
+    pub(super) fn watch(&self, fetch: &FetchExchange) -> DelayedFetch<'_> {
+        let notify = Arc::new(Notify::new());
+        self.update(|state| {
+            state.last_id += 1;
+            let id = RequestId(state.last_id);
+            state.fetches.watch(id, fetch);
+            state.delayed.insert(id, Arc::clone(&notify));
+            DelayedFetch { sessions: self, id, notify }
+        })
+    }
+
+    /// Runs `call`, and notifies the fetches that it has woken.
+    pub(super) fn update<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = lock(&self.state);
+        let result = call(&mut state);
+        while let Some(id) = state.fetches.poll_woken() {
+            // `notify_one` stores a permit for a fetch that is busy reading, so no change is missed.
+            if let Some(notify) = state.delayed.get(&id) {
+                notify.notify_one();
+            }
+        }
+        result
+    }
+}
+
+impl DelayedFetch<'_> {
+    /// Completes once the fetch has been woken since the last call.
+    pub(super) async fn woken(&self) {
+        self.notify.notified().await;
+    }
+}
+
+impl Drop for DelayedFetch<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.sessions.state);
+        state.fetches.unwatch(self.id);
+        state.delayed.remove(&self.id);
     }
 }

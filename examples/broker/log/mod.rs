@@ -99,12 +99,6 @@ impl Log {
         self.local.batches.read(offsets.start, offsets.end, max_bytes, min_one_batch)
     }
 
-    /// The offsets of the batch that contains `offset`, or of the next batch after a gap.
-    pub(crate) fn find_batch(&self, offset: i64) -> Option<Range<i64>> {
-        let batches = &self.local.batches;
-        batches.offsets_of(batches.index_of(offset))
-    }
-
     /// The total size of all batches, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.local.batches.size()

@@ -19,17 +19,15 @@ mod retention;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{Log, LogSlice, StoreBatch};
+use crate::log::{Log, StoreBatch};
 use crate::storage::Priority;
 use crate::sync::lock;
-use bytes::Bytes;
 use kafka_coordination::broker::{
-    Admitted, Appended, FetchOrigin, FetchResult, ListOffsetsQuery, LogError, PartitionLog,
-    ReadRecords, ReplicaChange, ValidBatch,
+    Admitted, Appended, ListOffsetsQuery, LogError, PartitionLog, ReplicaChange, ValidBatch,
 };
-use kafka_coordination::fetch::FetchParams;
 use kafka_coordination::partition::{PartitionError, RemovalReason};
 use kafka_coordination::transaction::TransactionMarker;
+use kafka_coordination::wire::dispatch::{FetchCall, FetchExchange};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -159,23 +157,15 @@ impl Partition {
         Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), replication_wait })
     }
 
-    /// Serves one partition of a consumer's or a follower's fetch, with at most `max_bytes`. With
-    /// `min_one_batch` the first batch may be larger.
-    pub(crate) fn fetch(
-        &self,
-        origin: &FetchOrigin,
-        params: &FetchParams,
-        max_bytes: usize,
-        min_one_batch: bool,
-    ) -> FetchResult<Vec<Bytes>> {
+    /// Serves one partition of a consumer's or a follower's fetch.
+    pub(crate) fn fetch(&self, fetch: &mut FetchExchange, call: &FetchCall) {
         let mut log = self.log();
-        let pending = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
-        let find_batch = |offset| log.find_batch(offset);
-        log.state.read_batches(pending, max_bytes, find_batch, |offsets, max_bytes| {
-            let LogSlice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
-            let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
-            ReadRecords { records: chunks, size_bytes, end_offset: end }
-        })
+        let read =
+            self.replicas.update(|it, now| fetch.start_replicated(call, it, &mut log.state, now));
+        if let Some(read) = read {
+            let slice = log.read(read.offsets, read.max_bytes, read.min_one_batch);
+            fetch.complete(call, &log.state, slice.chunks);
+        }
     }
 
     /// Serves one partition of `ListOffsets`.

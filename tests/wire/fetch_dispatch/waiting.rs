@@ -91,7 +91,7 @@ fn a_change_wakes_the_fetches_of_its_partition() {
             let fetch = host.begin_waiting(18, waiting(request, 999));
             host.sessions.watch(RequestId(id), &fetch);
         }
-        assert_eq!(host.woken(), [0; 0]);
+        assert_eq!(host.woken(), [1, 2, 3]);
         let cases: [(i32, &[u64]); 4] = [(2, &[]), (0, &[1, 2]), (1, &[1, 3]), (0, &[1, 2])];
         for (partition, woken) in cases {
             host.fill(ORDERS, partition, 2, 200);
@@ -145,6 +145,7 @@ fn the_fetch_of_a_session_that_is_closed_evicted_or_superseded_ends() {
         let mut fetch = host.begin_waiting(18, waiting(session.next(), 1));
         if is_watched_first {
             host.sessions.watch(RequestId(1), &fetch);
+            host.woken();
         }
         let (other, error) = match case {
             0 => (FetchRequest::default().with_session_id(session.id), 0),

@@ -25,9 +25,6 @@ use crate::wire::Preamble;
 use crate::wire::fetch::{FetchSender, replica_id, with_request};
 use read::{PartitionState, Progress, failed_read};
 
-/// The default of Kafka's `fetch.max.bytes`.
-const DEFAULT_MAX_BYTES: usize = 55 << 20;
-
 /// The state of one in-flight `Fetch` request: Kafka's `handleFetchRequest`, `readFromLog` and
 /// `DelayedFetch`. The host reads stored batches and keeps time.
 ///
@@ -171,6 +168,9 @@ impl Sender {
 }
 
 impl FetchExchange {
+    /// The default of Kafka's `fetch.max.bytes`: 55 MiB.
+    pub const DEFAULT_MAX_BYTES: usize = 55 << 20;
+
     /// Applies a request to its session, and begins the first pass. `principal` identifies the
     /// client for the [limit](crate::fetch::CacheConfig::with_principal_sessions_max) on its
     /// sessions; without that limit pass 0.
@@ -227,7 +227,7 @@ impl FetchExchange {
             #[cfg(feature = "cluster")]
             origin,
             request_max_bytes: at_least_zero(request.max_bytes),
-            broker_max_bytes: DEFAULT_MAX_BYTES,
+            broker_max_bytes: Self::DEFAULT_MAX_BYTES,
             min_bytes: at_least_zero(request.min_bytes),
             deadline: now.saturating_add(request.max_wait_ms.max(0).into()),
             is_satisfied: false,
@@ -246,9 +246,9 @@ impl FetchExchange {
         fetch
     }
 
-    /// Sets the broker's limit on the record bytes of the response: `fetch.max.bytes`, which is 55
-    /// MiB by default, or less for a client with a quota. It lowers the request's `max_bytes` and
-    /// `min_bytes`. Call it before the calls of a pass.
+    /// Sets the broker's limit on the record bytes of the response: `fetch.max.bytes`, or less for
+    /// a client with a quota. It replaces the [default](Self::DEFAULT_MAX_BYTES), and lowers the
+    /// request's `max_bytes` and `min_bytes`. Call it before the calls of a pass.
     pub const fn set_max_bytes(&mut self, max_bytes: usize) {
         self.broker_max_bytes = max_bytes;
     }
@@ -256,6 +256,11 @@ impl FetchExchange {
     /// Whether the request is from an authorized follower. Client quotas do not apply to it.
     pub fn is_from_follower(&self) -> bool {
         self.sender == Sender::Follower
+    }
+
+    /// The number of partitions in this pass, to which its cost is proportional.
+    pub const fn partition_count(&self) -> usize {
+        self.partitions.len()
     }
 
     /// When the request's `max_wait_ms` ends.

@@ -40,8 +40,6 @@ pub struct FetchSessions {
     woken: BTreeSet<RequestId>,
     /// The number of passes that have begun.
     passes: u64,
-    /// The value of `passes` at the last change. Later passes have seen that change.
-    changed_in_pass: u64,
 }
 
 /// The keys of a waiting fetch. The cache reports the changes of a session with change tracking,
@@ -66,8 +64,8 @@ impl FetchSessions {
     }
 
     /// Starts to report a fetch under the id `request`, each time that it should
-    /// [read again](FetchExchange::read_again). It is woken at once if it may have missed a change
-    /// since its pass began. Later calls for the same fetch do nothing.
+    /// [read again](FetchExchange::read_again). It is woken at once, since it may have missed a
+    /// change after its read. Later calls for the same fetch do nothing.
     ///
     /// O(log waiting fetches) for a session with change tracking, and otherwise that for each
     /// partition.
@@ -89,9 +87,7 @@ impl FetchSessions {
         }
         self.watches
             .insert(request, Watch { first_pass: fetch.first_pass, session_id, partitions });
-        if self.changed_in_pass >= fetch.pass || self.cache.is_stale(&fetch.session) {
-            self.woken.insert(request);
-        }
+        self.woken.insert(request);
     }
 
     /// Stops reporting a fetch, and frees its memory. Does nothing for an id that is not watched.
@@ -123,7 +119,6 @@ impl FetchSessions {
             let affected = waiting.filter(|it| *it.1 || change != Change::Appended);
             woken.extend(affected.map(|((_, request), _)| *request));
         }
-        self.changed_in_pass = self.passes;
     }
 
     /// Calls [`mark`](Self::mark) for a
