@@ -1,14 +1,13 @@
-//! The invariants of a cluster, and the committed log against which they are checked: each record
-//! that was ever below a leader's high watermark.
+//! The invariants of a cluster, which are checked against the [`CommittedLog`] of each partition.
 
 use crate::broker::Broker;
+use crate::committed_log::CommittedLog;
 use crate::controller::{Controller, Partition};
 use crate::network::Member;
-use crate::scenario::Workload;
-use crate::storage::{BatchId, Storage, first_value};
+use crate::scenario::{Workload, topic_name};
+use crate::storage::Storage;
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::partition;
-use kafka_coordination::producer::RecordBatch;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,26 +48,49 @@ pub(crate) enum Invariant {
     NoAbortedRecord,
     /// No partition has two consumers.
     OneConsumerPerPartition,
+    /// A consumer gets the batches of the committed log, in order, and at least one if there is any
+    /// that it may read.
+    ConsumerReadsCommittedLog,
+    /// `ListOffsets` returns what was true of the committed log at some time during the request.
+    ListedOffsetIsCorrect,
+    /// A response can be decoded, has no trailing bytes, and has the partitions of its request.
+    ResponseIsWellFormed,
+    /// The current leader in a response was the leader of that epoch, at that endpoint (KIP-951).
+    LeaderHintIsAccurate,
+    /// Only the first batch of a response exceeds a limit of the request, and it is complete.
+    FetchKeepsByteLimits,
+    /// A fetch without records or errors waits for `max_wait_ms`, and new records end the wait.
+    FetchWaitsUntilRecordsArrive,
+    /// A follower gets no batch that is larger than `segment.bytes`.
+    BatchFitsSegment,
+    /// A follower gets no more than `segment.bytes` of a partition at once.
+    FetchedBytesFitSegment,
+    /// A follower gets no offsets of a partition at once that are more than `i32::MAX` apart.
+    FetchedOffsetsFitSegment,
     /// After the faults, all clients finish their work.
     ClientsFinish,
     /// Neither the crate nor the simulation panics.
     NoPanic,
 }
 
+impl Invariant {
+    const fn holds_with_unclean_elections(self) -> bool {
+        matches!(
+            self,
+            Self::ReplicasConverge
+                | Self::ClientsFinish
+                | Self::ResponseIsWellFormed
+                | Self::LeaderHintIsAccurate
+                | Self::FetchKeepsByteLimits
+                | Self::FetchWaitsUntilRecordsArrive
+        )
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
     pub(crate) invariant: Invariant,
     pub(crate) detail: String,
-}
-
-#[derive(Default)]
-struct CommittedLog {
-    /// The batch that contains each offset, indexed by offset.
-    records: Vec<BatchId>,
-    /// The highest log start offset of any leader.
-    start_offset: i64,
-    /// The offset of each batch of an idempotent producer, keyed by the value of its first record.
-    idempotent_batches: BTreeMap<Vec<u8>, i64>,
 }
 
 pub(crate) struct Checker {
@@ -97,25 +119,57 @@ impl Checker {
 
     /// Records a violation, which ends the run, unless unclean elections permit it.
     pub(crate) fn fail(&mut self, invariant: Invariant, detail: String) {
-        if !self.has_unclean_elections
-            || matches!(invariant, Invariant::ReplicasConverge | Invariant::ClientsFinish)
-        {
+        if !self.has_unclean_elections || invariant.holds_with_unclean_elections() {
             self.violation.get_or_insert(Violation { invariant, detail });
         }
     }
 
-    pub(crate) fn committed_offset(&self, id: TopicIdPartition) -> i64 {
-        self.committed.get(&id).map_or(0, |log| log.records.len() as i64)
+    pub(crate) fn log(&self, id: TopicIdPartition) -> &CommittedLog {
+        &self.committed[&id]
     }
 
-    pub(crate) fn committed_at(&self, id: TopicIdPartition, offset: i64) -> Option<BatchId> {
-        self.committed.get(&id)?.records.get(offset as usize).copied()
+    pub(crate) fn log_mut(&mut self, id: TopicIdPartition) -> &mut CommittedLog {
+        self.committed.entry(id).or_default()
     }
 
-    /// Returns the highest log start offset of any leader. No invariant covers the records below
-    /// it.
-    pub(crate) fn max_log_start_offset(&self, id: TopicIdPartition) -> i64 {
-        self.committed.get(&id).map_or(0, |log| log.start_offset)
+    /// The logs that a request for `id` may reach. By name, those are the logs of all topics that
+    /// have ever had the name.
+    pub(crate) fn logs_of(
+        &self,
+        id: TopicIdPartition,
+        is_by_name: bool,
+    ) -> impl Iterator<Item = &CommittedLog> {
+        let name = |id: TopicIdPartition| (topic_name(id.topic_id), id.partition);
+        let logs = self.committed.iter();
+        logs.filter(move |it| *it.0 == id || is_by_name && name(*it.0) == name(id)).map(|it| it.1)
+    }
+
+    /// Checks that a response for `id` is true of one of the [logs](Self::logs_of) that its request
+    /// may have reached.
+    pub(crate) fn check_log(
+        &mut self,
+        invariant: Invariant,
+        id: TopicIdPartition,
+        is_by_name: bool,
+        check: impl Fn(&CommittedLog) -> Result<(), String>,
+    ) {
+        if let Err(detail) = check(self.log(id))
+            && self.logs_of(id, is_by_name).all(|log| check(log).is_err())
+        {
+            self.fail(invariant, format!("{id:?}: {detail}"));
+        }
+    }
+
+    /// Checks the `current_leader` of a response: a leader id and its epoch, or -1 for the epoch.
+    /// Kafka looks it up by name, even if the request has a topic id.
+    pub(crate) fn check_leader_hint(&mut self, id: TopicIdPartition, (leader, epoch): (i32, i32)) {
+        if epoch == -1 {
+            return;
+        }
+        self.check_log(Invariant::LeaderHintIsAccurate, id, true, |log| {
+            let is_accurate = log.leaders.get(epoch as usize) == Some(&leader);
+            if is_accurate { Ok(()) } else { Err(format!("broker {leader} in epoch {epoch}")) }
+        });
     }
 
     /// Extends the committed log up to a leader's high watermark, and checks that the replica
@@ -129,13 +183,15 @@ impl Checker {
         let (id, high_watermark) = (replica.id(), replica.log().high_watermark());
         let log = self.committed.entry(id).or_default();
         if replica.is_leader() {
-            log.start_offset = log.start_offset.max(replica.log().start_offset());
+            let start_offset = replica.log().start_offset();
+            log.start_offset = log.start_offset.max(start_offset);
+            log.latest_leader = log.latest_leader.max((replica.leader_epoch(), start_offset));
         }
-        if self.has_unclean_elections || matching_prefix_end(log, disk) >= high_watermark {
+        if self.has_unclean_elections || log.matching_prefix_end(disk) >= high_watermark {
             return;
         }
         let offset = disk.verified_offset;
-        if !replica.is_leader() || offset != log.records.len() as i64 {
+        if !replica.is_leader() || offset != log.end_offset() {
             let invariant = if replica.is_leader() {
                 Invariant::OneRecordPerCommittedOffset
             } else {
@@ -145,22 +201,7 @@ impl Checker {
                 format!("{id:?} on broker {broker} differs at {offset} < {high_watermark}");
             return self.fail(invariant, detail);
         }
-        let mut duplicate = None;
-        for (batch, bytes) in
-            disk.batches_from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
-        {
-            assert_eq!(batch.base_offset, log.records.len() as i64, "a log has no gaps");
-            log.records.resize(batch.end_offset as usize, *batch);
-            let decoded = RecordBatch::read(bytes).unwrap();
-            if decoded.header().producer_id >= 0 && !decoded.header().is_transactional {
-                let first = log
-                    .idempotent_batches
-                    .insert(first_value(&decoded).to_vec(), batch.base_offset);
-                // A replica that never had the deleted original cannot recognize its retry.
-                duplicate = duplicate.or_else(|| first.filter(|first| *first >= log.start_offset));
-            }
-        }
-        if let Some(first) = duplicate {
+        if let Some(first) = log.extend(disk, high_watermark) {
             self.fail(Invariant::NoDuplicate, format!("{id:?} has the batch at {first} twice"));
         }
     }
@@ -177,8 +218,8 @@ impl Checker {
                 let member = &mut brokers[*broker as usize];
                 let end_offset = member.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
                 let disk = member.disk.logs.get_mut(&id);
-                let offset = disk.map_or(0, |disk| matching_prefix_end(log, disk)).min(end_offset);
-                offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
+                let offset = disk.map_or(0, |disk| log.matching_prefix_end(disk)).min(end_offset);
+                offset < log.end_offset() && Some(*broker) != self.broker_with_data_loss
             });
             if let Some(broker) = lacking_records {
                 self.fail(
@@ -223,7 +264,7 @@ impl Checker {
             if partition.isr.contains(&broker)
                 && Some(broker) != self.broker_with_data_loss
                 && Some(follower.broker_epoch()) == controller.broker_epoch(broker)
-                && last >= self.max_log_start_offset(id)
+                && last >= self.log(id).start_offset
                 && !disk(broker)
                     .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
             {
@@ -268,18 +309,6 @@ impl Checker {
     }
 }
 
-/// Returns the offset up to which a replica equals the committed log, ignoring deleted records.
-fn matching_prefix_end(log: &CommittedLog, disk: &mut Storage) -> i64 {
-    let mut offset = disk.verified_offset.max(log.start_offset);
-    while let Some(committed) = log.records.get(offset as usize)
-        && disk.batch_at(offset) == Some(*committed)
-    {
-        offset = committed.end_offset;
-    }
-    disk.verified_offset = offset;
-    offset
-}
-
 /// Returns the reason why the replicas have not converged yet (PR-18), if any.
 pub(crate) fn convergence_failure(
     controller: &Controller,
@@ -294,7 +323,7 @@ pub(crate) fn convergence_failure(
         let Some(replicas) = replicas.collect::<Option<Vec<_>>>() else {
             return Some(format!("{id:?} is not open everywhere: {partition:?}"));
         };
-        let start_offset = checker.max_log_start_offset(id);
+        let start_offset = checker.log(id).start_offset;
         // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());

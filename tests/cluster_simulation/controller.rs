@@ -6,15 +6,17 @@ use crate::checker::Invariant;
 use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response, START_TIME};
 use crate::scenario::{
-    BROKER_SESSION_TIMEOUT_MS, EVENTS_TOPIC, INPUT_PARTITIONS, INPUT_TOPIC, MIN_ISR,
-    OFFSETS_PARTITION, OUTPUT_PARTITION, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload,
+    BROKER_SESSION_TIMEOUT_MS, INPUT_PARTITIONS, INPUT_TOPIC, LISTENER, MIN_ISR, OFFSETS_PARTITION,
+    OUTPUT_PARTITION, SEGMENT_BYTES, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload,
+    endpoint, topic_name,
 };
 use kafka_coordination::kraft::log::encode_data_batch;
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::metadata::record::{
-    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord,
-    PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, Secret, TopicRecord,
+    BrokerRegistrationChangeRecord, ConfigRecord, EndpointEntry, MetadataRecord,
+    PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, Secret,
+    TopicRecord,
 };
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, IsrProposal};
 use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicIdPartition};
@@ -54,7 +56,7 @@ struct Broker {
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) partitions: BTreeMap<TopicIdPartition, Partition>,
-    /// The current topic id of [`EVENTS_TOPIC`].
+    /// The current topic id of [`EVENTS_TOPIC`](crate::scenario::EVENTS_TOPIC).
     pub(crate) events_topic: TopicId,
     brokers: BTreeMap<i32, Broker>,
     /// The records of the next batch, and its base offset.
@@ -66,23 +68,17 @@ impl Controller {
     pub(crate) fn new(cx: &mut Context) -> Self {
         let mut controller = Self::default();
         if !cx.has_bug(Bug::HighWatermarkRisesUnderMinIsr) {
-            controller.write(
-                0,
-                ConfigRecord {
-                    resource_type: ConfigResourceType::BROKER.0,
-                    resource_name: "".into(),
-                    name: "min.insync.replicas".into(),
-                    value: Secret(Some(MIN_ISR.to_string().as_str().into())),
-                },
-            );
+            controller.set_default("min.insync.replicas", MIN_ISR);
         }
+        let factor = if cx.has_bug(Bug::BatchAboveSegmentBytesIsAppended) { 2 } else { 1 };
+        controller.set_default("log.segment.bytes", factor * SEGMENT_BYTES);
         controller.recreate_events_topic(cx);
         if cx.scenario.workload == Workload::ExactlyOnce {
             let partitions = TRANSACTION_PARTITIONS as i32;
-            controller.create_topic("__consumer_offsets", OFFSETS_PARTITION.topic_id, 1, cx);
-            controller.create_topic("__transaction_state", TRANSACTION_STATE_TOPIC, partitions, cx);
-            controller.create_topic("input", INPUT_TOPIC, INPUT_PARTITIONS, cx);
-            controller.create_topic("output", OUTPUT_PARTITION.topic_id, 1, cx);
+            controller.create_topic(OFFSETS_PARTITION.topic_id, 1, cx);
+            controller.create_topic(TRANSACTION_STATE_TOPIC, partitions, cx);
+            controller.create_topic(INPUT_TOPIC, INPUT_PARTITIONS, cx);
+            controller.create_topic(OUTPUT_PARTITION.topic_id, 1, cx);
         }
         cx.schedule(cx.now, Node::Controller, Event::Timer);
         controller
@@ -153,19 +149,35 @@ impl Controller {
             self.partitions.retain(|id, _| id.topic_id != topic_id);
         }
         self.events_topic = TopicId::from_u128(100 + u128::from(cx.unique_id()));
-        self.create_topic(EVENTS_TOPIC, self.events_topic, cx.scenario.event_partitions, cx);
+        self.create_topic(self.events_topic, cx.scenario.event_partitions, cx);
+    }
+
+    /// Sets the cluster-wide default of a broker config.
+    fn set_default(&mut self, name: &str, value: usize) {
+        let value = value.to_string();
+        let record = ConfigRecord {
+            resource_type: ConfigResourceType::BROKER.0,
+            resource_name: "".into(),
+            name: name.into(),
+            value: Secret(Some(value.as_str().into())),
+        };
+        self.write(0, record);
     }
 
     /// Creates a topic. If the ISR is below min ISR, the inactive replicas start in the ELR, so
     /// that a topic can be created before its brokers register.
-    fn create_topic(&mut self, name: &str, topic_id: TopicId, partitions: i32, cx: &mut Context) {
-        self.write(0, TopicRecord { name: name.into(), topic_id });
+    fn create_topic(&mut self, topic_id: TopicId, partitions: i32, cx: &mut Context) {
+        self.write(0, TopicRecord { name: topic_name(topic_id).into(), topic_id });
         for partition_id in 0..partitions {
             let first = cx.rng.below(cx.scenario.brokers as usize) as i32;
             let replicas: Vec<_> = (first..first + 3).map(|id| id % cx.scenario.brokers).collect();
             let (isr, mut elr): (Vec<_>, Vec<_>) =
                 replicas.iter().partition(|id| self.is_active(**id));
             elr.retain(|_| isr.len() < MIN_ISR);
+            if cx.scenario.workload == Workload::CompactedLog && self.brokers.is_empty() {
+                // The last replica starts without the log.
+                elr.pop();
+            }
             let leader = isr.first().copied();
             let record = PartitionRecord {
                 partition_id,
@@ -178,7 +190,9 @@ impl Controller {
             };
             self.write(2, record);
             let partition = Partition { replicas, isr, elr, leader, ..Partition::default() };
-            self.partitions.insert(TopicIdPartition::new(topic_id, partition_id), partition);
+            let id = TopicIdPartition::new(topic_id, partition_id);
+            cx.checker.log_mut(id).leaders.push(leader.unwrap_or(-1));
+            self.partitions.insert(id, partition);
         }
     }
 
@@ -214,7 +228,11 @@ impl Controller {
             );
         }
         let epoch = self.next_offset + self.batch.len() as i64;
+        let (host, port) = endpoint(id);
+        let (name, host) = (LISTENER.into(), host.as_str().into());
+        let end_points = [EndpointEntry { name, host, port, security_protocol: 0 }];
         let record = RegisterBrokerRecord {
+            end_points: end_points[..].into(),
             broker_id: id,
             incarnation_id: registration.incarnation_id,
             broker_epoch: epoch,
@@ -380,6 +398,7 @@ impl Controller {
         }
         let is_new_epoch = new.leader != old.leader || completed.is_some();
         new.leader_epoch += i32::from(is_new_epoch);
+        cx.checker.log_mut(id).leaders.extend(is_new_epoch.then(|| new.leader.unwrap_or(-1)));
         new.partition_epoch += 1;
         let (adding, removing) = new.reassignment.unzip();
         let record = PartitionChangeRecord {

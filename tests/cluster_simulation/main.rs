@@ -3,6 +3,9 @@
 //! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
 //! faults of a [`scenario`]. The [`checker`] has the invariants. A seed determines the whole run.
 //!
+//! `Produce`, `Fetch` and `ListOffsets` cross the network as bytes ([`protocol`]), and brokers serve
+//! them with `wire::dispatch`, as the example broker does.
+//!
 //! | variable | effect |
 //! | --- | --- |
 //! | `CLUSTER_SEEDS=1000` | runs that many seeds |
@@ -27,10 +30,12 @@
 mod broker;
 mod checker;
 mod clients;
+mod committed_log;
 mod controller;
 mod coverage;
 mod fault_injector;
 mod network;
+mod protocol;
 mod scenario;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -3,17 +3,14 @@
 use crate::broker::Bug;
 use crate::checker::Checker;
 use crate::coverage::Coverage;
-use crate::scenario::{REQUEST_TIMEOUT_MS, Rng, ScenarioConfig};
+use crate::protocol::{EncodedRequest, EncodedResponse};
+use crate::scenario::{REQUEST_TIMEOUT_MS, Rng, ScenarioConfig, Workload};
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, Monotonic, Timestamp, TopicIdPartition, TopicPartition};
-use kafka_protocol::messages::{
-    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-};
 use std::collections::BTreeMap;
 
-pub(crate) const FETCH_VERSION: i16 = 18;
 /// The wall time at which each run begins.
 pub(crate) const START_TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
@@ -40,12 +37,20 @@ pub(crate) enum Request {
     Register(Box<Registration>),
     Heartbeat(Heartbeat),
     AlterPartition(AlterPartitionRequest),
-    Fetch(Box<FetchRequest>),
-    ListOffsets(ListOffsetsRequest),
-    Produce { id: TopicIdPartition, acks: i16, transactional_id: &'static str, records: Vec<u8> },
-    DeleteRecords { id: TopicIdPartition, offset: i64 },
-    WriteMarker { id: TopicIdPartition, marker: TransactionMarker },
-    Transaction { transactional_id: &'static str, request: TransactionRequest },
+    /// `Produce`, `Fetch` or `ListOffsets`.
+    Encoded(EncodedRequest),
+    DeleteRecords {
+        id: TopicIdPartition,
+        offset: i64,
+    },
+    WriteMarker {
+        id: TopicIdPartition,
+        marker: TransactionMarker,
+    },
+    Transaction {
+        transactional_id: String,
+        request: TransactionRequest,
+    },
     Group(GroupRequest),
 }
 
@@ -86,8 +91,7 @@ pub(crate) enum Reply {
     BrokerEpoch(i64),
     Heartbeat(HeartbeatResponse),
     AlterPartition(Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>),
-    Fetch(FetchResponse),
-    ListOffsets(ListOffsetsResponse),
+    Encoded(EncodedResponse),
     Producer(ProducerKey),
     Assignment {
         epoch: i32,
@@ -119,6 +123,8 @@ pub(crate) struct Context {
     pub(crate) rng: Rng,
     pub(crate) checker: Checker,
     pub(crate) coverage: Coverage,
+    /// How many large batches the producers have yet to write.
+    pub(crate) large_batches: usize,
     /// The batches of the metadata log.
     pub(crate) metadata_log: Vec<Vec<u8>>,
     /// When each network partition between two nodes ends. The key has the smaller node first.
@@ -134,6 +140,7 @@ impl Context {
         Self {
             now: Monotonic::from_millis(0),
             checker: Checker::new(scenario.workload),
+            large_batches: if scenario.workload == Workload::LargeBatches { 4 } else { 0 },
             scenario,
             bug,
             rng,

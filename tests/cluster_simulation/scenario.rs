@@ -1,14 +1,20 @@
 //! The parameters that a seed determines before a run: cluster size, workload and mix of faults.
 
+use crate::protocol::FetchLimits;
 use kafka_coordination::{
-    Random as _, SeededRandom, TopicId, TopicIdPartition, TransactionVersion,
+    Monotonic, Random as _, SeededRandom, TopicId, TopicIdPartition, TransactionVersion,
 };
 use std::num::NonZeroU32;
 
 pub(crate) const REPLICA_LAG_MAX_MS: i64 = 1_000;
 pub(crate) const BROKER_SESSION_TIMEOUT_MS: i64 = 700;
 pub(crate) const REQUEST_TIMEOUT_MS: i64 = 700;
+/// The replication timeout of a write, which is shorter than the sender's request timeout.
+pub(crate) const WRITE_TIMEOUT_MS: i32 = REQUEST_TIMEOUT_MS as i32 - 200;
 pub(crate) const MIN_ISR: usize = 2;
+/// The `segment.bytes` of all topics: the lowest value that Kafka accepts.
+pub(crate) const SEGMENT_BYTES: usize = 1 << 20;
+pub(crate) const LISTENER: &str = "PLAINTEXT";
 
 pub(crate) const OFFSETS_PARTITION: TopicIdPartition =
     TopicIdPartition::new(TopicId::from_u128(1), 0);
@@ -22,6 +28,21 @@ pub(crate) const OUTPUT_PARTITION: TopicIdPartition =
     TopicIdPartition::new(TopicId::from_u128(4), 0);
 /// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
 pub(crate) const EVENTS_TOPIC: &str = "events";
+
+pub(crate) fn topic_name(topic_id: TopicId) -> &'static str {
+    match topic_id.as_u128() {
+        1 => "__consumer_offsets",
+        2 => "__transaction_state",
+        3 => "input",
+        4 => "output",
+        _ => EVENTS_TOPIC,
+    }
+}
+
+/// The host and the port of a broker's listener.
+pub(crate) fn endpoint(broker: i32) -> (String, u16) {
+    (format!("broker-{broker}"), 9092 + broker as u16)
+}
 
 /// The single random number generator of a run.
 pub(crate) struct Rng(pub(crate) SeededRandom);
@@ -108,10 +129,15 @@ const FAULTS: [(Fault, usize); 19] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workload {
-    /// Producers on [`EVENTS_TOPIC`].
+    /// Producers and a consumer on [`EVENTS_TOPIC`].
     Producers,
+    /// Like `Producers`, with a few batches of about [`SEGMENT_BYTES`].
+    LargeBatches,
+    /// Like `Producers`, on a partition that starts with the compacted log of an earlier cluster.
+    /// Its offsets are further apart than those of a segment can be, and one replica is empty.
+    CompactedLog,
     /// Like `Producers`, but the controller may elect replicas that lack committed records. Only
-    /// convergence is checked.
+    /// convergence and the form of responses are checked.
     UncleanElections,
     /// Like `Producers`, plus a consumer group that copies the input to the output in transactions.
     ExactlyOnce,
@@ -133,14 +159,19 @@ pub(crate) struct ScenarioConfig {
     pub(crate) message_delay_percent: usize,
     /// The longest time between two writes of a producer.
     pub(crate) write_interval_ms: i64,
-    pub(crate) fetch_max_bytes: i32,
+    /// When the producers of [`Workload::LargeBatches`] start to write their large batches.
+    pub(crate) large_batches_at: Monotonic,
+    pub(crate) replica_fetch_limits: FetchLimits,
+    pub(crate) replica_fetch_version: i16,
+    pub(crate) replica_list_offsets_version: i16,
     pub(crate) fetch_session_slots: u32,
 }
 
 impl ScenarioConfig {
     pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
-        use Workload::{ExactlyOnce, Producers, UncleanElections};
-        let picked = rng.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        use Workload::{CompactedLog, ExactlyOnce, LargeBatches, Producers, UncleanElections};
+        let other = rng.pick(&[LargeBatches, CompactedLog]);
+        let picked = rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ExactlyOnce]);
         let mut faults = vec![Fault::ElectLeader];
         for (fault, weight) in FAULTS {
             faults.extend([fault].repeat(weight * rng.pick(&[0, 1, 1, 3])));
@@ -148,7 +179,7 @@ impl ScenarioConfig {
         Self {
             workload: workload.unwrap_or(picked),
             brokers: rng.pick(&[3, 3, 4, 4, 5]),
-            event_partitions: rng.pick(&[1, 1, 2]),
+            event_partitions: rng.pick(&[1, 1, 2, 3]),
             transaction_version: rng.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
             faults,
             fault_interval_ms: rng.pick(&[200, 600, 1_500]),
@@ -157,7 +188,13 @@ impl ScenarioConfig {
             message_loss_percent: rng.pick(&[0, 0, 1, 4]),
             message_delay_percent: rng.pick(&[0, 1, 5]),
             write_interval_ms: rng.pick(&[60, 200, 1_500]),
-            fetch_max_bytes: rng.pick(&[1, 200, 1 << 20]),
+            large_batches_at: Monotonic::from_millis(rng.between(0, 6_000)),
+            replica_fetch_limits: FetchLimits {
+                max_bytes: rng.pick(&[1_000, 10 << 20, 10 << 20]),
+                partition_max_bytes: rng.pick(&[1, 400, 10 << 20, 10 << 20]),
+            },
+            replica_fetch_version: rng.between(15, 18) as i16,
+            replica_list_offsets_version: rng.between(4, 10) as i16,
             fetch_session_slots: rng.pick(&[1, 100, 100, 100]),
         }
     }

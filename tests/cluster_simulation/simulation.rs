@@ -8,6 +8,7 @@ use crate::coverage::Coverage;
 use crate::fault_injector::FaultInjector;
 use crate::network::{Context, Event, Node};
 use crate::scenario::{REPLICA_LAG_MAX_MS, Rng, ScenarioConfig, Workload};
+use crate::storage::Storage;
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -41,8 +42,8 @@ pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Ou
     tracing::info!(?scenario);
     let mut cx = Context::new(scenario, bug, rng);
     let controller = Controller::new(&mut cx);
-    let brokers =
-        (0..cx.scenario.brokers).map(|id| Broker::start(id, Disk::default(), &mut cx)).collect();
+    let disks = initial_disks(&controller, &mut cx);
+    let brokers = (0..).zip(disks).map(|(id, disk)| Broker::start(id, disk, &mut cx)).collect();
     let clients = Clients::start(&mut cx);
     let fault_injector = FaultInjector::new(&mut cx);
     let mut simulation = Simulation { cx, controller, brokers, clients, fault_injector, events: 0 };
@@ -52,6 +53,20 @@ pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Ou
     }
     let Simulation { cx: Context { checker, coverage, .. }, events, .. } = simulation;
     Outcome { violation: checker.violation, coverage, events }
+}
+
+fn initial_disks(controller: &Controller, cx: &mut Context) -> Vec<Disk> {
+    let mut disks: Vec<_> = (0..cx.scenario.brokers).map(|_| Disk::default()).collect();
+    if cx.scenario.workload == Workload::CompactedLog {
+        for (&id, partition) in &controller.partitions {
+            let storage = Storage::compacted(&mut cx.rng);
+            cx.checker.log_mut(id).extend(&storage, storage.high_watermark);
+            for broker in partition.electable_replicas() {
+                disks[broker as usize].logs.insert(id, storage.clone());
+            }
+        }
+    }
+    disks
 }
 
 impl Simulation {
@@ -68,7 +83,7 @@ impl Simulation {
 
     fn await_clients(&mut self) {
         self.run_until(Invariant::ClientsFinish, PROGRESS_MS, |simulation| {
-            simulation.clients.remaining_work()
+            simulation.clients.remaining_work(&simulation.cx)
         });
     }
 
@@ -115,7 +130,11 @@ impl Simulation {
             let cx = &mut self.cx;
             match (node, event) {
                 (Node::Controller, event) => self.controller.handle(event, cx),
-                (Node::Broker(id), event) => self.brokers[id as usize].handle(event, cx),
+                (Node::Broker(id), event) => {
+                    if !self.brokers[id as usize].handle(event, cx) {
+                        continue;
+                    }
+                }
                 (Node::Client(index), event) => {
                     self.clients.handle(index, event, &self.controller, cx);
                     continue;

@@ -1,9 +1,13 @@
 //! A broker's on-disk state for one partition.
 
+use crate::network::START_TIME;
 use crate::scenario::Rng;
-use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog, ReadRecords};
-use kafka_coordination::producer::RecordBatch;
-use kafka_coordination::{ErrorCode, LeaderEpochs};
+use bytes::Bytes;
+use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::wire::dispatch::RecordSearch;
+use kafka_coordination::{ErrorCode, LeaderEpochs, OffsetAndEpoch, Timestamp};
+use std::cmp::Reverse;
 use std::ops::Range;
 
 /// The fields that distinguish a batch from any other.
@@ -11,8 +15,23 @@ use std::ops::Range;
 pub(crate) struct BatchId {
     pub(crate) base_offset: i64,
     pub(crate) end_offset: i64,
-    leader_epoch: i32,
+    pub(crate) leader_epoch: i32,
+    /// The timestamp of all its records.
+    pub(crate) timestamp: i64,
     pub(crate) checksum: u32,
+}
+
+impl BatchId {
+    pub(crate) fn of(batch: &RecordBatch<'_>) -> Self {
+        let header = batch.header();
+        Self {
+            base_offset: header.base_offset,
+            end_offset: header.last_offset() + 1,
+            leader_epoch: header.partition_leader_epoch,
+            timestamp: header.max_timestamp.as_millis(),
+            checksum: checksum(batch.bytes()),
+        }
+    }
 }
 
 pub(crate) fn checksum(batch: &[u8]) -> u32 {
@@ -24,9 +43,9 @@ pub(crate) fn first_value<'a>(batch: &RecordBatch<'a>) -> &'a [u8] {
     batch.records().unwrap().next().unwrap().unwrap().value.unwrap()
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Storage {
-    pub(crate) batches: Vec<(BatchId, Vec<u8>)>,
+    pub(crate) batches: Vec<(BatchId, Bytes)>,
     /// The producer state snapshots, with the aborted transactions.
     pub(crate) checkpoints: Vec<Checkpoint>,
     /// This field and the next two are the contents of Kafka's checkpoint files:
@@ -41,22 +60,33 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
+    /// A committed log of epoch 0, of which compaction has left three batches of two records. The
+    /// second ends at about the last offset that a segment with the first can have.
+    pub(crate) fn compacted(rng: &mut Rng) -> Self {
+        let mut storage = Self::default();
+        for base_offset in [0, i64::from(i32::MAX) - rng.between(0, 2), 5_000_000_000] {
+            let header = BatchHeader {
+                base_offset,
+                partition_leader_epoch: 0,
+                ..BatchHeader::new(START_TIME)
+            };
+            let records = [(&b"a"[..], Some(&b""[..])), (b"b", Some(b""))];
+            storage.push(encode_records(header, records).unwrap()).unwrap();
+            storage.high_watermark = base_offset + 2;
+        }
+        storage
+    }
+
     pub(crate) fn push(&mut self, bytes: Vec<u8>) -> Result<(), ErrorCode> {
         self.check_space()?;
-        let header = *RecordBatch::read(&bytes).unwrap().header();
-        assert!(header.base_offset >= self.batches.last().map_or(0, |it| it.0.end_offset));
-        let id = BatchId {
-            base_offset: header.base_offset,
-            end_offset: header.last_offset() + 1,
-            leader_epoch: header.partition_leader_epoch,
-            checksum: checksum(&bytes),
-        };
-        self.batches.push((id, bytes));
+        let id = BatchId::of(&RecordBatch::read(&bytes).unwrap());
+        assert!(id.base_offset >= self.batches.last().map_or(0, |it| it.0.end_offset));
+        self.batches.push((id, bytes.into()));
         Ok(())
     }
 
     /// Returns the batch that contains `offset`, and all later batches.
-    pub(crate) fn batches_from(&self, offset: i64) -> &[(BatchId, Vec<u8>)] {
+    pub(crate) fn batches_from(&self, offset: i64) -> &[(BatchId, Bytes)] {
         &self.batches[self.batches.partition_point(|it| it.0.end_offset <= offset)..]
     }
 
@@ -64,25 +94,34 @@ impl Storage {
         self.batches_from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
     }
 
-    /// Reads whole batches up to `max_bytes`, followed by a partial batch, as Kafka does.
-    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> ReadRecords<Vec<u8>> {
-        let (mut records, mut end_offset) = (Vec::new(), offsets.start);
+    /// Reads whole batches up to `max_bytes`, followed by a partial batch, as Kafka does. The first
+    /// batch is always whole.
+    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> Bytes {
+        let mut records = Vec::new();
         let batches = self.batches_from(offsets.start).iter();
-        for (id, bytes) in batches.take_while(|it| it.0.end_offset <= offsets.end) {
+        for (_, bytes) in batches.take_while(|it| it.0.end_offset <= offsets.end) {
             let remaining_bytes = max_bytes.saturating_sub(records.len());
             if !records.is_empty() && bytes.len() > remaining_bytes {
                 records.extend_from_slice(&bytes[..remaining_bytes]);
                 break;
             }
             records.extend_from_slice(bytes);
-            end_offset = id.end_offset;
         }
-        ReadRecords { size_bytes: records.len() as u32, records, end_offset }
+        records.into()
     }
 
-    /// The offsets of the batch that contains `offset`, or of the next batch.
-    pub(crate) fn find_batch(&self, offset: i64) -> Option<Range<i64>> {
-        self.batches_from(offset).first().map(|(id, _)| id.base_offset..id.end_offset)
+    /// Returns the first matching record at or above the log start offset.
+    pub(crate) fn search(&self, search: RecordSearch) -> Option<(Timestamp, OffsetAndEpoch)> {
+        let mut batches = self.batches_from(self.start_offset).iter().map(|it| it.0);
+        let batch = match search {
+            RecordSearch::AtOrAfter(time) => batches.find(|it| it.timestamp >= time.as_millis()),
+            RecordSearch::MaxTimestamp => batches.min_by_key(|it| Reverse(it.timestamp)),
+        }?;
+        let offset = batch.base_offset.max(self.start_offset);
+        Some((
+            Timestamp::from_millis(batch.timestamp),
+            OffsetAndEpoch::new(offset, batch.leader_epoch),
+        ))
     }
 
     /// Stores the log start offset, and deletes the batches and checkpoints that precede the last

@@ -7,17 +7,17 @@
 use super::{Broker, InFlightRequest};
 use crate::checker::Invariant::{self, *};
 use crate::coverage::RareState;
-use crate::network::{Context, FETCH_VERSION};
-use crate::scenario::Workload::{self, ExactlyOnce, Producers};
+use crate::network::Context;
+use crate::scenario::Workload::{self, CompactedLog, ExactlyOnce, LargeBatches, Producers};
 use crate::storage::Storage;
-use kafka_coordination::broker::{FetchOrigin, FetchResult, ReplicaChange};
+use kafka_coordination::broker::{FetchOrigin, ReplicaChange};
 use kafka_coordination::fetch::FetchParams;
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, RemovalReason};
 use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::wire::dispatch::{FetchCall, FetchExchange};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, TopicIdPartition};
+use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +67,26 @@ pub(crate) enum Bug {
     RetryHasNewProducerId,
     /// A consumer keeps using a partition that it has reported as revoked.
     RevokedPartitionIsUsed,
+    /// The position of the records in a fetch response is counted back from its end, as if it had
+    /// no `node_endpoints`.
+    RecordsAreInsertedTooLate,
+    /// A follower gets as many bytes as it asks for.
+    FetchIgnoresSegmentBytes,
+    /// A follower gets batches that are any number of offsets apart.
+    FetchIgnoresOffsetRange,
+    /// The leader rejects only batches above twice the followers' `segment.bytes`.
+    BatchAboveSegmentBytesIsAppended,
+    FetchIgnoresMaxBytes,
+    FetchIgnoresIsolationLevel,
+    FetchDoesNotWait,
+    DelayedFetchIsNotWoken,
+    LeaderHintHasPreviousEpoch,
+    ListOffsetsIgnoresHighWatermark,
+    ListOffsetsIgnoresIsolationLevel,
 }
 
 /// Each bug, a workload that exposes it, and the invariants that it may violate first.
-pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
+pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 39] = [
     (Bug::FollowerTruncatesToHighWatermark, Producers, &[IsrAndElrHaveCommittedLog]),
     (Bug::HighWatermarkIgnoresProposedMember, Producers, &[MaximalIsrCoversIsrAndElr]),
     (Bug::IsrShrinksBeforeControllerResponse, Producers, &[MaximalIsrCoversIsrAndElr]),
@@ -119,6 +135,17 @@ pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
     (Bug::AbortedTransactionsAreIgnored, ExactlyOnce, &[NoAbortedRecord]),
     (Bug::RetryHasNewProducerId, Producers, &[NoDuplicate]),
     (Bug::RevokedPartitionIsUsed, ExactlyOnce, &[OneConsumerPerPartition]),
+    (Bug::RecordsAreInsertedTooLate, ExactlyOnce, &[ResponseIsWellFormed]),
+    (Bug::FetchIgnoresSegmentBytes, LargeBatches, &[FetchedBytesFitSegment]),
+    (Bug::FetchIgnoresOffsetRange, CompactedLog, &[FetchedOffsetsFitSegment]),
+    (Bug::BatchAboveSegmentBytesIsAppended, LargeBatches, &[BatchFitsSegment]),
+    (Bug::FetchIgnoresMaxBytes, Producers, &[FetchKeepsByteLimits]),
+    (Bug::FetchIgnoresIsolationLevel, ExactlyOnce, &[ConsumerReadsCommittedLog]),
+    (Bug::FetchDoesNotWait, Producers, &[FetchWaitsUntilRecordsArrive]),
+    (Bug::DelayedFetchIsNotWoken, Producers, &[FetchWaitsUntilRecordsArrive]),
+    (Bug::LeaderHintHasPreviousEpoch, Producers, &[LeaderHintIsAccurate]),
+    (Bug::ListOffsetsIgnoresHighWatermark, Producers, &[ListedOffsetIsCorrect]),
+    (Bug::ListOffsetsIgnoresIsolationLevel, ExactlyOnce, &[ListedOffsetIsCorrect]),
 ];
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;
@@ -132,14 +159,6 @@ pub(super) struct BugState {
     positions: BTreeMap<(i32, TopicIdPartition), (i32, i64)>,
     /// The last partition registration of each replica, with which `reopen` opens its log.
     last_changes: BTreeMap<TopicIdPartition, ReplicaChange>,
-}
-
-pub(super) fn fetch_request<'a>(request: &'a FetchRequest, cx: &Context) -> Cow<'a, FetchRequest> {
-    let mut request = Cow::Borrowed(request);
-    if cx.has_bug(Bug::BrokerEpochsAreIgnored) {
-        request.to_mut().replica_state.replica_epoch = -1;
-    }
-    request
 }
 
 pub(super) fn alter_partition_results(
@@ -247,44 +266,42 @@ impl Broker {
         params: FetchParams,
         cx: &mut Context,
     ) {
-        let origin = FetchOrigin::follower(FETCH_VERSION, follower, broker_epoch);
+        let origin =
+            FetchOrigin::follower(cx.scenario.replica_fetch_version, follower, broker_epoch);
         let params = FetchParams { leader_epoch: None, last_fetched_epoch: None, ..params };
-        let _ = self.read_partition(id, &origin, &params, cx);
+        let _ = self.replication.read(self.logs.get_mut(&id).unwrap(), &origin, &params, cx.now);
     }
 
     /// Reads one partition for a follower's fetch, with the injected bug. Retries of a delayed
     /// fetch do not call this.
     pub(super) fn read_with_bugs(
         &mut self,
-        id: TopicIdPartition,
-        origin: &FetchOrigin,
+        exchange: &mut FetchExchange,
+        call: &FetchCall,
         follower: (i32, i64),
-        mut params: FetchParams,
         cx: &mut Context,
-    ) -> FetchResult<Vec<u8>> {
-        let Some((bug, replica)) = cx.bug.zip(self.replica(id).filter(|it| it.is_leader())) else {
-            return self.read_partition(id, origin, &params, cx);
+    ) -> bool {
+        let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
+        let params = *call.params();
+        let replica = self.replica(id).filter(|it| it.is_leader());
+        let Some(replica) = replica.filter(|it| params.leader_epoch == Some(it.leader_epoch()))
+        else {
+            return self.read(exchange, call, cx);
         };
         let log = replica.log().clone();
         let (current, earlier) = log.epochs().entries().split_last().unwrap();
-        match bug {
-            Bug::LeaderEpochsAreNotChecked => params.leader_epoch = None,
-            Bug::DivergenceCheckIgnoresEpochs => {
-                let end = |epoch| log.epochs().end_offset_for(epoch, log.end_offset());
-                params.last_fetched_epoch =
-                    params.last_fetched_epoch.map(|epoch| end(epoch).map_or(epoch, |it| it.epoch));
-            }
-            Bug::EpochIsAssignedWithFirstRecord
+        let diverging = log.validate_fetch(params.fetch_offset, params.last_fetched_epoch);
+        match cx.bug {
+            Some(Bug::EpochIsAssignedWithFirstRecord)
                 if current.start_offset == log.end_offset()
                     && params.last_fetched_epoch > earlier.last().map(|it| it.epoch) =>
             {
-                return FetchResult::failed(ErrorCode::OffsetOutOfRange);
+                exchange.fail(call, ErrorCode::OffsetOutOfRange);
+                return false;
             }
-            Bug::FollowerJoinsIsrBelowEpochStart
+            Some(Bug::FollowerJoinsIsrBelowEpochStart)
                 if (log.high_watermark()..current.start_offset).contains(&params.fetch_offset)
-                    && params.leader_epoch == Some(current.epoch)
-                    && log.validate_fetch(params.fetch_offset, params.last_fetched_epoch)
-                        == Ok(None)
+                    && diverging == Ok(None)
                     && replica.isr().all(|member| member != follower.0) =>
             {
                 // The leader proposes the follower for the ISR at the epoch's start offset, and
@@ -298,14 +315,14 @@ impl Broker {
             }
             _ => {}
         }
-        let result = self.read_partition(id, origin, &params, cx);
-        if result.diverging_epoch.is_some() && bug == Bug::DivergingFetchIsRecorded {
+        let has_records = self.read(exchange, call, cx);
+        if matches!(diverging, Ok(Some(_))) && cx.has_bug(Bug::DivergingFetchIsRecorded) {
             let fetch_offset = params.fetch_offset.min(log.end_offset());
             self.record_follower_fetch(id, follower, FetchParams { fetch_offset, ..params }, cx);
-        } else if !result.completes_fetch() {
+        } else if diverging == Ok(None) {
             self.bugs.fetches.insert((id, follower.0), (follower.1, params));
         }
-        result
+        has_records
     }
 
     pub(super) fn record_fetch_positions(&mut self, leader_id: i32, cx: &Context) {

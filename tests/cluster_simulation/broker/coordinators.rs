@@ -13,7 +13,7 @@ use crate::scenario::{
 };
 use crate::storage::{BatchId, Storage};
 use kafka_coordination::broker::{
-    Admission, Admitted, GroupShard, LogValidator, PartitionLog, TransactionShard,
+    Admission, AdmissionOutcome, Admitted, GroupShard, PartitionLog, TransactionShard,
 };
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
@@ -37,12 +37,6 @@ use std::collections::BTreeMap;
 use std::slice;
 
 const GROUP: &str = "processors";
-
-/// A write whose partition the transaction coordinator may first have to verify or add (KIP-890).
-pub(super) enum Write {
-    Produce { id: TopicIdPartition, acks: i16, records: Vec<u8> },
-    Offset(OffsetCommit),
-}
 
 enum Shard {
     Group(Box<GroupShard>),
@@ -84,8 +78,12 @@ impl Coordinators {
     }
 }
 
-pub(super) const fn produce_version(cx: &Context) -> i16 {
-    if cx.scenario.transaction_version.raises_epoch() { 12 } else { 10 }
+/// Converts the response to a [verification](Broker::verification_request).
+pub(super) fn outcome(response: &Response, cx: &mut Context) -> AdmissionOutcome {
+    let &Err(code) = response else { return TransactionResponse::AddPartitions(Ok(())).into() };
+    let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+    cx.coverage.reach_if(is_fatal, RareState::TransactionVerificationFailed);
+    AdmissionOutcome::failed(code)
 }
 
 const fn txn_offset_commit_version(cx: &Context) -> i16 {
@@ -202,7 +200,7 @@ impl Broker {
             Shard::Group(shard) => shard.end_replay(log.end_offset()),
             Shard::Transaction(shard) => shard.end_replay(log.end_offset()),
         }
-        let is_uncommitted = cx.checker.committed_offset(id) < log.end_offset();
+        let is_uncommitted = cx.checker.log(id).end_offset() < log.end_offset();
         if id == OFFSETS_PARTITION {
             cx.coverage.reach_if(is_uncommitted, RareState::GroupLoadAboveHighWatermark);
             if cx.has_bug(Bug::LoadedGroupsCountAsCommitted) {
@@ -296,7 +294,7 @@ impl Broker {
     fn check_loaded_records_committed(&mut self, id: TopicIdPartition, cx: &mut Context) {
         self.check_local_replicas(cx);
         if let Some(last) = self.coordinators.shards[&id].last_loaded
-            && cx.checker.committed_at(id, last.base_offset) != Some(last)
+            && cx.checker.log(id).batch_at(last.base_offset) != Some(last)
         {
             let detail = format!("broker {} serves {id:?} with {last:?}", self.id);
             cx.checker.fail(Invariant::LoadedRecordsAreCommitted, detail);
@@ -435,78 +433,65 @@ impl Broker {
         Ok(())
     }
 
-    /// Executes a write, or first sends `AddPartitionsToTxn` to its transaction coordinator.
-    pub(super) fn verify_and_write(
-        &mut self,
-        reply_to: ReplyTo,
-        transactional_id: &'static str,
-        write: Write,
-        cx: &mut Context,
-    ) -> Result<(), ErrorCode> {
-        let (log, time) = (self.log_of(&write)?, cx.time());
-        let admission = match &write {
-            Write::Produce { records, .. } => LogValidator::default()
-                .validate(records, produce_version(cx), time, &mut |_, _| None)
-                .and_then(|batch| log.admission(&batch, time)),
-            Write::Offset(commit) => {
-                log.offset_commit_admission(commit.producer, txn_offset_commit_version(cx), time)
-            }
-        };
-        let Some(admission) = admission.map_err(|error| error.code())? else {
-            return self.write(reply_to, &write, None, cx);
-        };
-        let request = admission.with_request(transactional_id, |add, verify_only| {
-            let TopicPartitions { topic, partitions } = add.partitions[0];
-            let partitions = vec![TopicPartition::new(topic.clone(), partitions[0])];
+    /// Returns the transaction coordinator, and the `AddPartitionsToTxn` request that asks it to
+    /// verify or add the partitions of one write.
+    pub(super) fn verification_request<'a>(
+        &self,
+        transactional_id: &str,
+        admissions: impl IntoIterator<Item = &'a Admission>,
+    ) -> (Node, Request) {
+        let admissions: Vec<_> = admissions.into_iter().collect();
+        let partitions = admissions.iter().map(|it| it.partition().clone()).collect();
+        let request = admissions[0].with_request(transactional_id, |add, verify_only| {
             TransactionRequest::AddPartitions { producer: add.producer, partitions, verify_only }
         });
         let to = self.leader_of(transaction_partition(transactional_id));
-        let request = Request::Transaction { transactional_id, request };
-        self.send(to, request, InFlightRequest::Verification(reply_to, write, admission), cx);
+        (to, Request::Transaction { transactional_id: transactional_id.into(), request })
+    }
+
+    /// Stages an offset, or first has its partition verified.
+    fn begin_commit(
+        &mut self,
+        reply_to: ReplyTo,
+        commit: OffsetCommit,
+        cx: &mut Context,
+    ) -> Result<(), ErrorCode> {
+        let log = self.logs.get_mut(&OFFSETS_PARTITION).ok_or(ErrorCode::NotCoordinator)?;
+        let admission =
+            log.offset_commit_admission(commit.producer, txn_offset_commit_version(cx), cx.time());
+        let Some(admission) = admission.map_err(|error| error.code())? else {
+            return self.stage_offset(reply_to, &commit, None, cx);
+        };
+        let (to, request) = self.verification_request(commit.transactional_id, [&admission]);
+        self.send(
+            to,
+            request,
+            InFlightRequest::OffsetVerification(reply_to, commit, admission),
+            cx,
+        );
         Ok(())
     }
 
-    pub(super) fn handle_verification_response(
+    pub(super) fn finish_commit(
         &mut self,
         reply_to: ReplyTo,
-        write: &Write,
+        commit: &OffsetCommit,
         admission: Admission,
-        code: ErrorCode,
+        outcome: AdmissionOutcome,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
-        cx.coverage.reach_if(
-            is_fatal && code != ErrorCode::None,
-            RareState::TransactionVerificationFailed,
-        );
-        let admitted = self.log_of(write)?.admit(admission, code).map_err(|error| error.code())?;
-        self.write(reply_to, write, Some(admitted), cx)
+        let log = self.logs.get_mut(&OFFSETS_PARTITION).ok_or(ErrorCode::NotCoordinator)?;
+        let admitted = log.finish_admission(admission, outcome).map_err(|error| error.code())?;
+        self.stage_offset(reply_to, commit, Some(admitted), cx)
     }
 
-    fn log_of(&mut self, write: &Write) -> Result<&mut PartitionLog, ErrorCode> {
-        match write {
-            Write::Produce { id, .. } => {
-                self.logs.get_mut(id).ok_or(ErrorCode::NotLeaderOrFollower)
-            }
-            Write::Offset(_) => {
-                self.logs.get_mut(&OFFSETS_PARTITION).ok_or(ErrorCode::NotCoordinator)
-            }
-        }
-    }
-
-    fn write(
+    fn stage_offset(
         &mut self,
         reply_to: ReplyTo,
-        write: &Write,
+        OffsetCommit { producer, member, partition, offset, .. }: &OffsetCommit,
         admitted: Option<Admitted>,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        let OffsetCommit { producer, member, partition, offset, .. } = match write {
-            Write::Produce { id, acks, records } => {
-                return self.produce(reply_to, (*id, *acks, records), admitted, cx);
-            }
-            Write::Offset(commit) => commit,
-        };
         let version = txn_offset_commit_version(cx);
         let caller =
             Caller { version, member_id: &member.id, instance_id: None, epoch: member.epoch };
@@ -534,14 +519,7 @@ impl Broker {
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         match request {
-            GroupRequest::CommitOffset(commit) => {
-                return self.verify_and_write(
-                    reply_to,
-                    commit.transactional_id,
-                    Write::Offset(commit),
-                    cx,
-                );
-            }
+            GroupRequest::CommitOffset(commit) => return self.begin_commit(reply_to, commit, cx),
             // The protocol assumes that a heartbeat does not arrive after the member's next one.
             GroupRequest::Heartbeat { .. } if reply_to.deadline <= cx.now => {}
             GroupRequest::Heartbeat { member, owned } => {

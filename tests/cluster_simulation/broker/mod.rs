@@ -3,20 +3,21 @@
 
 mod bugs;
 mod coordinators;
-mod fetch;
+mod follower;
+mod message_bugs;
+mod requests;
 
 pub(crate) use bugs::{BUGS, Bug};
 
 use crate::checker::Invariant;
 use crate::coverage::RareState;
-use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response};
-use crate::scenario::{REPLICA_LAG_MAX_MS, REQUEST_TIMEOUT_MS};
-use crate::storage::{Storage, checksum};
-use coordinators::{Coordinators, Write};
-use fetch::DelayedFetch;
+use crate::network::{Context, Event, Node, OffsetCommit, Reply, ReplyTo, Request, Response};
+use crate::scenario::{LISTENER, REPLICA_LAG_MAX_MS, WRITE_TIMEOUT_MS, endpoint};
+use crate::storage::{BatchId, Storage};
+use coordinators::Coordinators;
 use kafka_coordination::broker::{
-    Admission, Admitted, Appended, LogError, LogValidator, MetadataStep, PartitionChange,
-    PartitionLog, ReplicaChange, ReplicaFetch, ReplicaListOffsets, Replication, ReplicationEffect,
+    Admission, Appended, MetadataStep, PartitionChange, PartitionLog, ReplicaChange, ReplicaFetch,
+    ReplicaListOffsets, Replication, ReplicationEffect,
 };
 use kafka_coordination::fetch::{CacheConfig, ChangeTracking, FetchCache};
 use kafka_coordination::lifecycle::{
@@ -31,15 +32,13 @@ use kafka_coordination::partition::{
 };
 use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::{MarkId, TransactionMarker};
-use kafka_coordination::wire::partition::{list_offsets_request, list_offsets_result};
+use kafka_coordination::wire::dispatch::{AdmissionCall, FetchSessions};
 use kafka_coordination::{
     ErrorCode, LogDirectoryId, Monotonic, RequestId, TopicIdPartition, TopicPartition,
 };
+use requests::{DelayedFetch, ProduceCallId, Produces};
 use std::collections::BTreeMap;
 use std::mem;
-
-/// The replication timeout of a write, which is shorter than the sender's request timeout.
-const WRITE_TIMEOUT_MS: i32 = REQUEST_TIMEOUT_MS as i32 - 200;
 
 /// The state that survives a broker restart.
 #[derive(Default)]
@@ -55,7 +54,8 @@ enum InFlightRequest {
     AlterPartition(AlterPartitionRequest),
     Fetch(ReplicaFetch),
     ListOffsets(ReplicaListOffsets),
-    Verification(ReplyTo, Write, Admission),
+    ProduceVerification(ProduceCallId, AdmissionCall),
+    OffsetVerification(ReplyTo, OffsetCommit, Admission),
     Marker { shard: TopicIdPartition, mark: MarkId, partition: TopicPartition },
 }
 
@@ -74,17 +74,26 @@ impl InFlightRequest {
                 let is_safe = cx.scenario.transaction_version.raises_epoch();
                 is_safe.then(|| Self::Marker { shard, mark, partition: partition.clone() })
             }
-            Self::Fetch(_) | Self::ListOffsets(_) | Self::Verification(..) => None,
+            Self::Fetch(_)
+            | Self::ListOffsets(_)
+            | Self::ProduceVerification(..)
+            | Self::OffsetVerification(..) => None,
         }
     }
 }
 
 /// An `acks=all` write that waits for replication.
 struct DelayedWrite {
-    reply_to: ReplyTo,
+    waiter: Waiter,
     id: TopicIdPartition,
     last_offset: i64,
-    checksum: u32,
+    /// `None` for a duplicate of a deleted batch.
+    batch: Option<BatchId>,
+}
+
+enum Waiter {
+    Produce(ProduceCallId),
+    Marker(ReplyTo),
 }
 
 pub(crate) struct Broker {
@@ -104,11 +113,12 @@ pub(crate) struct Broker {
     last_update: Option<ImageUpdate>,
     replication: Replication,
     logs: BTreeMap<TopicIdPartition, PartitionLog>,
-    fetch_sessions: FetchCache,
+    fetch_sessions: FetchSessions,
     coordinators: Coordinators,
     in_flight: BTreeMap<u64, InFlightRequest>,
     delayed_writes: BTreeMap<RequestId, DelayedWrite>,
-    delayed_fetches: Vec<DelayedFetch>,
+    produces: Produces,
+    delayed_fetches: BTreeMap<RequestId, DelayedFetch>,
     /// The earliest timer that is scheduled.
     timer: Option<Monotonic>,
     bugs: bugs::BugState,
@@ -117,7 +127,8 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn start(id: i32, disk: Disk, cx: &mut Context) -> Self {
         let mut registration = Registration::new(id, "cluster", &mut cx.rng.0);
-        let listener = AdvertisedListener::new("PLAINTEXT", "b", 1, SecurityProtocol::Plaintext);
+        let (host, port) = endpoint(id);
+        let listener = AdvertisedListener::new(LISTENER, &host, port, SecurityProtocol::Plaintext);
         registration.listeners.push(listener);
         registration.directories.push(LogDirectoryId::random(&mut cx.rng.0));
         registration.previous_epoch = CleanShutdown::previous_epoch([disk.clean_shutdown]);
@@ -128,7 +139,8 @@ impl Broker {
         config.replica_lag_time_max_ms = REPLICA_LAG_MAX_MS;
         config.replica_fetch_backoff_ms = 80;
         config.replica_fetch_wait_max_ms = 250;
-        config.replica_fetch_max_bytes = cx.scenario.fetch_max_bytes;
+        config.replica_fetch_max_bytes = cx.scenario.replica_fetch_limits.partition_max_bytes;
+        config.replica_fetch_response_max_bytes = cx.scenario.replica_fetch_limits.max_bytes;
         let cache_config = CacheConfig::default().with_change_tracking(ChangeTracking::On);
         let cache_config = cache_config
             .with_slots(cx.scenario.fetch_session_slots)
@@ -151,11 +163,12 @@ impl Broker {
             last_update: None,
             replication: Replication::new(config, id, 0, cx.now).unwrap(),
             logs: BTreeMap::new(),
-            fetch_sessions: FetchCache::new(cache_config.unwrap()),
+            fetch_sessions: FetchSessions::new(FetchCache::new(cache_config.unwrap())),
             coordinators: Coordinators::default(),
             in_flight: BTreeMap::new(),
             delayed_writes: BTreeMap::new(),
-            delayed_fetches: Vec::new(),
+            produces: Produces::default(),
+            delayed_fetches: BTreeMap::new(),
             timer: None,
             bugs: bugs::BugState::default(),
         }
@@ -194,7 +207,7 @@ impl Broker {
             self.stop(cx);
         }
         for (id, storage) in &mut self.disk.logs {
-            let last_committed = cx.checker.committed_offset(*id) - 1;
+            let last_committed = cx.checker.log(*id).end_offset() - 1;
             let before = storage.batch_at(last_committed);
             storage.lose_unflushed_batches(&mut cx.rng);
             let is_lost = storage.batch_at(last_committed) != before;
@@ -209,18 +222,25 @@ impl Broker {
         cx.schedule(at, self.node(), Event::Timer);
     }
 
-    pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) {
+    /// Returns whether the event may have changed a replica.
+    pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) -> bool {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
                 // The new state machines get the responses to the requests of the old ones.
-                let in_flight = mem::take(&mut self.in_flight);
-                *self = Self { in_flight, ..Self::start(self.id, mem::take(&mut self.disk), cx) };
+                let (in_flight, produces) =
+                    (mem::take(&mut self.in_flight), mem::take(&mut self.produces));
+                *self = Self {
+                    in_flight,
+                    produces,
+                    ..Self::start(self.id, mem::take(&mut self.disk), cx)
+                };
                 self.inject_stale_broker_epoch(cx);
             }
-            return;
+            return at <= cx.now;
         }
         if cx.now < self.paused_until {
-            return cx.schedule(self.paused_until, self.node(), event);
+            cx.schedule(self.paused_until, self.node(), event);
+            return false;
         }
         for storage in self.disk.logs.values_mut() {
             storage.is_disk_full = cx.now < self.disk_full_until;
@@ -233,7 +253,7 @@ impl Broker {
                 self.respond(reply_to, Err(ErrorCode::NetworkException), cx);
             }
             Event::Response(id, response) => {
-                let Some(in_flight) = self.in_flight.remove(&id) else { return };
+                let Some(in_flight) = self.in_flight.remove(&id) else { return false };
                 self.in_flight.extend(in_flight.for_second_result(cx).map(|it| (id, it)));
                 self.receive(in_flight, response, cx);
             }
@@ -249,6 +269,7 @@ impl Broker {
             Event::Metadata => self.read_metadata(cx),
         }
         self.execute_effects(cx);
+        true
     }
 
     const fn node(&self) -> Node {
@@ -348,20 +369,11 @@ impl Broker {
 
     fn serve(&mut self, reply_to: ReplyTo, request: Request, cx: &mut Context) {
         let served = match request {
-            Request::Fetch(request) => return self.serve_fetch(reply_to, &request, cx),
-            Request::ListOffsets(request) => {
-                return self.serve_list_offsets(reply_to, &request, cx);
-            }
-            Request::Produce { id, acks, transactional_id, records } => self.verify_and_write(
-                reply_to,
-                transactional_id,
-                Write::Produce { id, acks, records },
-                cx,
-            ),
+            Request::Encoded(request) => return self.serve_encoded(reply_to, request, cx),
             Request::DeleteRecords { id, offset } => self.delete_records(id, offset, cx),
             Request::WriteMarker { id, marker } => self.write_marker(reply_to, id, &marker, cx),
             Request::Transaction { transactional_id, request } => {
-                self.serve_transaction(reply_to, transactional_id, &request, cx)
+                self.serve_transaction(reply_to, &transactional_id, &request, cx)
             }
             Request::Group(request) => self.serve_group(reply_to, request, cx),
             other => panic!("{other:?}"),
@@ -402,17 +414,16 @@ impl Broker {
                 let results = bugs::alter_partition_results(&request, results, cx);
                 self.replication.handle_alter_partition_response(request.id, results, cx.now);
             }
-            InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, reply_as!(Reply::Fetch), cx),
+            InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, response, cx),
             InFlightRequest::ListOffsets(request) => {
-                let result = reply_as!(Reply::ListOffsets).and_then(|it| list_offsets_result(&it));
-                let update = self.replication.handle_list_offsets_response(request, result, cx.now);
-                self.update_log(update, cx);
+                self.receive_list_offsets(request, response, cx);
             }
-            InFlightRequest::Verification(reply_to, write, admission) => {
-                let code = response.err().unwrap_or(ErrorCode::None);
-                if let Err(error) =
-                    self.handle_verification_response(reply_to, &write, admission, code, cx)
-                {
+            InFlightRequest::ProduceVerification(id, call) => {
+                self.complete_verification(id, call, coordinators::outcome(&response, cx), cx);
+            }
+            InFlightRequest::OffsetVerification(reply_to, commit, admission) => {
+                let outcome = coordinators::outcome(&response, cx);
+                if let Err(error) = self.finish_commit(reply_to, &commit, admission, outcome, cx) {
                     self.respond(reply_to, Err(error), cx);
                 }
             }
@@ -422,20 +433,6 @@ impl Broker {
         }
     }
 
-    fn produce(
-        &mut self,
-        reply_to: ReplyTo,
-        (id, acks, records): (TopicIdPartition, i16, &[u8]),
-        admitted: Option<Admitted>,
-        cx: &mut Context,
-    ) -> Result<(), ErrorCode> {
-        let (version, time) = (coordinators::produce_version(cx), cx.time());
-        let batch = LogValidator::default().validate(records, version, time, &mut |_, _| None);
-        self.append(reply_to, id, acks, Some(checksum(records)), cx, |log, storage| {
-            log.append(&batch?, admitted, time, |batch| storage.push(batch.parts().concat()))
-        })
-    }
-
     fn append_marker(
         &mut self,
         reply_to: ReplyTo,
@@ -443,35 +440,28 @@ impl Broker {
         marker: &TransactionMarker,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
-        let time = cx.time();
-        self.append(reply_to, id, -1, None, cx, |log, storage| {
-            log.append_marker(marker, time, |batch| storage.push(batch.parts().concat()))
-        })
-    }
-
-    /// Appends to a data partition. `checksum` is the checksum of the client's batch.
-    fn append(
-        &mut self,
-        reply_to: ReplyTo,
-        id: TopicIdPartition,
-        acks: i16,
-        checksum: Option<u32>,
-        cx: &mut Context,
-        append: impl FnOnce(&mut PartitionLog, &mut Storage) -> Result<Appended, LogError>,
-    ) -> Result<(), ErrorCode> {
         let log = self.logs.get_mut(&id).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let storage = self.disk.logs.get_mut(&id).unwrap();
         let request = RequestId(cx.unique_id());
-        let acks = Acks::of_request(request, acks, WRITE_TIMEOUT_MS).unwrap();
-        let pending = self.replication.begin_append(log, acks).map_err(|error| {
-            cx.coverage
-                .reach_if(error == PartitionError::NotEnoughReplicas, RareState::NotEnoughReplicas);
-            error.code()
-        })?;
-        let appended = append(log, storage).map_err(|error| error.code())?;
+        let acks = Acks::of_request(request, -1, WRITE_TIMEOUT_MS).unwrap();
+        let pending = self.replication.begin_append(log, acks).map_err(PartitionError::code)?;
+        let appended = log
+            .append_marker(marker, cx.time(), |batch| storage.push(batch.parts().concat()))
+            .map_err(|error| error.code())?;
         self.replication.appended(pending, log, &appended, cx.now).unwrap();
+        self.delay_write(request, Waiter::Marker(reply_to), id, &appended, cx);
+        Ok(())
+    }
 
-        let last_offset = appended.offsets.end - 1;
+    fn delay_write(
+        &mut self,
+        request: RequestId,
+        waiter: Waiter,
+        id: TopicIdPartition,
+        appended: &Appended,
+        cx: &mut Context,
+    ) {
+        let (log, last_offset) = (&self.logs[&id], appended.offsets.end - 1);
         if appended.is_duplicate {
             let epochs = self.replication.partition(log).unwrap().log().epochs();
             let is_earlier_epoch = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
@@ -479,38 +469,37 @@ impl Broker {
             cx.coverage
                 .reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
         }
-        if acks == Acks::Leader {
-            self.respond(reply_to, Ok(Reply::Done), cx);
-        } else {
-            let checksum =
-                checksum.unwrap_or_else(|| storage.batch_at(last_offset).unwrap().checksum);
-            self.delayed_writes
-                .insert(request, DelayedWrite { reply_to, id, last_offset, checksum });
-        }
-        Ok(())
+        let batch = self.disk.logs[&id].batch_at(last_offset);
+        self.delayed_writes.insert(request, DelayedWrite { waiter, id, last_offset, batch });
     }
 
     fn complete_write(&mut self, request: RequestId, error: ErrorCode, cx: &mut Context) {
         let Some(write) = self.delayed_writes.remove(&request) else { return };
-        let DelayedWrite { reply_to, id, last_offset, checksum } = write;
+        let DelayedWrite { waiter, id, last_offset, batch } = write;
         match error {
             ErrorCode::None => {
+                // The producer checks this too, but only after the network's latency.
                 self.check_local_replicas(cx);
-                let committed = cx.checker.committed_at(id, last_offset).map(|it| it.checksum);
-                if committed != Some(checksum) && last_offset >= cx.checker.max_log_start_offset(id)
-                {
+                let log = cx.checker.log(id);
+                let is_committed = batch.is_some() && log.batch_at(last_offset) == batch;
+                if !is_committed && last_offset >= log.start_offset {
                     cx.checker.fail(
                         Invariant::AcknowledgedWriteIsCommitted,
                         format!("offset {last_offset} of {id:?}"),
                     );
                 }
-                return self.respond(reply_to, Ok(Reply::Done), cx);
             }
             ErrorCode::RequestTimedOut => cx.coverage.reach(RareState::WriteTimedOut),
             ErrorCode::NotLeaderOrFollower => cx.coverage.reach(RareState::WriteFailedByNewLeader),
             _ => cx.coverage.reach(RareState::TopicDeletedDuringDelayedWrite),
         }
-        self.respond(reply_to, Err(error), cx);
+        match waiter {
+            Waiter::Produce(call) => self.complete_append(call, error, cx),
+            Waiter::Marker(reply_to) => {
+                let response = if error == ErrorCode::None { Ok(Reply::Done) } else { Err(error) };
+                self.respond(reply_to, response, cx);
+            }
+        }
     }
 
     fn delete_records(
@@ -531,7 +520,7 @@ impl Broker {
                 self.execute_lifecycle_effect(effect, cx);
             } else if let Some(effect) = self.replication.poll_effect() {
                 self.execute_replication_effect(effect, cx);
-            } else if !self.retry_delayed_fetch(cx) {
+            } else if !self.resume_request(cx) {
                 break;
             }
         }
@@ -539,7 +528,7 @@ impl Broker {
         self.check_local_replicas(cx);
         let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
         let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
-        let next = deadlines.chain(self.delayed_fetches.iter().map(|it| it.deadline)).min();
+        let next = deadlines.chain(self.request_deadlines()).min();
         if let Some(at) = next.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
             self.timer = next;
             cx.schedule(at, self.node(), Event::Timer);
@@ -589,22 +578,14 @@ impl Broker {
                 self.send(to, Request::AlterPartition(message), in_flight, cx);
             }
             ReplicationEffect::Fetch { leader_id } => self.send_fetch(leader_id, cx),
-            ReplicationEffect::ListOffsets(request) => {
-                let message = Request::ListOffsets(list_offsets_request(&request));
-                self.send(
-                    Node::Broker(request.leader_id),
-                    message,
-                    InFlightRequest::ListOffsets(request),
-                    cx,
-                );
-            }
+            ReplicationEffect::ListOffsets(request) => self.send_list_offsets(request, cx),
             ReplicationEffect::UpdateLog(update) => self.update_log(Some(update), cx),
             other => panic!("{other:?}"),
         }
     }
 
     fn handle_partition_change(&mut self, change: &PartitionChange, cx: &mut Context) {
-        self.wake_delayed_fetches(change);
+        self.fetch_sessions.partition_changed(change);
         let Some(partition) = self.replication.manager().find(change.id) else { return };
         let storage = self.disk.logs.get_mut(&change.id).unwrap();
         if change.changes.leader_epochs {

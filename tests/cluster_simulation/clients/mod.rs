@@ -1,20 +1,22 @@
 //! The clients, and the checks that they run on their responses.
 
+mod consumer;
+mod fetcher;
 mod processor;
 mod producer;
+mod sender;
 mod verifier;
 
 use crate::checker::Invariant;
 use crate::controller::Controller;
-use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START_TIME};
+use crate::coverage::RareState;
+use crate::network::{Context, Event, Node, Request};
 use crate::scenario::{INPUT_PARTITIONS, Workload};
-use kafka_coordination::TopicIdPartition;
-use kafka_coordination::fetch::{FetchParams, FetcherSession, PartitionRequest};
-use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use bytes::Bytes;
+use consumer::Consumer;
+use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::wire::fetch::RequestBuilder;
-use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_coordination::{Timestamp, TopicIdPartition};
 use processor::TransactionalClient;
 use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +35,7 @@ struct TransactionHistory {
 
 /// All clients. Each is a [`Node::Client`], indexed in the order of the fields.
 pub(crate) struct Clients {
+    consumer: Consumer,
     producers: Vec<Producer>,
     transactional: Vec<TransactionalClient>,
     verifier: Option<Verifier>,
@@ -49,20 +52,20 @@ impl Clients {
             cx.schedule(at, node, Event::Timer);
             Connection { node, leaders: BTreeMap::new() }
         };
-        let (mut producers, mut transactional, mut verifier) = (Vec::new(), Vec::new(), None);
-        for partition in 0..cx.scenario.event_partitions {
-            producers.extend(
-                [-1, 1].map(|acks| Producer::for_events_topic(client(cx), partition, acks)),
-            );
-        }
+        let consumer = Consumer::new(client(cx), cx);
+        let mut producers: Vec<_> =
+            [-1, 1].map(|acks| Producer::for_events_topic(client(cx), acks, cx)).into();
+        let (mut transactional, mut verifier) = (Vec::new(), None);
         if cx.scenario.workload == Workload::ExactlyOnce {
-            producers
-                .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(client(cx), it)));
+            producers.extend(
+                (0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(client(cx), it, cx)),
+            );
             transactional
-                .extend(["a", "b", "c"].map(|id| TransactionalClient::new(client(cx), id)));
-            verifier = Some(Verifier::new(client(cx).node));
+                .extend(["a", "b", "c"].map(|id| TransactionalClient::new(client(cx), id, cx)));
+            verifier = Some(Verifier::new(client(cx), cx));
         }
-        Self { producers, transactional, verifier, history: TransactionHistory::default() }
+        let history = TransactionHistory::default();
+        Self { consumer, producers, transactional, verifier, history }
     }
 
     pub(crate) fn handle(
@@ -72,6 +75,9 @@ impl Clients {
         controller: &Controller,
         cx: &mut Context,
     ) {
+        let Some(index) = index.checked_sub(1) else {
+            return self.consumer.handle(event, controller, cx);
+        };
         if let Some(producer) = self.producers.get_mut(index) {
             producer.handle(event, controller, cx);
         } else if let Some(txn_client) = self.transactional.get_mut(index - self.producers.len()) {
@@ -104,12 +110,12 @@ impl Clients {
     }
 
     /// Describes the work that is left, if any.
-    pub(crate) fn remaining_work(&self) -> Option<String> {
+    pub(crate) fn remaining_work(&self, cx: &Context) -> Option<String> {
         let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let txn_client =
             self.transactional.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let verifier = self.verifier.as_ref().and_then(Verifier::remaining_work);
-        producer.or(txn_client).or(verifier)
+        producer.or(txn_client).or(verifier).or_else(|| self.consumer.remaining_work(cx))
     }
 
     /// Checks, once all work is finished, that each acknowledged transaction is in the output.
@@ -123,14 +129,29 @@ impl Clients {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Leader {
+    broker: i32,
+    epoch: i32,
+}
+
 /// Sends a client's requests. It caches a partition's leader until a request fails.
 #[derive(Debug)]
 struct Connection {
     node: Node,
-    leaders: BTreeMap<TopicIdPartition, i32>,
+    leaders: BTreeMap<TopicIdPartition, Leader>,
 }
 
 impl Connection {
+    fn leader(&mut self, id: TopicIdPartition, controller: &Controller) -> Option<Leader> {
+        let current = controller.partitions.get(&id).and_then(|partition| {
+            Some(Leader { broker: partition.leader?, epoch: partition.leader_epoch })
+        });
+        let leader = self.leaders.get(&id).copied().or(current);
+        self.leaders.extend(leader.map(|leader| (id, leader)));
+        leader
+    }
+
     fn send(
         &mut self,
         id: TopicIdPartition,
@@ -138,52 +159,42 @@ impl Connection {
         controller: &Controller,
         cx: &mut Context,
     ) -> u64 {
-        let current = controller.partitions.get(&id).and_then(|partition| partition.leader);
-        let leader = self.leaders.get(&id).copied().or(current);
-        self.leaders.extend(leader.map(|leader| (id, leader)));
         // Without a leader the request times out.
-        cx.send_request(self.node, leader.map_or(Node::FaultInjector, Node::Broker), request)
+        let leader = self.leader(id, controller);
+        let to = leader.map_or(Node::FaultInjector, |leader| Node::Broker(leader.broker));
+        cx.send_request(self.node, to, request)
+    }
+
+    /// Forgets the leader of a partition that has failed, or takes a later one from the response's
+    /// `current_leader` (KIP-951).
+    fn handle_partition_error(
+        &mut self,
+        id: TopicIdPartition,
+        (broker, epoch): (i32, i32),
+        cx: &mut Context,
+    ) {
+        cx.checker.check_leader_hint(id, (broker, epoch));
+        if self.leaders.remove(&id).is_some_and(|known| known.epoch < epoch) && broker >= 0 {
+            cx.coverage.reach(RareState::LeaderHintFollowed);
+            self.leaders.insert(id, Leader { broker, epoch });
+        }
     }
 }
 
 /// A batch of `count` equal records.
 fn batch(
-    producer: ProducerKey,
-    sequence: i32,
+    (producer, sequence): (ProducerKey, i32),
     in_transaction: bool,
+    timestamp: Timestamp,
     value: &[u8],
     count: usize,
-) -> Vec<u8> {
+) -> Bytes {
     let header = BatchHeader {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         base_sequence: sequence,
         is_transactional: in_transaction,
-        ..BatchHeader::new(START_TIME)
+        ..BatchHeader::new(timestamp)
     };
-    encode_records(header, iter::repeat_n((&b""[..], Some(value)), count)).unwrap()
-}
-
-/// Builds the next `read_committed` request of a fetch session with one partition.
-fn fetch_request(
-    session: &mut FetcherSession,
-    id: TopicIdPartition,
-    offset: i64,
-    wait_ms: i32,
-) -> Request {
-    let mut builder = session.wish();
-    let params = FetchParams::new(offset, 300);
-    builder.add(id.topic_id, "topic", &PartitionRequest { partition: id.partition, params });
-    let message = FetchRequest::default().with_max_wait_ms(wait_ms).with_isolation_level(1);
-    Request::Fetch(RequestBuilder::of(FETCH_VERSION, &builder.build(), message).finish().into())
-}
-
-/// Returns the complete batches of a fetched partition, without a trailing partial batch.
-fn batches(data: &PartitionData) -> impl Iterator<Item = RecordBatch<'_>> {
-    let mut bytes = data.records.as_deref().unwrap_or(&[]);
-    iter::from_fn(move || {
-        let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
-        bytes = rest;
-        Some(batch)
-    })
+    encode_records(header, iter::repeat_n((&b""[..], Some(value)), count)).unwrap().into()
 }

@@ -1,7 +1,9 @@
 //! A consume-transform-produce client: a consumer group member that copies each record of its input
 //! partitions to the output topic, and commits its offset in the same transaction.
 
-use super::{Connection, TransactionHistory, batch, batches, fetch_request};
+use super::fetcher::{Fetcher, Position};
+use super::sender::Sender;
+use super::{Connection, TransactionHistory, batch};
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
@@ -10,13 +12,15 @@ use crate::network::{
     Context, Event, GroupRequest, Member, OffsetCommit, Reply, Request, Response,
     TransactionRequest,
 };
+use crate::protocol::batches;
 use crate::scenario::{
     INPUT_RECORDS, OFFSETS_PARTITION, OUTPUT_PARTITION, TRANSACTION_PARTITIONS,
     TRANSACTION_STATE_TOPIC,
 };
-use kafka_coordination::fetch::FetcherSession;
 use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition, TopicPartition, partition_of};
+use kafka_coordination::{
+    ErrorCode, Monotonic, Timestamp, TopicIdPartition, TopicPartition, partition_of,
+};
 use std::mem;
 
 const HEARTBEAT_INTERVAL_MS: i64 = 250;
@@ -43,6 +47,8 @@ enum Step {
 pub(super) struct TransactionalClient {
     pub(super) paused_until: Monotonic,
     connection: Connection,
+    fetcher: Fetcher,
+    sender: Sender,
     transactional_id: &'static str,
     producer: ProducerKey,
     sequence: i32,
@@ -54,6 +60,8 @@ pub(super) struct TransactionalClient {
     input: TopicIdPartition,
     offset: i64,
     serial: u64,
+    /// When the current transaction began, which is the timestamp of its record.
+    started_at: Timestamp,
     /// The input partitions that are copied completely.
     finished: Vec<TopicIdPartition>,
 
@@ -67,10 +75,16 @@ pub(super) struct TransactionalClient {
 }
 
 impl TransactionalClient {
-    pub(super) fn new(connection: Connection, transactional_id: &'static str) -> Self {
+    pub(super) fn new(
+        connection: Connection,
+        transactional_id: &'static str,
+        cx: &mut Context,
+    ) -> Self {
         Self {
             paused_until: Monotonic::from_millis(0),
             connection,
+            fetcher: Fetcher::new(true, &mut cx.rng),
+            sender: Sender::new(Some(transactional_id), cx),
             transactional_id,
             producer: ProducerKey::new(-1, -1),
             sequence: 0,
@@ -80,6 +94,7 @@ impl TransactionalClient {
             input: OUTPUT_PARTITION,
             offset: 0,
             serial: 0,
+            started_at: cx.time(),
             finished: Vec::new(),
             member: Member { id: String::new(), epoch: 0 },
             assigned: Vec::new(),
@@ -195,7 +210,7 @@ impl TransactionalClient {
         let coordinator = partition_of(transactional_id, TRANSACTION_PARTITIONS) as i32;
         let to_coordinator = |request| {
             let id = TopicIdPartition::new(TRANSACTION_STATE_TOPIC, coordinator);
-            (id, Request::Transaction { transactional_id, request })
+            (id, Request::Transaction { transactional_id: transactional_id.into(), request })
         };
         let (id, request) = match self.step {
             Step::InitProducerId => to_coordinator(TransactionRequest::InitProducerId),
@@ -205,6 +220,7 @@ impl TransactionalClient {
                 let unfinished: Vec<_> = unfinished.collect();
                 if !unfinished.is_empty() {
                     (self.input, self.serial) = (cx.rng.pick(&unfinished), cx.unique_id());
+                    self.started_at = cx.time();
                     let acknowledged = history.offsets[self.input.partition as usize];
                     let epoch = controller.partitions[&OFFSETS_PARTITION].leader_epoch;
                     self.step = Step::FetchOffset(acknowledged, epoch);
@@ -216,10 +232,13 @@ impl TransactionalClient {
                 let request = GroupRequest::FetchOffset { partition: self.input.partition };
                 (OFFSETS_PARTITION, Request::Group(request))
             }
-            Step::FetchInput => (
-                self.input,
-                fetch_request(&mut FetcherSession::new(0), self.input, self.offset, 300),
-            ),
+            Step::FetchInput => {
+                let leader = self.connection.leader(self.input, controller);
+                let leader_epoch = leader.map(|it| it.epoch);
+                let position = Position { id: self.input, offset: self.offset, leader_epoch };
+                let broker = leader.map_or(-1, |it| it.broker);
+                (self.input, self.fetcher.request(broker, vec![position], cx))
+            }
             Step::AddPartitions => {
                 let partitions =
                     ["output", "__consumer_offsets"].map(|it| TopicPartition::new(it, 0));
@@ -233,11 +252,8 @@ impl TransactionalClient {
             Step::Produce => {
                 let value = [self.input.partition.into(), self.offset, self.serial as i64];
                 let value = value.map(i64::to_be_bytes).concat();
-                let records = batch(producer, self.sequence, true, &value, 1);
-                (
-                    OUTPUT_PARTITION,
-                    Request::Produce { id: OUTPUT_PARTITION, acks: -1, transactional_id, records },
-                )
+                let records = batch((producer, self.sequence), true, self.started_at, &value, 1);
+                (OUTPUT_PARTITION, self.sender.request(-1, vec![(OUTPUT_PARTITION, records)], cx))
             }
             Step::CommitOffset => {
                 let (member, partition) = (self.member.clone(), self.input.partition);
@@ -260,6 +276,7 @@ impl TransactionalClient {
 
     fn receive(&mut self, response: Response, history: &mut TransactionHistory, cx: &mut Context) {
         let raises_epoch = cx.scenario.transaction_version.raises_epoch();
+        let response = self.check_encoded_response(response, cx);
         if let Ok(Reply::Producer(producer)) = response {
             (self.producer, self.sequence) = (producer, 0);
         }
@@ -280,16 +297,8 @@ impl TransactionalClient {
                 self.finished.extend((offset == INPUT_RECORDS).then_some(self.input));
                 if offset == INPUT_RECORDS { Step::Idle } else { Step::FetchInput }
             }
-            (Step::FetchInput, Ok(Reply::Fetch(response))) => {
-                if batches(&response.responses[0].partitions[0]).next().is_none() {
-                    self.connection.leaders.clear();
-                    Step::Idle
-                } else if raises_epoch {
-                    Step::Produce
-                } else {
-                    Step::AddPartitions
-                }
-            }
+            (Step::FetchInput, _) if raises_epoch => Step::Produce,
+            (Step::FetchInput, _) => Step::AddPartitions,
             (Step::AddPartitions, _) => Step::Produce,
             (Step::Produce, _) => {
                 self.sequence += 1;
@@ -304,6 +313,27 @@ impl TransactionalClient {
             }
             _ => Step::Idle,
         };
+    }
+
+    /// Reduces the response to `Fetch` or `Produce` to a success or an error.
+    fn check_encoded_response(&mut self, response: Response, cx: &mut Context) -> Response {
+        let result = match self.step {
+            Step::FetchInput => {
+                let fetched = self.fetcher.receive(response, &mut self.connection, cx);
+                if fetched.iter().flatten().any(|(_, data)| batches(data).next().is_some()) {
+                    Ok(())
+                } else {
+                    self.connection.leaders.clear();
+                    Err(ErrorCode::OffsetNotAvailable)
+                }
+            }
+            Step::Produce => {
+                let results = self.sender.receive(response, &mut self.connection, cx);
+                results.into_iter().try_for_each(|(_, result)| result)
+            }
+            _ => return response,
+        };
+        result.map(|()| Reply::Done)
     }
 
     fn step_after_error(&self, error: ErrorCode, cx: &mut Context) -> Step {

@@ -1,24 +1,24 @@
-//! A `read_committed` consumer that verifies the output topic. It fetches from a random replica, in
-//! a fetch session.
+//! A `read_committed` consumer that verifies the output topic. It fetches from a random replica.
 
-use super::{TransactionHistory, batches, fetch_request};
+use super::fetcher::{Fetcher, Position};
+use super::{Connection, TransactionHistory};
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::coverage::RareState;
-use crate::network::{Context, Event, FETCH_VERSION, Node, Reply};
+use crate::network::{Context, Event, Node};
+use crate::protocol::batches;
 use crate::scenario::{INPUT_PARTITIONS, INPUT_RECORDS, OUTPUT_PARTITION};
 use crate::storage::first_value;
-use kafka_coordination::fetch::FetcherSession;
-use kafka_coordination::wire::fetch::{answered_topics, response_head};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 pub(super) struct Verifier {
-    node: Node,
-    /// The broker id and the fetch session. The consumer keeps that broker until a fetch fails.
-    session: Option<(i32, FetcherSession)>,
+    connection: Connection,
+    fetcher: Fetcher,
+    /// The consumer keeps this broker until a fetch fails.
+    broker: Option<i32>,
     in_flight_request: Option<u64>,
     offset: i64,
     /// For each input partition, the offset of the record that must appear next in the output.
@@ -28,11 +28,12 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    pub(super) fn new(node: Node) -> Self {
+    pub(super) fn new(connection: Connection, cx: &mut Context) -> Self {
         let (expected, consumed_transactions) = Default::default();
         Self {
-            node,
-            session: None,
+            connection,
+            fetcher: Fetcher::new(true, &mut cx.rng),
+            broker: None,
             in_flight_request: None,
             offset: 0,
             expected,
@@ -41,8 +42,7 @@ impl Verifier {
     }
 
     pub(super) fn remaining_work(&self) -> Option<String> {
-        let Self { offset, expected, .. } = self;
-        let broker = self.session.as_ref().map(|it| it.0);
+        let Self { offset, expected, broker, .. } = self;
         let is_done = expected.iter().all(|next| *next == INPUT_RECORDS);
         (!is_done)
             .then(|| format!("the output has {expected:?} below {offset} on broker {broker:?}"))
@@ -59,27 +59,20 @@ impl Verifier {
             if self.in_flight_request.take_if(|it| *it == correlation_id).is_none() {
                 return;
             }
-            let session = &mut self.session.as_mut().unwrap().1;
-            let mut has_succeeded = false;
-            if let Ok(Reply::Fetch(response)) = response {
-                let head = response_head(&response, FETCH_VERSION);
-                has_succeeded =
-                    session.handle_response(head, answered_topics(&response)).is_processable();
-                for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-                    has_succeeded &= data.error_code == 0;
-                    self.consume(data, history, cx);
-                }
+            let fetched = self.fetcher.receive(response, &mut self.connection, cx);
+            let mut has_succeeded = fetched.is_some();
+            for (_, data) in fetched.unwrap_or_default() {
+                has_succeeded &= data.error_code == 0;
+                self.consume(&data, history, cx);
             }
-            self.session.take_if(|_| !has_succeeded);
+            self.broker.take_if(|_| !has_succeeded);
         }
-        let (broker, session) = self.session.get_or_insert_with(|| {
-            (
-                cx.rng.pick(&controller.partitions[&OUTPUT_PARTITION].replicas),
-                FetcherSession::new(0),
-            )
-        });
-        let request = fetch_request(session, OUTPUT_PARTITION, self.offset, 400);
-        self.in_flight_request = Some(cx.send_request(self.node, Node::Broker(*broker), request));
+        let replicas = &controller.partitions[&OUTPUT_PARTITION].replicas;
+        let broker = *self.broker.get_or_insert_with(|| cx.rng.pick(replicas));
+        let position = Position { id: OUTPUT_PARTITION, offset: self.offset, leader_epoch: None };
+        let request = self.fetcher.request(broker, vec![position], cx);
+        let (from, to) = (self.connection.node, Node::Broker(broker));
+        self.in_flight_request = Some(cx.send_request(from, to, request));
     }
 
     /// Skips aborted transactions as Kafka's consumer does.

@@ -1,0 +1,84 @@
+//! What is true of a partition, whatever its replicas hold: its leaders, and each batch that was
+//! ever below a leader's high watermark.
+
+use crate::storage::{BatchId, Storage, first_value};
+use kafka_coordination::producer::RecordBatch;
+use std::collections::BTreeMap;
+
+#[derive(Default)]
+pub(crate) struct CommittedLog {
+    batches: Vec<BatchId>,
+    /// The highest log start offset of any leader. No invariant covers the records below it.
+    pub(crate) start_offset: i64,
+    /// The leader of each leader epoch, or -1.
+    pub(crate) leaders: Vec<i32>,
+    /// The highest epoch in which a broker has acted as the leader, and its log start offset.
+    pub(crate) latest_leader: (i32, i64),
+    /// The offset of each batch of an idempotent producer, keyed by the start of its first value.
+    idempotent_batches: BTreeMap<[u8; 8], i64>,
+    /// The first offset of each open transaction, by producer id.
+    open_transactions: BTreeMap<i64, i64>,
+}
+
+impl CommittedLog {
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.batches.last().map_or(0, |batch| batch.end_offset)
+    }
+
+    /// The offset below which a consumer may read.
+    pub(crate) fn readable_end(&self, is_read_committed: bool) -> i64 {
+        let first_unstable = self.open_transactions.values().min().filter(|_| is_read_committed);
+        first_unstable.map_or_else(|| self.end_offset(), |offset| *offset)
+    }
+
+    /// Returns the batch that contains `offset`, and all later batches.
+    pub(crate) fn batches_from(&self, offset: i64) -> &[BatchId] {
+        match self.batches.last() {
+            Some(last) if offset < last.end_offset => {
+                &self.batches[self.batches.partition_point(|it| it.end_offset <= offset)..]
+            }
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn batch_at(&self, offset: i64) -> Option<BatchId> {
+        self.batches_from(offset).first().copied().filter(|it| it.base_offset <= offset)
+    }
+
+    /// Appends a replica's batches up to its high watermark. Returns the offset of an idempotent
+    /// producer's batch that is now in the log twice, if any.
+    pub(crate) fn extend(&mut self, disk: &Storage, high_watermark: i64) -> Option<i64> {
+        let mut duplicate = None;
+        let new = disk.batches_from(self.end_offset()).iter();
+        for (id, bytes) in new.take_while(|it| it.0.end_offset <= high_watermark) {
+            let is_next = id.base_offset == self.end_offset();
+            assert!(is_next || id.leader_epoch == 0, "only the log of an earlier cluster has gaps");
+            self.batches.push(*id);
+            let batch = RecordBatch::read(bytes).unwrap();
+            let header = batch.header();
+            if header.is_control {
+                self.open_transactions.remove(&header.producer_id);
+            } else if header.is_transactional {
+                self.open_transactions.entry(header.producer_id).or_insert(id.base_offset);
+            } else if header.producer_id >= 0 {
+                let key = *first_value(&batch).first_chunk().unwrap();
+                let first = self.idempotent_batches.insert(key, id.base_offset);
+                // A replica that never had the deleted original cannot recognize its retry.
+                duplicate = duplicate.or_else(|| first.filter(|first| *first >= self.start_offset));
+            }
+        }
+        duplicate
+    }
+
+    /// Returns the offset up to which a replica equals this log, ignoring deleted records.
+    pub(crate) fn matching_prefix_end(&self, disk: &mut Storage) -> i64 {
+        let mut offset = disk.verified_offset.max(self.start_offset);
+        while let Some(committed) = self.batches_from(offset).first()
+            && disk.batches_from(offset).first().is_some_and(|it| it.0 == *committed)
+        {
+            offset = committed.end_offset;
+        }
+        disk.verified_offset = offset;
+        offset
+    }
+}
