@@ -119,8 +119,14 @@ impl TransactionShard {
         admission: &Admission,
         env: &mut TransactionEnv<'_>,
     ) -> Option<AdmissionOutcome> {
-        #[allow(deprecated, reason = "its code comes from the coordinator")]
-        self.admit(request, transactional_id, admission, env).map(AdmissionOutcome::responded)
+        admission.with_request(transactional_id, |add_partitions, verify_only| {
+            if verify_only {
+                let verified = self.coordinator.verify_one(add_partitions);
+                return Some(TransactionResponse::AddPartitions(verified).into());
+            }
+            self.coordinator.add_partitions(request, add_partitions, env);
+            None
+        })
     }
 }
 
@@ -230,6 +236,8 @@ impl PartitionLog {
     ///
     /// # Errors
     /// [`LogError::NotAdmitted`].
+    #[doc(hidden)]
+    #[deprecated(note = "use `finish_admission`, which only the coordinator lets succeed")]
     pub fn admit(&mut self, admission: Admission, code: ErrorCode) -> Result<Admitted, LogError> {
         self.finish_admission(admission, AdmissionOutcome::responded(code))
     }

@@ -3,7 +3,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::{iter, slice};
+use core::iter;
 use kafka_protocol::protocol::StrBytes;
 
 use super::call::ReplyKind;
@@ -11,6 +11,7 @@ use super::offsets::commit_after_admission;
 use super::{Call, Reply, TransactionCall};
 use crate::broker::{Admission, AdmissionOutcome};
 use crate::error_code::ErrorCode;
+use crate::topic::{TopicName, TopicPartition};
 use crate::transaction::{AddPartitions, TopicPartitions};
 use crate::wire::group::PendingTxnCommit;
 
@@ -96,16 +97,22 @@ impl AdmissionCall {
     }
 
     /// The first pending verification. A `TxnOffsetCommit` has no other.
+    #[doc(hidden)]
+    #[deprecated(note = "use `admissions`: a `Produce` request may have several")]
     pub const fn admission(&self) -> &Admission {
         &self.first
     }
 
     /// Returns the call for a coordinator on this broker. O(partitions).
     pub fn local_call(&self) -> TransactionCall {
-        let topics = self.admissions().map(Admission::partition).map(|it| TopicPartitions {
-            topic: &it.topic,
-            partitions: slice::from_ref(&it.partition),
-        });
+        let mut topics: Vec<(&TopicName, Vec<i32>)> = Vec::new();
+        for TopicPartition { topic, partition } in self.admissions().map(Admission::partition) {
+            match topics.last_mut() {
+                Some((last, partitions)) if *last == topic => partitions.push(*partition),
+                _ => topics.push((topic, Vec::from([*partition]))),
+            }
+        }
+        let topics = topics.iter().map(|(topic, partitions)| TopicPartitions { topic, partitions });
         let partitions = &topics.collect::<Vec<_>>();
         self.first.with_request(self.transactional_id(), |add, verify_only| {
             let add = AddPartitions { partitions, ..*add };
@@ -142,6 +149,10 @@ impl AdmissionCall {
 
     /// Builds the reply from the coordinator's error code for the [first](Self::admission)
     /// verification: `NONE` on success, and `NETWORK_EXCEPTION` if there was no response.
+    #[doc(hidden)]
+    #[deprecated(
+        note = "use `finish_local` or `finish_remote`, which only the coordinator lets succeed"
+    )]
     pub fn finish(self, code: ErrorCode) -> Reply {
         self.into_reply([AdmissionOutcome::responded(code)])
     }

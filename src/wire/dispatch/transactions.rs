@@ -25,6 +25,8 @@ impl TransactionCall {
     /// The `AddPartitionsToTxn` call that verifies or adds a partition before an append (KIP-890),
     /// for a coordinator on this broker. `partitions` is the partition count of
     /// `__transaction_state`. The reply contains the [error code](Reply::error_code).
+    #[doc(hidden)]
+    #[deprecated(note = "use `AdmissionCall::local_call`")]
     pub fn admit(transactional_id: &str, admission: &Admission, partitions: u32) -> Self {
         admission.with_request(transactional_id, |add, verify_only| {
             Self::add_partitions(add, verify_only, partitions)

@@ -93,6 +93,8 @@ impl<W> AdmissionBatch<W> {
     }
 
     /// Like [`outcomes`](Self::outcomes), with error codes.
+    #[doc(hidden)]
+    #[deprecated(note = "use `outcomes`")]
     pub fn results(
         self,
         response: Option<&AddPartitionsToTxnResponse>,

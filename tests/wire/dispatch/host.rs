@@ -38,7 +38,7 @@ pub(super) struct Host {
     pub(super) calls: usize,
     /// The plugin for topology descriptions, which fails while it is `None`.
     pub(super) plugin: Option<InMemoryPlugin<TopologyDescription>>,
-    image: ClusterImage,
+    pub(super) image: ClusterImage,
     next_producer_id: i64,
 }
 

@@ -1,11 +1,17 @@
 //! `wire::dispatch` splits a request into calls to the coordinators (the `broker` module), and
 //! merges their results into one response.
 
+mod data_host;
 mod denials;
 mod host;
+mod list_offsets;
+mod produce;
 mod rebalance_reasons;
+#[cfg(feature = "cluster")]
+mod replicated;
 mod requests;
 mod streams;
+mod verification;
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 use host::{Host, PARTITIONS, log};

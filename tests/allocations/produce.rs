@@ -1,0 +1,73 @@
+//! A `Produce` request allocates for its topics, and not for each partition or record.
+
+use crate::allocations;
+use kafka_coordination::broker::{LogValidator, PartitionLog};
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::wire::dispatch::{Call, Context, ProduceExchange, ProduceOutcome};
+use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName};
+use std::collections::HashMap;
+
+const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+
+/// The allocations from a decoded `acks=all` request to its response. The topics and partitions are
+/// in descending order, so the search for repeats has to sort them.
+fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
+    let (mut image, mut delta, mut logs) =
+        (ClusterImage::new(), ImageDelta::new(1), HashMap::new());
+    let records = encode_records(BatchHeader::new(NOW), [(&b"key"[..], None); 10]).unwrap();
+    let data = PartitionProduceData::default().with_records(Some(records.into()));
+    let mut request = ProduceRequest::default().with_acks(-1);
+    for number in (1..=topics).rev() {
+        let (id, name) = (TopicId::from_u128(number), format!("topic-{number:02}"));
+        delta.create_topic(id, &*name);
+        for index in 0..partitions {
+            delta.add_partition(id, index, &[1]);
+            let mut log = PartitionLog::new(TopicPartition::new(&*name, index), <_>::default());
+            log.set_leader_epoch(Some(0));
+            logs.insert(log.partition().clone(), log);
+        }
+        let partitions = (0..partitions).rev().map(|index| data.clone().with_index(index));
+        let topic = TopicProduceData::default().with_partition_data(partitions.collect());
+        request.topic_data.push(match version {
+            13 => topic.with_topic_id(id.into()),
+            _ => topic.with_name(TopicName(name.into())),
+        });
+    }
+    image.apply(&delta).unwrap();
+    let header = RequestHeader::default().with_request_api_version(version);
+    let context = Context::new(&header, [10, 0, 0, 1].into(), &image, 1, 1);
+    let count = allocations(|| {
+        let mut exchange = ProduceExchange::new(request, &context);
+        while let Some((id, Call::Append(call))) = exchange.next_call() {
+            let log = logs.get_mut(call.partition()).unwrap();
+            let mut append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
+            append.append(log, NOW, |_| Ok(()));
+            log.advance_high_watermark(log.end_offset());
+            exchange.complete(id, append.finish(log));
+        }
+        assert!(exchange.is_complete());
+        assert!(matches!(exchange.into_response(&context, 0), ProduceOutcome::Respond(_)));
+    });
+    assert!(logs.values().all(|log| log.end_offset() == 10));
+    count
+}
+
+#[test]
+fn a_produce_request_allocates_a_few_times_for_each_topic() {
+    // The limit is the count of the example broker's own handler at commit `a37e4295`.
+    for (topics, partitions, by_name, by_id, limit) in [
+        (1, 1, 5, 4, 7),
+        (1, 2, 6, 5, 7),
+        (2, 2, 10, 8, 10),
+        (1, 100, 11, 10, 22),
+        (10, 1, 35, 25, 42),
+        (10, 10, 39, 29, 85),
+    ] {
+        let counts = [12, 13].map(|version| produce(version, topics, partitions));
+        assert_eq!(counts, [by_name, by_id], "{topics} topics of {partitions} partitions");
+        assert!(counts.iter().all(|count| *count <= limit));
+    }
+}
