@@ -220,12 +220,7 @@ impl Coordinators {
             for (id, started) in started {
                 let reply = match started {
                     StartedCall::Local(pending) => pending.reply().await,
-                    StartedCall::Verification(call) => {
-                        let mut codes = self
-                            .verify_partitions(call.transactional_id(), &[call.admission()])
-                            .await;
-                        call.finish(codes.pop().unwrap_or(ErrorCode::NetworkException))
-                    }
+                    StartedCall::Verification(call) => self.verify(call).await,
                 };
                 exchange.complete(id, reply);
             }

@@ -19,15 +19,15 @@ mod retention;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{Log, StoreBatch};
+use crate::log::Log;
 use crate::storage::Priority;
 use crate::sync::lock;
-use kafka_coordination::broker::{
-    Admitted, Appended, ListOffsetsQuery, LogError, PartitionLog, ReplicaChange, ValidBatch,
-};
+use kafka_coordination::broker::{Appended, PartitionLog, ReplicaChange};
 use kafka_coordination::partition::{PartitionError, RemovalReason};
 use kafka_coordination::transaction::TransactionMarker;
-use kafka_coordination::wire::dispatch::{FetchCall, FetchExchange};
+use kafka_coordination::wire::dispatch::{
+    FetchCall, FetchExchange, ListOffsetsCall, PreparedAppend, Reply,
+};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -51,12 +51,15 @@ pub(crate) struct Partition {
     changed: Notify,
 }
 
-/// The result of an append to the leader's log.
+/// The result of a produced batch.
 #[derive(Debug)]
 pub(crate) struct AppendResult {
-    pub(crate) appended: Appended,
-    pub(crate) log_start_offset: i64,
-    pub(crate) replication_wait: ReplicationWait,
+    pub(crate) reply: Reply,
+    /// `Some` if the batch is in the log.
+    pub(crate) appended: Option<Appended>,
+    pub(crate) is_storage_error: bool,
+    /// `Some` if the response waits for the followers.
+    pub(crate) replication_wait: Option<ReplicationWait>,
 }
 
 impl Partition {
@@ -121,15 +124,22 @@ impl Partition {
         log.write(Priority::Normal, self.replicas.timestamp(), |state, _| call(state))
     }
 
-    /// Appends a produced batch. With `timeout_ms` the write waits for replication (`acks=all`).
-    /// Without it the write completes immediately.
-    pub(crate) fn append(
-        &self,
-        batch: &ValidBatch<'_>,
-        admitted: Option<Admitted>,
-        timeout_ms: Option<i32>,
-    ) -> Result<AppendResult, LogError> {
-        self.write(timeout_ms, |state, now, store| state.append(batch, admitted, now, store))
+    /// Appends a produced batch.
+    pub(crate) fn append(&self, mut append: PreparedAppend) -> AppendResult {
+        let (mut log, now, mut stored) = (self.log(), self.replicas.timestamp(), Ok(()));
+        let request = self.replicas.begin_produce(&mut append, &mut log.state);
+        let appended = log.write(Priority::Normal, now, |state, store| {
+            append.append(state, now, |batch| {
+                stored = store(batch);
+                stored
+            })
+        });
+        let (reply, replication_wait) = self.replicas.produced(append, request, &mut log.state);
+        if appended.is_some() {
+            self.enforce_retention_bytes(&mut log);
+        }
+        let is_storage_error = stored == Err(ErrorCode::KafkaStorageError);
+        AppendResult { reply, appended, is_storage_error, replication_wait }
     }
 
     /// Appends a transaction marker to a partition that does not host a coordinator.
@@ -137,24 +147,13 @@ impl Partition {
         &self,
         marker: &TransactionMarker,
     ) -> Result<ReplicationWait, ErrorCode> {
-        let timeout_ms = Some(MARKER_TIMEOUT_MS);
-        let written = self.write(timeout_ms, |it, now, store| it.append_marker(marker, now, store));
-        written.map(|written| written.replication_wait).map_err(|error| error.code())
-    }
-
-    fn write(
-        &self,
-        timeout_ms: Option<i32>,
-        append: impl FnOnce(&mut PartitionLog, Timestamp, StoreBatch<'_>) -> Result<Appended, LogError>,
-    ) -> Result<AppendResult, LogError> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
-        let pending = self.replicas.begin_append(&log.state, timeout_ms);
-        let pending = pending.map_err(|code| LogError::Storage { code })?;
-        let appended =
-            log.write(Priority::Normal, now, |state, store| append(state, now, store))?;
-        let replication_wait = self.replicas.appended(pending, &mut log.state, &appended);
+        let pending = self.replicas.begin_marker(&log.state, MARKER_TIMEOUT_MS)?;
+        let appended = log
+            .write(Priority::Normal, now, |state, store| state.append_marker(marker, now, store))?;
+        let replication_wait = self.replicas.marker_appended(pending, &mut log.state, &appended);
         self.enforce_retention_bytes(&mut log);
-        Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), replication_wait })
+        Ok(replication_wait)
     }
 
     /// Serves one partition of a consumer's or a follower's fetch.
@@ -171,11 +170,11 @@ impl Partition {
     /// Serves one partition of `ListOffsets`.
     pub(crate) fn list_offsets(
         &self,
-        query: ListOffsetsQuery,
-    ) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
+        call: ListOffsetsCall,
+        found: Option<(Timestamp, OffsetAndEpoch)>,
+    ) -> Reply {
         let mut log = self.log();
-        let listed = self.replicas.inspect(|it| it.list_offsets(&mut log.state, query));
-        listed.map_err(PartitionError::code)
+        self.replicas.inspect(|it| call.finish_replicated(it, &mut log.state, found))
     }
 
     /// Serves one partition of `OffsetForLeaderEpoch`.

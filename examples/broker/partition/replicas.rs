@@ -12,6 +12,7 @@ use kafka_coordination::partition::{
     Acks, Partition as PartitionState, PartitionError, PendingAppend, RemoteReplica,
     ReplicationStats,
 };
+use kafka_coordination::wire::dispatch::{PreparedAppend, Reply};
 use kafka_coordination::{
     Clock, ErrorCode, Monotonic, RequestId, SystemClock, Timestamp, TopicIdPartition,
 };
@@ -163,35 +164,56 @@ impl Replicas {
         self.call(Some(id), |state, now| state.replication.sync(log, now))
     }
 
-    /// Checks that the leader may append. `timeout_ms` is `Some` for `acks=all`.
-    pub(super) fn begin_append(
+    /// Checks that the leader may append a produced batch, and returns the id of that write.
+    pub(super) fn begin_produce(
         &self,
-        log: &PartitionLog,
-        timeout_ms: Option<i32>,
-    ) -> Result<(PendingAppend, Acks), ErrorCode> {
+        append: &mut PreparedAppend,
+        log: &mut PartitionLog,
+    ) -> RequestId {
         let mut state = lock(&self.state);
-        let acks_all = |timeout_ms| Acks::All { request: state.new_request_id(), timeout_ms };
-        let acks = timeout_ms.map_or(Acks::Leader, acks_all);
-        let pending = state.replication.begin_append(log, acks).map_err(PartitionError::code)?;
-        Ok((pending, acks))
+        let request = state.new_request_id();
+        append.begin_replicated(&state.replication, log, request);
+        request
     }
 
-    /// Reports an append to `Replication`. Allocates only if the write has to wait.
-    pub(super) fn appended(
+    /// Reports a produced batch to `Replication`. Allocates only if the write has to wait.
+    pub(super) fn produced(
         &self,
-        (pending, acks): (PendingAppend, Acks),
+        append: PreparedAppend,
+        request: RequestId,
+        log: &mut PartitionLog,
+    ) -> (Reply, Option<ReplicationWait>) {
+        self.call(None, |state, now| {
+            let (reply, waits) = append.finish_replicated(&mut state.replication, log, now);
+            (reply, waits.then(|| state.wait_for(request)))
+        })
+    }
+
+    /// Checks that the leader may append a marker.
+    pub(super) fn begin_marker(
+        &self,
+        log: &PartitionLog,
+        timeout_ms: i32,
+    ) -> Result<(PendingAppend, RequestId), ErrorCode> {
+        let mut state = lock(&self.state);
+        let request = state.new_request_id();
+        let pending = state.replication.begin_append(log, Acks::All { request, timeout_ms });
+        Ok((pending.map_err(PartitionError::code)?, request))
+    }
+
+    /// Reports a marker to `Replication`. Allocates only if the write has to wait.
+    pub(super) fn marker_appended(
+        &self,
+        (pending, request): (PendingAppend, RequestId),
         log: &mut PartitionLog,
         appended: &Appended,
     ) -> ReplicationWait {
         self.call(None, |state, now| {
-            let reported = state.replication.appended(pending, log, appended, now);
-            match acks {
+            match state.replication.appended(pending, log, appended, now) {
                 // The broker has closed its replicas meanwhile, so the commit fails immediately.
-                _ if reported.is_err() => ReplicationWait(Some(oneshot::channel().1)),
-                Acks::All { request, .. } if log.high_watermark() < appended.offsets.end => {
-                    state.wait_for(request)
-                }
-                _ => ReplicationWait(None),
+                Err(_) => ReplicationWait(Some(oneshot::channel().1)),
+                Ok(()) if log.high_watermark() < appended.offsets.end => state.wait_for(request),
+                Ok(()) => ReplicationWait(None),
             }
         })
     }

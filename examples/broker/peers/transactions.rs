@@ -9,8 +9,9 @@ use crate::console::RateLimitedWarning;
 use crate::sync::lock;
 use crate::tasks::Spawner;
 use crate::topics::MetadataCache;
-use kafka_coordination::broker::Admission;
+use kafka_coordination::broker::AdmissionOutcome;
 use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionMarker};
+use kafka_coordination::wire::dispatch::AdmissionCall;
 use kafka_coordination::wire::transaction::{AdmissionBatch, MarkerBatch};
 use kafka_coordination::{ErrorCode, TopicPartition};
 use kafka_protocol::messages::RequestKind;
@@ -52,7 +53,7 @@ struct Channel<S> {
     node_id: i32,
     cache: Arc<MetadataCache>,
     markers: Queue<MarkerBatch<S>>,
-    admissions: Queue<AdmissionBatch<oneshot::Sender<ErrorCode>>>,
+    admissions: Queue<AdmissionBatch<oneshot::Sender<AdmissionOutcome>>>,
 }
 
 /// The batch for the next request.
@@ -113,26 +114,26 @@ impl<S: MarkerSource> TransactionChannels<S> {
         });
     }
 
-    /// Verifies or adds partitions (KIP-890; one `Admission` each): sends `AddPartitionsToTxn` to
-    /// the coordinator on another broker, and returns an error code for each partition.
+    /// Verifies or adds partitions (KIP-890): sends `AddPartitionsToTxn` to the coordinator on
+    /// another broker, and returns the outcome for each partition.
     pub(crate) async fn verify_partitions(
         &self,
         node_id: i32,
-        transactional_id: &str,
-        admissions: &[&Admission],
-    ) -> Vec<ErrorCode> {
-        let (mut receivers, mut codes) = (Vec::new(), Vec::new());
+        call: &AdmissionCall,
+    ) -> Vec<AdmissionOutcome> {
+        let (mut receivers, mut outcomes) = (Vec::new(), Vec::new());
         self.channel(node_id).admissions.push(|batch| {
-            for admission in admissions {
+            for admission in call.admissions() {
                 let (sender, receiver) = oneshot::channel();
-                batch.push(transactional_id, admission, sender);
+                batch.push(call.transactional_id(), admission, sender);
                 receivers.push(receiver);
             }
         });
+        let no_response = AdmissionOutcome::failed(ErrorCode::NetworkException);
         for receiver in receivers {
-            codes.push(receiver.await.unwrap_or(ErrorCode::NetworkException));
+            outcomes.push(receiver.await.unwrap_or(no_response));
         }
-        codes
+        outcomes
     }
 }
 
@@ -156,9 +157,9 @@ impl<S: MarkerSource> Channel<S> {
         loop {
             let batch = self.admissions.take().await;
             let response = self.call(&mut connection, 4..=5, batch.request()).await;
-            for (sender, code) in batch.results(response.as_ref()) {
+            for (sender, outcome) in batch.outcomes(response.as_ref()) {
                 // This fails if the client has disconnected.
-                let _ = sender.send(code);
+                let _ = sender.send(outcome);
             }
         }
     }

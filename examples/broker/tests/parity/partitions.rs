@@ -1,7 +1,6 @@
 //! Parity with Kafka for `Produce`, `ListOffsets`, `DeleteRecords` and transactional requests.
 
 use super::{start, start_with, str_bytes};
-use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
@@ -119,6 +118,7 @@ async fn produce_lists_each_invalid_record() {
 
 #[tokio::test]
 async fn a_response_lists_a_bounded_number_of_invalid_records() {
+    const MAX_RECORD_ERRORS: usize = 10_000;
     let mut client = start().await;
     let mut request = ProduceRequest::default().with_acks(1);
     for name in ["one", "two"] {

@@ -6,19 +6,19 @@ use super::cluster::{Cluster, partition_change, topic_records, wait_until};
 use super::{BOTH_REPLICAS, LOW_MEMORY_ON_BROKER_1, MINUTE_MS, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::Codec;
-use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_from};
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_from, produce};
 use crate::self_test::transactional::TransactionalProducer;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
+use kafka_coordination::wire::dispatch::{Call, Context, ProduceExchange};
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    DescribeTransactionsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    DescribeTransactionsRequest, OffsetCommitRequest, OffsetFetchRequest, RequestHeader,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -209,25 +209,34 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
     let (topics, now) = (broker.topics(), broker.replicas.timestamp());
     let producer = BatchProducer { id, epoch, sequence: 0, transactional: true };
     let records = batch_from(producer, &[1], 1).unwrap();
+    let request =
+        produce(&PAYMENTS, 0, records).with_transactional_id(Some(StrBytes::from("t").into()));
+    let header = RequestHeader::default().with_request_api_version(12);
+    let context = Context::new(&header, cluster.nodes[0].address.ip(), topics.image(), 1, 1);
+    let mut exchange = ProduceExchange::new(request, &context);
     let validator = &topics.by_name("payments").unwrap().config.validator;
-    let batch = validator.validate_with(&records, 12, now, &mut Codec(usize::MAX)).unwrap();
     let partition = topics.partition("payments", 0).unwrap();
-    let admission = partition.with_log(|log| log.admission(&batch, now)).unwrap().unwrap();
-    let admissions = [&admission];
-
-    // The call stays in its first backoff while it is not polled, however long the marker takes.
-    let in_backoff = loop {
-        let started = Instant::now();
-        let mut admit = Box::pin(broker.coordinators.verify_partitions("t", &admissions));
-        if admit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            break admit;
-        }
-        assert!(started.elapsed() >= RETRY_TIMEOUT, "the first attempt is not retried");
+    let mut run_next_call = async || {
+        let (id, reply) = match exchange.next_call().unwrap() {
+            (id, Call::Admission(call)) => (id, broker.coordinators.verify(call).await),
+            (id, Call::Append(call)) => (
+                id,
+                partition.append(call.validate_with(validator, now, &mut Codec(usize::MAX))).reply,
+            ),
+            (_, call) => panic!("{call:?}"),
+        };
+        exchange.complete(id, reply);
     };
+
+    // The retry is not run before the marker is replicated, however long that takes.
+    run_next_call().await;
+    run_next_call().await;
     assert_eq!(broker.coordinators.transaction_counts(), (1, 1));
     assert!(!broker.coordinators.has_open_transaction(&topics, "t"));
     cluster.nodes[1].start_fetching();
     wait_until("the marker", || broker.coordinators.transaction_counts() == (1, 0)).await;
-    assert_eq!(in_backoff.await, [ErrorCode::None]);
+    run_next_call().await;
     assert!(broker.coordinators.has_open_transaction(&topics, "t"));
+    run_next_call().await;
+    assert_eq!(partition.with_log(|log| log.end_offset()), 1);
 }
