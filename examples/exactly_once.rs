@@ -8,6 +8,7 @@
 //! timestamp, each of which needs a library or an index. The code for groups, producers and
 //! transactions is between `// [` and `// ]`.
 
+#![allow(deprecated, reason = "it passes the coordinator's error code to `admit`")]
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 // [

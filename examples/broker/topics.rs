@@ -149,12 +149,6 @@ impl Topics {
         self.all().flat_map(|topic| topic.replicas.iter().flatten())
     }
 
-    /// The id of a partition's leader, or -1, and its leader epoch.
-    pub(crate) fn leader(&self, topic: TopicId, partition: i32) -> Option<(i32, i32)> {
-        let registration = self.image.partition(topic, partition)?;
-        Some((registration.leader().unwrap_or(-1), registration.leader_epoch()))
-    }
-
     /// The endpoint of a live broker. Returns `None` on a single node, which is registered with
     /// port 0.
     pub(crate) fn broker_endpoint<'a>(

@@ -1,7 +1,7 @@
 //! The transaction coordinator of one `__transaction_state` partition, connected to that
 //! partition's log.
 
-use super::admission::Admission;
+use super::admission::{Admission, AdmissionOutcome};
 use super::batch::{BatchEncoder, LogBatch, LogError};
 use super::load::Load;
 use super::log::PartitionLog;
@@ -96,11 +96,10 @@ impl TransactionShard {
         self.coordinator.marked(mark, outcomes, env);
     }
 
-    /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
-    /// verifies it, depending on the version of the client's request. Returns the error code for
-    /// [`PartitionLog::admit`], or `None` if the code follows in the `AddPartitions` response to
-    /// `request`.
+    /// Like [`verify`](Self::verify), with an error code.
     #[must_use = "a verification has no other response"]
+    #[doc(hidden)]
+    #[deprecated(note = "use `verify`")]
     pub fn admit(
         &mut self,
         request: RequestId,
@@ -108,14 +107,7 @@ impl TransactionShard {
         admission: &Admission,
         env: &mut TransactionEnv<'_>,
     ) -> Option<ErrorCode> {
-        admission.with_request(transactional_id, |add_partitions, verify_only| {
-            if verify_only {
-                let verified = self.coordinator.verify_one(add_partitions);
-                return Some(verified.map_or_else(|error| error.code(), |()| ErrorCode::None));
-            }
-            self.coordinator.add_partitions(request, add_partitions, env);
-            None
-        })
+        self.verify(request, transactional_id, admission, env).map(AdmissionOutcome::code)
     }
 
     /// Returns the next response or marker, never an `Append`. Poll until `None` after each call,

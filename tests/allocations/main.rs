@@ -20,6 +20,8 @@ mod group;
 mod host;
 mod kraft;
 mod offsets;
+#[cfg(feature = "wire")]
+mod produce;
 mod producer;
 #[path = "../support/random.rs"]
 mod random;

@@ -18,7 +18,7 @@ mod internal_topics;
 mod list_offsets;
 mod memory;
 mod partitions;
-pub(crate) mod produce;
+mod produce;
 mod streams;
 mod topics;
 
@@ -32,6 +32,7 @@ use cluster::ClusterHandler;
 pub(crate) use faults::{Probability, ResponseFaults};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
+use kafka_coordination::wire::dispatch::ProduceOutcome;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
@@ -134,22 +135,25 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         peer.client.record_api_call(api_key, version);
         return outcome;
     }
-    let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
+    let mut must_close = false;
     let response = match request {
         RequestKind::Produce(request) => {
-            let (handler, topics) = (produce_handler(broker), broker.topics());
-            let delayed =
-                produce::append(handler, topics, peer, version, request, bytes, permit).await;
-            if delayed.awaits_replication() {
-                // Follower fetches must not wait for memory that this request no longer needs.
-                peer.release_records_memory();
+            match produce_handler(broker).handle(peer, &header, request, bytes, permit).await {
+                ProduceOutcome::Respond(response) => Some(response.into()),
+                ProduceOutcome::NoResponse => {
+                    peer.client.record_api_call(api_key, version);
+                    return RequestOutcome::NoResponse;
+                }
+                ProduceOutcome::Close(response) => {
+                    must_close = true;
+                    Some(response.into())
+                }
             }
-            Some(delayed.into_response(&broker.cache, version).await.into())
         }
-        RequestKind::ListOffsets(request) => Some(
-            block_if_large(bytes, || list_offsets::handle(&broker.topics(), version, request))
-                .into(),
-        ),
+        RequestKind::ListOffsets(request) => {
+            let handle = || list_offsets::handle(&broker.topics(), peer, &header, request);
+            Some(block_if_large(bytes, handle).into())
+        }
         request => respond(broker, peer, &header, request).await,
     };
     let Some(response) = response else {
@@ -158,11 +162,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
     peer.client.record_api_call(api_key, version);
     broker.stats.requests.add_errors(api_key, error_codes::of(&response));
     match response {
-        // Closing the connection is the only way to signal an error with `acks=0`.
-        ResponseKind::Produce(response) if is_acks_zero && produce::has_error(&response) => {
-            RequestOutcome::Close
-        }
-        _ if is_acks_zero => RequestOutcome::NoResponse,
+        _ if must_close => RequestOutcome::Close,
         ResponseKind::Produce(_)
             if produce::should_drop_response(&broker.faults, &broker.stats, peer) =>
         {
@@ -188,10 +188,11 @@ fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
 }
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
-    let Broker { args, limits, replicas, coordinators, network, stats, .. } = broker;
+    let Broker { args, limits, cache, replicas, coordinators, network, stats, .. } = broker;
     let (decompression_permits, has_data_dir) =
         (&network.decompression_permits, args.data_dir.is_some());
     ProduceHandler {
+        cache,
         replicas,
         coordinators,
         stats,

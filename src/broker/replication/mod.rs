@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | the broker has registered | `set_broker_epoch` |
 //! | metadata update | `apply`, then each `MetadataStep`: delete stray logs, `remove`, recover a log and `open` it, `update`, resign and elect coordinators |
-//! | `Produce`, a marker | `begin_append`, the log's `append` or `append_marker`, `appended`. With `acks=all`, respond at the effect `ProduceResponse` |
+//! | `Produce`, a marker | the calls of `wire::dispatch`, or `begin_append`, the log's `append` or `append_marker`, `appended`. With `acks=all`, respond at the effect `ProduceResponse` |
 //! | a coordinator was called | poll its shard, then `sync`. Repeat while that returns `true` |
 //! | `Fetch` | (`fetch_origin`). For each visited partition `read` and the log's `read_batches` (`partition_data`). After each pass `finish_read`. Respond at once if a result `completes_fetch`. `wire::fetch::encode_response_vectored` encodes the response without copying records |
 //! | `ListOffsets`, `OffsetForLeaderEpoch`, `DeleteRecords`, retention | `list_offsets`, `offset_for_leader_epoch`, `delete_records`, `advance_log_start_offset` |

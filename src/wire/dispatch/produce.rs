@@ -46,22 +46,21 @@ const ADMISSION_INDEX: usize = usize::MAX;
 /// Its calls are a [`Call::Append`] for each partition, then one [`Call::Admission`] for the
 /// partitions in which a transaction starts, and a second `Append` for each of these. Any
 /// [`Call::Commit`] comes last, so a host that runs one call after the other has stored all batches
-/// before it waits. The records are not copied, and only the `Append` calls keep them in memory.
+/// before it waits. The records are not copied, and are released once all are appended.
 ///
 /// A one-node host serves `Produce` and `ListOffsets` like this:
 ///
 /// ```
 /// use kafka_coordination::broker::{LogValidator, PartitionLog};
+/// use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+/// use kafka_coordination::producer::{BatchHeader, encode_records};
 /// use kafka_coordination::wire::dispatch::{
 ///     Call, Context, Exchange, ProduceExchange, ProduceOutcome, Reply,
 /// };
-/// use kafka_coordination::{ErrorCode, Timestamp};
-/// # use kafka_coordination::metadata::{ClusterImage, ImageDelta};
-/// # use kafka_coordination::producer::{BatchHeader, encode_records};
-/// # use kafka_coordination::{TopicId, TopicPartition};
-/// # use kafka_protocol::messages::list_offsets_request::*;
-/// # use kafka_protocol::messages::produce_request::*;
-/// # use kafka_protocol::messages::{RequestHeader, TopicName};
+/// use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
+/// use kafka_protocol::messages::list_offsets_request::*;
+/// use kafka_protocol::messages::produce_request::*;
+/// use kafka_protocol::messages::{RequestHeader, TopicName};
 ///
 /// /// Runs a call on a broker with one partition.
 /// fn run(call: Call, log: &mut PartitionLog, stored: &mut Vec<Vec<u8>>, now: Timestamp) -> Reply {
@@ -84,23 +83,26 @@ const ADMISSION_INDEX: usize = usize::MAX;
 ///     }
 /// }
 ///
-/// # let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
-/// # let orders = TopicId::from_u128(1);
-/// # delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
-/// # image.apply(&delta)?;
-/// # let log = &mut PartitionLog::new(TopicPartition::new("orders", 0), <_>::default());
-/// # log.set_leader_epoch(Some(0));
-/// # let (stored, now) = (&mut Vec::new(), Timestamp::from_millis(1_700_000_000_000));
-/// # let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
-/// # let partition = PartitionProduceData::default().with_records(Some(records.into()));
-/// # let topic = TopicProduceData::default().with_name(TopicName("orders".into()));
-/// # let topics = vec![topic.with_partition_data(vec![partition])];
-/// # let produce = ProduceRequest::default().with_acks(-1).with_topic_data(topics);
-/// # let partition = ListOffsetsPartition::default().with_timestamp(-1);
-/// # let topic = ListOffsetsTopic::default().with_name(TopicName("orders".into()));
-/// # let topics = vec![topic.with_partitions(vec![partition])];
-/// # let list_latest = ListOffsetsRequest::default().with_topics(topics);
-/// # let header = RequestHeader::default().with_request_api_version(9);
+/// let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
+/// let orders = TopicId::from_u128(1);
+/// delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
+/// image.apply(&delta)?;
+/// let log = &mut PartitionLog::new(TopicPartition::new("orders", 0), <_>::default());
+/// log.set_leader_epoch(Some(0));
+/// let (stored, now) = (&mut Vec::new(), Timestamp::from_millis(1_700_000_000_000));
+///
+/// // A client produces one record, and asks for the latest offset.
+/// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+/// let partitions = vec![PartitionProduceData::default().with_records(Some(records.into()))];
+/// let topic = TopicProduceData::default().with_name(TopicName("orders".into()));
+/// let topics = vec![topic.with_partition_data(partitions)];
+/// let produce = ProduceRequest::default().with_acks(-1).with_topic_data(topics);
+/// let partitions = vec![ListOffsetsPartition::default().with_timestamp(-1)];
+/// let topic = ListOffsetsTopic::default().with_name(TopicName("orders".into()));
+/// let topics = vec![topic.with_partitions(partitions)];
+/// let list_latest = ListOffsetsRequest::default().with_topics(topics);
+/// let header = RequestHeader::default().with_request_api_version(9);
+///
 /// let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
 /// let mut exchange = ProduceExchange::new(produce, &context);
 /// while let Some((id, call)) = exchange.next_call() {

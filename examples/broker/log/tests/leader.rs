@@ -88,7 +88,9 @@ impl Log {
                 appended => return appended,
             }
             let admission = state.admission(&batch, now)?;
-            let admitted = admission.map(|it| state.admit(it, ErrorCode::None)).transpose()?;
+            let added = kafka_coordination::transaction::TransactionResponse::AddPartitions(Ok(()));
+            let admitted =
+                admission.map(|it| state.finish_admission(it, added.into())).transpose()?;
             state.append(&batch, admitted, now, store)
         })
     }
