@@ -1,120 +1,170 @@
 //! A complete broker in one file, on the `broker` layer and `wire::dispatch`: fetch sessions,
 //! idempotent producers, groups of both protocols, and exactly-once at transaction versions 0 to 2.
 //!
-//! `cargo run --example exactly_once --features wire -- PORT [ADVERTISED PORT]`
+//! `cargo run --example exactly_once --features wire -- [--data-dir=DIR] PORT [ADVERTISED PORT]`
 //!
-//! It is one node with one lock and a thread for each connection. It keeps all records in memory
-//! and never deletes any. It rejects compressed batches, regex subscriptions and offset lookups by
-//! timestamp, each of which needs a library or an index. The code for groups, producers and
-//! transactions is between `// [` and `// ]`.
+//! It is one node with one lock and a thread for each connection. It keeps all records in memory,
+//! and compacts only the coordinators' logs. With a data directory, all that it has acknowledged
+//! survives `kill -9`, though not a power failure. It rejects compressed batches, regex
+//! subscriptions and offset lookups by timestamp, each of which needs a library or an index. Add a
+//! `tracing` subscriber to your copy: the crate logs the mistakes of its host.
 
 #![allow(deprecated, reason = "it passes the coordinator's error code to `admit`")]
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
-// [
 use kafka_coordination::broker::{
-    GroupShard, IsolationLevel, LogBatch, LogValidator, PartitionLog, Shard, TransactionShard,
+    GroupShard, LocalProducerIds, LogBatch, LogValidator, PartitionLog, Shard, TransactionShard,
 };
-use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput};
-use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::group::{GroupConfig, GroupEnv};
+use kafka_coordination::log::{CleaningPlan, LogConfig};
+use kafka_coordination::metadata::{
+    ClusterImage, ImageChanges, ImageDelta, MetadataImage, TopicView,
+};
+use kafka_coordination::producer::{ProducerConfig, RecordBatch, RecordBatchError};
 use kafka_coordination::transaction::{
     MarkId, ProducerIdSlot, TransactionConfig, TransactionEnv, TransactionOutput,
 };
-use kafka_coordination::wire::dispatch::{
-    APIS, Call, Context, Exchange, FEATURES, Reply, TransactionCall, api_versions_response,
-    find_coordinator,
-};
-// ]
-use kafka_coordination::fetch::{FetchCache, FetchContext, PartitionRead};
-use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::fetch::{
-    FetchSender, ResponseBuilder, partition_result, with_request,
+use kafka_coordination::wire::dispatch::{
+    APIS, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange, FetchSessions,
+    ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_coordination::{
-    Clock, ErrorCode, RequestId, SeededRandom, SystemClock, TopicId, TopicName, TopicPartition,
-    TransactionVersion,
+    Clock, ErrorCode, RequestId, SeededRandom, SystemClock, Timestamp, TopicId, TopicName,
+    TopicPartition, TransactionVersion,
 };
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::list_offsets_response::{
-    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
-};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
-    ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest,
-    ProduceResponse, RequestHeader, RequestKind, ResponseKind,
+    MetadataRequest, MetadataResponse, RequestKind, ResponseKind,
 };
 use std::collections::{BTreeMap, HashMap};
-use std::error::Error;
+use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
-use std::net::{IpAddr, TcpListener, TcpStream};
-use std::ops::{Range, RangeInclusive};
+use std::net::{TcpListener, TcpStream};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 const HOST: &str = "127.0.0.1";
 const NODE_ID: i32 = 1;
 const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_PARTITIONS: i32 = 1000;
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
-/// The APIs that this broker serves in addition to the coordinators' APIs.
-const NON_COORDINATOR_APIS: [(ApiKey, RangeInclusive<i16>); 6] = [
-    (ApiKey::Produce, 3..=12),
-    (ApiKey::Fetch, 4..=17),
-    (ApiKey::ListOffsets, 1..=6),
-    (ApiKey::Metadata, 1..=12),
-    (ApiKey::ApiVersions, 0..=4),
-    (ApiKey::CreateTopics, 2..=4),
-];
+/// The APIs that this broker serves in addition to those of `wire::dispatch`.
+const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
+    [(ApiKey::Metadata, 1..=12), (ApiKey::ApiVersions, 0..=4), (ApiKey::CreateTopics, 2..=4)];
 
-struct Log {
-    state: PartitionLog,
-    batches: Batches,
+/// Stops the broker after a failure of its storage. The restart finds out what was written.
+fn or_exit<T>(result: Result<T>) -> T {
+    result.unwrap_or_else(|error| {
+        eprintln!("the storage has failed: {error}");
+        std::process::exit(1)
+    })
 }
 
-/// Record batches, keyed by their last offset plus one.
-#[derive(Default)]
-struct Batches(BTreeMap<i64, Bytes>);
+/// The data directory, if any. It has a file with the batches of each partition, the file `topics`
+/// with a line for each topic, and the file `producer-ids`.
+#[derive(Clone)]
+struct Disk(Option<PathBuf>);
 
-impl Batches {
+impl Disk {
+    /// A missing file is empty.
+    fn read(&self, name: &str) -> Result<Vec<u8>> {
+        match self.0.as_ref().map(|directory| directory.join(name)) {
+            Some(path) if path.try_exists()? => Ok(fs::read(path)?),
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    fn append(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let Some(directory) = &self.0 else { return Ok(()) };
+        Ok(File::options()
+            .create(true)
+            .append(true)
+            .open(directory.join(name))?
+            .write_all(bytes)?)
+    }
+
+    /// A crash leaves either the old or the new content.
+    fn replace(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        let Some(directory) = &self.0 else { return Ok(()) };
+        let mut file = File::create(directory.join("new"))?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        Ok(fs::rename(directory.join("new"), directory.join(name))?)
+    }
+}
+
+/// The record batches of a partition, keyed by their last offset, and their file.
+struct Storage {
+    batches: BTreeMap<i64, Bytes>,
+    disk: Disk,
+    file: String,
+}
+
+impl Storage {
     /// Returns the callback with which `PartitionLog` stores an appended batch.
     fn store(&mut self) -> impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode> {
         |batch| {
-            self.0.insert(batch.offsets().end, batch.parts().concat().into());
+            let bytes = batch.parts().concat();
+            or_exit(self.disk.append(&self.file, &bytes));
+            self.batches.insert(batch.header().last_offset(), bytes.into());
             Ok(())
         }
     }
 
-    /// Reads whole batches within `offsets`, up to `max_bytes` but at least one. Also returns their
-    /// end offset.
-    fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
-        let (mut records, mut end) = (Vec::new(), offsets.start);
-        for (&next, batch) in self.0.range(offsets.start + 1..) {
-            if next > offsets.end || !records.is_empty() && records.len() + batch.len() > max_bytes
-            {
-                break;
-            }
-            records.extend_from_slice(batch);
-            end = next;
-        }
-        (records.into(), end)
+    fn rewrite_file(&self) -> Result<()> {
+        self.disk.replace(&self.file, &self.batches.values().flatten().copied().collect::<Vec<_>>())
     }
 }
 
-// [
+struct Log {
+    state: PartitionLog,
+    storage: Storage,
+    /// The number of batches that the last compaction has left.
+    compacted_len: usize,
+}
+
 impl Log {
-    fn new(topic: &str, partition: i32) -> Self {
+    /// Recovers a log from its file. Only the last batch may be incomplete: a crash tore its write.
+    fn open(disk: &Disk, topic: &str, partition: i32, now: Timestamp) -> Result<Self> {
+        let file = format!("{topic}-{partition}");
+        let mut rest = Bytes::from(disk.read(&file)?);
+        let mut storage = Storage { batches: BTreeMap::new(), disk: disk.clone(), file };
         let partition = TopicPartition::new(topic, partition);
         let mut state = PartitionLog::new(partition, ProducerConfig::default());
+        while !matches!(RecordBatch::read_first(&rest), Err(RecordBatchError::Incomplete { .. })) {
+            let (batch, after) = RecordBatch::read_first(&rest)?;
+            state.replay(&batch, now)?;
+            storage.batches.insert(batch.header().last_offset(), rest.slice_ref(batch.bytes()));
+            rest = rest.slice_ref(after);
+        }
+        if !rest.is_empty() {
+            eprintln!("{}: {} bytes of a torn write are removed", storage.file, rest.len());
+            storage.rewrite_file()?;
+        }
+        state.advance_high_watermark(state.end_offset());
         state.set_leader_epoch(Some(0));
-        Self { state, batches: Batches::default() }
+        Ok(Self { state, storage, compacted_len: 0 })
+    }
+
+    /// Recovers a coordinator's log, and loads it into `shard`.
+    fn load<S: Shard>(disk: &Disk, mut shard: S, now: Timestamp) -> Result<(S, Self)> {
+        let log = Self::open(disk, S::TOPIC, 0, now)?;
+        for bytes in log.storage.batches.values() {
+            shard.replay(&RecordBatch::read(bytes)?, &mut |_, _| None)?;
+        }
+        shard.end_replay(log.state.end_offset());
+        Ok((shard, log))
     }
 
     /// Advances the high watermark to the log end offset, as there are no followers. Returns
@@ -128,77 +178,134 @@ impl Log {
     /// Returns the next output of the coordinator that writes to this log.
     fn poll<S: Shard>(&mut self, shard: &mut S, env: &mut S::Env<'_>) -> Option<S::Output> {
         loop {
-            let output = shard.poll(&mut self.state, env, self.batches.store());
+            let output = shard.poll(&mut self.state, env, self.storage.store());
             if output.is_some() || !self.commit() {
                 return output;
             }
         }
     }
-}
 
-/// Both coordinators, each with the only partition of its internal topic.
-struct Coordinators {
-    groups: (GroupShard, Log),
-    transactions: (TransactionShard, Log),
-    next_producer_id: i64,
-    /// The next producer id for the transaction coordinator to assign.
-    spare_producer_id: ProducerIdSlot,
-    next_request_id: u64,
-    replies: HashMap<RequestId, Reply>,
-    /// The transaction markers in flight: the write's request id, the id to report its result
-    /// under, and its partition.
-    markers: Vec<(RequestId, MarkId, TopicPartition)>,
-}
-
-impl Coordinators {
-    fn new() -> Self {
-        // No initial rebalance delay, which suits development.
-        let config = GroupConfig::default().with_initial_rebalance_delay_ms(0);
-        let groups = GroupShard::new(config, 0);
-        let transactions = TransactionShard::new(TransactionConfig::default(), 0);
-        Self {
-            groups: (groups, Log::new(GroupShard::TOPIC, 0)),
-            transactions: (transactions, Log::new(TransactionShard::TOPIC, 0)),
-            next_producer_id: 0,
-            spare_producer_id: None,
-            next_request_id: 0,
-            replies: HashMap::new(),
-            markers: Vec::new(),
+    /// Compacts a coordinator's log once it has doubled. Retention must never delete from it.
+    fn compact(&mut self, now: Timestamp) -> Result<()> {
+        let (batches, mut config) = (&mut self.storage.batches, LogConfig::default());
+        config.compact = batches.len() > 2 * self.compacted_len + 32;
+        let plan = CleaningPlan::without_segments(self.state.offsets(), None, &config, now);
+        // No follower or consumer reads this log, so none needs time to see a tombstone.
+        let Some(plan) = plan.map(CleaningPlan::without_delete_retention) else { return Ok(()) };
+        let mut map = self.state.begin_cleaning(plan)?;
+        for (_, bytes) in batches.range(map.offsets()) {
+            if map.add(&RecordBatch::read(bytes)?, None)?.is_break() {
+                break;
+            }
         }
-    }
-
-    const fn new_producer_id(&mut self) -> i64 {
-        self.next_producer_id += 1;
-        self.next_producer_id
+        let mut cleaner = map.finish()?;
+        while let Some(offsets) = cleaner.group() {
+            let group: Vec<_> = batches.range(offsets).map(|(&at, it)| (at, it.clone())).collect();
+            for (offset, bytes) in group {
+                match cleaner.clean(&RecordBatch::read(&bytes)?, None)? {
+                    Some(kept) => batches.insert(offset, Bytes::copy_from_slice(kept)),
+                    None => batches.remove(&offset),
+                };
+            }
+            self.state.apply_cleaned(&cleaner.finish_group()?);
+        }
+        self.compacted_len = batches.len();
+        self.storage.rewrite_file()
     }
 }
-// ]
+
+struct Topics {
+    image: ClusterImage,
+    logs: HashMap<TopicPartition, Log>,
+}
+
+impl Topics {
+    /// Opens the topic that a line of the file `topics` describes.
+    fn open(&mut self, line: &str, disk: &Disk, now: Timestamp) -> Result<ImageChanges> {
+        let [name, id, partitions] = line.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(format!("expected NAME ID PARTITIONS: {line}").into());
+        };
+        let (id, mut delta) = (id.parse()?, ImageDelta::new(self.image.offset() + 1));
+        delta.create_topic(id, name);
+        for index in 0..partitions.parse()? {
+            delta.add_partition(id, index, &[NODE_ID]);
+            self.logs.insert(TopicPartition::new(name, index), Log::open(disk, name, index, now)?);
+        }
+        Ok(self.image.apply(&delta)?)
+    }
+}
 
 struct Broker {
-    port: u16,
     clock: SystemClock,
     /// With untrusted clients, use a cryptographically secure generator.
     random: SeededRandom,
-    image: ClusterImage,
-    logs: HashMap<TopicPartition, Log>,
-    sessions: FetchCache,
-    coordinators: Coordinators,
+    disk: Disk,
+    topics: Topics,
+    sessions: FetchSessions,
+    /// Each coordinator has the only partition of its internal topic.
+    groups: (GroupShard, Log),
+    transactions: (TransactionShard, Log),
+    producer_ids: LocalProducerIds,
+    /// The next producer id for the transaction coordinator to assign.
+    spare_producer_id: ProducerIdSlot,
+    last_request: RequestId,
+    replies: HashMap<RequestId, Reply>,
+    /// The transaction markers that are being written.
+    markers: HashMap<RequestId, (MarkId, TopicPartition)>,
 }
 
-// [
 impl Broker {
+    /// Restarts the broker from what `disk` has.
+    fn open(disk: Disk) -> Result<Self> {
+        let clock = SystemClock::new();
+        let mut topics = Topics { image: ClusterImage::new(), logs: HashMap::new() };
+        for line in String::from_utf8(disk.read("topics")?)?.lines() {
+            topics.open(line, &disk, clock.timestamp())?;
+        }
+        let stored = String::from_utf8(disk.read("producer-ids")?)?;
+        let block_end = if stored.is_empty() { 0 } else { stored.parse()? };
+        let logs = topics.logs.values().map(|log| &log.state);
+        // No initial rebalance delay, which suits development.
+        let groups = GroupShard::new(GroupConfig::default().with_initial_rebalance_delay_ms(0), 0);
+        let transactions = TransactionShard::new(TransactionConfig::default(), 0);
+        let mut broker = Self {
+            groups: Log::load(&disk, groups, clock.timestamp())?,
+            transactions: Log::load(&disk, transactions, clock.timestamp())?,
+            producer_ids: LocalProducerIds::recover(block_end, logs),
+            spare_producer_id: None,
+            random: SeededRandom::new(RandomState::new().hash_one(0)),
+            sessions: FetchSessions::default(),
+            last_request: RequestId(0),
+            replies: HashMap::new(),
+            markers: HashMap::new(),
+            clock,
+            disk,
+            topics,
+        };
+        // This completes the loads, and writes the markers that a crash has interrupted.
+        broker.poll();
+        Ok(broker)
+    }
+
+    fn log(&mut self, partition: &TopicPartition) -> Result<&mut Log, ErrorCode> {
+        self.topics.logs.get_mut(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
+    }
+
+    fn new_producer_id(&mut self) -> Result<i64, ErrorCode> {
+        self.producer_ids.take(|block_end| {
+            or_exit(self.disk.replace("producer-ids", block_end.to_string().as_bytes()));
+            Ok(())
+        })
+    }
+
     /// Runs `call` with the group coordinator's shard, log and environment.
     fn groups<T>(
         &mut self,
         call: impl FnOnce(&mut GroupShard, &mut Log, &mut GroupEnv<'_>) -> T,
     ) -> T {
-        let Self { clock, random, image, coordinators, .. } = self;
-        let (shard, log) = &mut coordinators.groups;
-        call(
-            shard,
-            log,
-            &mut GroupEnv { now: clock.monotonic(), time: clock.timestamp(), image, random },
-        )
+        let Self { clock, random, topics: Topics { image, .. }, groups: (shard, log), .. } = self;
+        let (now, time) = (clock.monotonic(), clock.timestamp());
+        call(shard, log, &mut GroupEnv { now, time, image, random })
     }
 
     /// Runs `call` with the transaction coordinator's shard, log and environment.
@@ -206,372 +313,154 @@ impl Broker {
         &mut self,
         call: impl FnOnce(&mut TransactionShard, &mut Log, &mut TransactionEnv<'_>) -> T,
     ) -> T {
-        let Self { clock, coordinators, .. } = self;
-        if coordinators.spare_producer_id.is_none() {
-            coordinators.spare_producer_id = Some(Ok(coordinators.new_producer_id()));
-        }
-        let env = &mut TransactionEnv {
-            now: clock.monotonic(),
-            time: clock.timestamp(),
-            transaction_version: TransactionVersion::V2,
-            producer_id: &mut coordinators.spare_producer_id,
-        };
-        let (shard, log) = &mut coordinators.transactions;
-        call(shard, log, env)
+        self.spare_producer_id = self.spare_producer_id.or_else(|| Some(self.new_producer_id()));
+        let Self { clock, spare_producer_id: producer_id, transactions: (shard, log), .. } = self;
+        let (now, time) = (clock.monotonic(), clock.timestamp());
+        let transaction_version = TransactionVersion::V2;
+        call(shard, log, &mut TransactionEnv { now, time, transaction_version, producer_id })
     }
 
-    /// Starts a coordinator call. Its reply will be stored in `replies`, under the returned id.
-    fn start(&mut self, call: Call) -> RequestId {
-        self.coordinators.next_request_id += 1;
-        let request = RequestId(self.coordinators.next_request_id);
+    const fn new_request(&mut self) -> RequestId {
+        self.last_request.0 += 1;
+        self.last_request
+    }
+
+    /// Starts a call. Its result goes to `reply`, now or in a later `poll`.
+    fn start(&mut self, request: RequestId, call: Call) {
+        let now = self.clock.timestamp();
         let reply = match call {
+            Call::Append(call) => self.log(call.partition()).map(|log| {
+                let mut call = call.validate(&LogValidator::default(), now, &mut |_, _| None);
+                call.append(&mut log.state, now, log.storage.store());
+                log.commit();
+                Some(call.finish(&log.state))
+            }),
+            Call::Marker { marker, partition } => self.log(&partition).and_then(|log| {
+                log.state.append_marker(&marker, now, log.storage.store())?;
+                log.commit();
+                Ok(Some(ErrorCode::None.into()))
+            }),
+            Call::ListOffsets(call) if call.search().is_none() => {
+                self.log(call.partition()).map(|log| Some(call.finish(&log.state, None)))
+            }
             Call::Group(call) => {
-                self.groups(|shard, log, env| call.start(shard, &mut log.state, request, env))
+                Ok(self.groups(|it, log, env| call.start(it, &mut log.state, request, env)))
             }
             Call::Transaction(call) => {
-                self.transactions(|shard, log, env| call.start(shard, &mut log.state, request, env))
+                Ok(self.transactions(|it, log, env| call.start(it, &mut log.state, request, env)))
             }
-            Call::Marker { marker, partition } => {
-                let now = self.clock.timestamp();
-                let appended = self.log(&partition).and_then(|log| {
-                    let appended = log.state.append_marker(&marker, now, log.batches.store());
-                    log.commit();
-                    appended.map_err(|error| error.code())
-                });
-                Some(appended.err().unwrap_or(ErrorCode::None).into())
-            }
-            Call::NewProducerId => {
-                Some(Reply::producer_id(Ok(self.coordinators.new_producer_id())))
-            }
-            _ => Some(ErrorCode::UnsupportedVersion.into()),
+            Call::NewProducerId => Ok(Some(Reply::producer_id(self.new_producer_id()))),
+            // A lookup by timestamp. No `Call::Commit` comes, since each append commits at once.
+            _ => Err(ErrorCode::UnsupportedForMessageFormat),
         };
-        self.coordinators.replies.extend(reply.map(|reply| (request, reply)));
-        request
+        if let Some(reply) = reply.unwrap_or_else(|code| Some(code.into())) {
+            self.reply(request, reply);
+        }
+    }
+
+    /// Passes a reply to the transaction coordinator if it is a marker's, or else to its thread.
+    fn reply(&mut self, request: RequestId, reply: Reply) {
+        if let Some((mark, partition)) = self.markers.remove(&request) {
+            let outcome = (partition.topic.as_str(), partition.partition, reply.into());
+            self.transactions(|shard, _, env| shard.marked(mark, [outcome], env));
+        } else {
+            self.replies.insert(request, reply);
+        }
     }
 
     /// Executes the outputs of both coordinators until they have none.
     fn poll(&mut self) {
         loop {
             while let Some(output) = self.groups(|shard, log, env| log.poll(shard, env)) {
-                if let GroupOutput::Respond { request, response } = output {
-                    self.coordinators.replies.insert(request, response.into());
+                // Without regex subscriptions, each output is a response.
+                if let Ok((request, reply)) = GroupShard::into_response(output) {
+                    self.reply(request, reply);
                 }
-            }
-            for (request, mark, partition) in std::mem::take(&mut self.coordinators.markers) {
-                let Some(reply) = self.coordinators.replies.remove(&request) else {
-                    self.coordinators.markers.push((request, mark, partition));
-                    continue;
-                };
-                let outcome = (partition.topic.as_str(), partition.partition, reply.into());
-                self.transactions(|shard, _, env| shard.marked(mark, [outcome], env));
             }
             match self.transactions(|shard, log, env| log.poll(shard, env)) {
                 Some(TransactionOutput::Respond { request, response }) => {
-                    self.coordinators.replies.insert(request, response.into());
+                    self.reply(request, response.into());
                 }
                 Some(TransactionOutput::WriteMarker { mark, marker, partition }) => {
-                    let request = self.start(Call::write_marker(marker, partition.clone()));
-                    self.coordinators.markers.push((request, mark, partition));
+                    let request = self.new_request();
+                    self.markers.insert(request, (mark, partition.clone()));
+                    self.start(request, Call::write_marker(marker, partition));
                 }
                 _ => return,
             }
         }
     }
 
-    /// Handles the deadlines that are due.
-    fn handle_timeouts(&mut self) {
+    /// Handles the deadlines that are due, and compacts the coordinators' logs.
+    fn tick(&mut self) -> Result<()> {
         let now = self.clock.monotonic();
-        while self.coordinators.groups.0.next_deadline().is_some_and(|at| at <= now) {
+        while self.groups.0.next_deadline().is_some_and(|at| at <= now) {
             self.groups(|shard, _, env| shard.handle_timeout(env));
             self.poll();
         }
-        while self.coordinators.transactions.0.next_deadline().is_some_and(|at| at <= now) {
+        while self.transactions.0.next_deadline().is_some_and(|at| at <= now) {
             self.transactions(|shard, _, env| shard.handle_timeout(env));
             self.poll();
         }
-    }
-}
-// ]
-
-impl Broker {
-    fn log(&mut self, partition: &TopicPartition) -> Result<&mut Log, ErrorCode> {
-        self.logs.get_mut(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
+        self.groups.1.compact(self.clock.timestamp())?;
+        self.transactions.1.compact(self.clock.timestamp())
     }
 
-    fn create_topic(&mut self, name: &str, partitions: i32) -> Result<(), ErrorCode> {
-        if name.is_empty() || name.starts_with("__") {
-            return Err(ErrorCode::InvalidTopicException);
-        }
-        if !(1..=MAX_PARTITIONS).contains(&partitions) {
-            return Err(ErrorCode::InvalidPartitions);
+    /// Creates a topic. -1 partitions means the default.
+    fn create_topic(&mut self, name: &str, partitions: i32) -> ErrorCode {
+        let partitions = if partitions == -1 { DEFAULT_PARTITIONS } else { partitions };
+        if TopicName::validate(name).is_err() || name.starts_with("__") {
+            return ErrorCode::InvalidTopicException;
+        } else if !(1..=MAX_PARTITIONS).contains(&partitions) {
+            return ErrorCode::InvalidPartitions;
+        } else if self.topics.image.topic_by_name(name).is_some() {
+            return ErrorCode::TopicAlreadyExists;
         }
         let id = TopicId::from_u128(RandomState::new().hash_one(name).into());
-        let mut delta = ImageDelta::new(self.image.offset() + 1);
-        delta.create_topic(id, name);
-        for partition in 0..partitions {
-            delta.add_partition(id, partition, &[NODE_ID]);
-        }
-        let changes = self.image.apply(&delta).map_err(|_| ErrorCode::TopicAlreadyExists)?;
-        let logs = (0..partitions).map(|index| Log::new(name, index));
-        self.logs.extend(logs.map(|log| (log.state.partition().clone(), log)));
-        // [
+        let line = format!("{name} {id} {partitions}");
+        let stored = or_exit(self.disk.read("topics"));
+        or_exit(self.disk.replace("topics", &[&stored, line.as_bytes(), b"\n"].concat()));
+        let changes = or_exit(self.topics.open(&line, &self.disk, self.clock.timestamp()));
         self.groups(|shard, _, env| shard.image_changed(&changes, env));
         self.poll();
-        // ]
-        Ok(())
+        ErrorCode::None
     }
 
     fn create_topics(&mut self, request: CreateTopicsRequest) -> CreateTopicsResponse {
         let topics = request.topics.into_iter().map(|topic| {
-            let created = match topic.num_partitions {
-                _ if request.validate_only => Err(ErrorCode::InvalidRequest),
-                -1 => self.create_topic(&topic.name, DEFAULT_PARTITIONS),
-                partitions => self.create_topic(&topic.name, partitions),
+            let error = if request.validate_only {
+                ErrorCode::InvalidRequest
+            } else {
+                self.create_topic(&topic.name, topic.num_partitions)
             };
-            CreatableTopicResult::default()
-                .with_name(topic.name)
-                .with_error_code(error_code(created))
+            CreatableTopicResult::default().with_name(topic.name).with_error_code(error.code())
         });
         CreateTopicsResponse::default().with_topics(topics.collect())
     }
 
-    fn metadata(&mut self, request: &MetadataRequest) -> MetadataResponse {
+    fn metadata(&mut self, request: MetadataRequest, port: u16) -> MetadataResponse {
         let mut topics = Vec::new();
         if request.topics.is_none() {
-            topics.extend(self.image.topics().map(describe));
+            topics.extend(self.topics.image.topics().map(describe));
         }
-        for requested in request.topics.iter().flatten() {
-            let name = requested.name.as_ref().map_or("", |name| name.as_str());
-            if request.allow_auto_topic_creation && self.image.topic_by_name(name).is_none() {
-                let _reported_as_unknown_on_error = self.create_topic(name, DEFAULT_PARTITIONS);
+        for requested in request.topics.into_iter().flatten() {
+            let name = requested.name.clone().unwrap_or_default();
+            if request.allow_auto_topic_creation {
+                self.create_topic(&name, DEFAULT_PARTITIONS);
             }
-            let by_id = || self.image.topic_by_id(requested.topic_id.into());
+            let image = &self.topics.image;
+            let by_id = image.topic_by_id(requested.topic_id.into());
             let unknown = MetadataResponseTopic::default()
-                .with_name(requested.name.clone())
+                .with_name(requested.name)
                 .with_topic_id(requested.topic_id)
                 .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
-            topics.push(self.image.topic_by_name(name).or_else(by_id).map_or(unknown, describe));
+            topics.push(image.topic_by_name(&name).or(by_id).map_or(unknown, describe));
         }
-        let broker = MetadataResponseBroker::default()
-            .with_node_id(NODE_ID.into())
-            .with_host(HOST.into())
-            .with_port(self.port.into());
+        let broker = MetadataResponseBroker::default().with_node_id(NODE_ID.into());
         MetadataResponse::default()
             .with_topics(topics)
-            .with_brokers(vec![broker])
+            .with_brokers(vec![broker.with_host(HOST.into()).with_port(port.into())])
             .with_controller_id(NODE_ID.into())
-    }
-
-    fn list_offsets(&mut self, request: ListOffsetsRequest) -> ListOffsetsResponse {
-        let isolation = IsolationLevel::from_id(request.isolation_level);
-        let topics = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|requested| {
-                let partition = TopicPartition::new(topic.name.as_str(), requested.partition_index);
-                let offset = self.log(&partition).and_then(|log| match requested.timestamp {
-                    -1 => Ok(log.state.latest_offset(isolation)),
-                    -2 => Ok(log.state.start_offset()),
-                    _ => Err(ErrorCode::UnsupportedForMessageFormat),
-                });
-                ListOffsetsPartitionResponse::default()
-                    .with_partition_index(requested.partition_index)
-                    .with_error_code(error_code(offset))
-                    .with_offset(offset.unwrap_or(-1))
-            });
-            let response = ListOffsetsTopicResponse::default();
-            response.with_partitions(partitions.collect()).with_name(topic.name)
-        });
-        ListOffsetsResponse::default().with_topics(topics.collect())
-    }
-
-    /// Reads each partition of a fetch. Returns the results for the session cache, and the
-    /// partition data for the response.
-    fn read(
-        &mut self,
-        context: &FetchContext,
-        request: &FetchRequest,
-    ) -> (Vec<PartitionRead>, Vec<(TopicId, TopicName, PartitionData)>) {
-        let mut remaining_bytes = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
-        let isolation = IsolationLevel::from_id(request.isolation_level);
-        let read = self.sessions.visit(context).map(|requested| {
-            let topic = requested.topic.cloned().unwrap_or_else(|| "".into());
-            let log = self.logs.get(&TopicPartition::new(topic.clone(), requested.partition));
-            let max_bytes =
-                usize::try_from(requested.params.max_bytes).unwrap_or(0).min(remaining_bytes);
-            let fetched = log.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|log| {
-                log.state.fetch(requested.params.fetch_offset, isolation, |offsets| {
-                    let end = if remaining_bytes == 0 { offsets.start } else { offsets.end };
-                    log.batches.read(offsets.start..end, max_bytes)
-                })
-            });
-            remaining_bytes =
-                remaining_bytes.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
-            let (read, data) = partition_result(&requested, fetched);
-            (read, (requested.topic_id, topic, data))
-        });
-        read.unzip()
-    }
-}
-
-/// The broker behind its lock, and a condition variable that signals new records or replies.
-struct Server {
-    broker: Mutex<Broker>,
-    changed: Condvar,
-}
-
-impl Server {
-    fn lock(&self) -> MutexGuard<'_, Broker> {
-        self.broker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    // [
-    /// Runs a call, and waits for its reply.
-    fn run(&self, call: Call) -> Reply {
-        if let Call::Admission(call) = call {
-            let admit = TransactionCall::admit(call.transactional_id(), call.admission(), 1);
-            return call.finish(self.run(admit.into()).error_code());
-        }
-        let mut broker = self.lock();
-        let request = broker.start(call);
-        broker.poll();
-        self.changed.notify_all();
-        loop {
-            if let Some(reply) = broker.coordinators.replies.remove(&request) {
-                return reply;
-            }
-            broker = self.changed.wait(broker).unwrap_or_else(PoisonError::into_inner);
-        }
-    }
-
-    /// Appends a produced batch unless it is a duplicate, and returns its base offset.
-    fn append(
-        &self,
-        partition: &TopicPartition,
-        records: &[u8],
-        transactional_id: &str,
-        version: i16,
-    ) -> Result<i64, ErrorCode> {
-        let now = self.lock().clock.timestamp();
-        let batch = LogValidator::default().validate(records, version, now, &mut |_, _| None)?;
-        let admission = self.lock().log(partition)?.state.admission(&batch, now)?;
-        let admission = admission.map(|admission| {
-            let admit = TransactionCall::admit(transactional_id, &admission, 1);
-            (admission, self.run(admit.into()).error_code())
-        });
-        let mut broker = self.lock();
-        let log = broker.log(partition)?;
-        let admitted = admission.map(|(it, code)| log.state.admit(it, code)).transpose()?;
-        let appended = log.state.append(&batch, admitted, now, log.batches.store())?;
-        log.commit();
-        self.changed.notify_all();
-        Ok(appended.offsets.start)
-    }
-    // ]
-
-    fn produce(&self, request: ProduceRequest, version: i16) -> Option<ProduceResponse> {
-        let transactional_id = request.transactional_id.unwrap_or_default();
-        let responses = request.topic_data.into_iter().map(|topic| {
-            let partitions = topic.partition_data.into_iter().map(|data| {
-                let partition = TopicPartition::new(topic.name.as_str(), data.index);
-                let records = data.records.unwrap_or_default();
-                let offset = self.append(&partition, &records, &transactional_id, version);
-                PartitionProduceResponse::default()
-                    .with_index(data.index)
-                    .with_error_code(error_code(offset))
-                    .with_base_offset(offset.unwrap_or(-1))
-            });
-            let response = TopicProduceResponse::default();
-            response.with_partition_responses(partitions.collect()).with_name(topic.name)
-        });
-        let response = ProduceResponse::default().with_responses(responses.collect());
-        (request.acks != 0).then_some(response)
-    }
-
-    fn fetch(&self, request: &FetchRequest, version: i16) -> FetchResponse {
-        let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
-        let deadline = Instant::now() + wait;
-        let mut broker = self.lock();
-        let Broker { sessions, image, clock, .. } = &mut *broker;
-        let context = with_request(request, version, FetchSender::default(), |request| {
-            sessions.begin(request, image, clock.monotonic())
-        });
-        let (mut reads, partitions) = loop {
-            let (reads, partitions) = broker.read(&context, request);
-            let bytes: i64 = reads.iter().map(|read| i64::from(read.records_size())).sum();
-            let time_left = deadline.saturating_duration_since(Instant::now());
-            if bytes >= request.min_bytes.into() || time_left.is_zero() {
-                break (reads, partitions);
-            }
-            (broker, _) = self
-                .changed
-                .wait_timeout(broker, time_left)
-                .unwrap_or_else(PoisonError::into_inner);
-        };
-        let Broker { sessions, random, clock, .. } = &mut *broker;
-        let result = sessions.finish(context, &mut reads, random, clock.monotonic());
-        let mut response = ResponseBuilder::of(version, &result);
-        for (_, (id, topic, data)) in reads.iter().zip(partitions).filter(|it| it.0.is_included()) {
-            response.push(id, &topic, data);
-        }
-        response.finish()
-    }
-
-    fn respond(
-        &self,
-        header: &RequestHeader,
-        request: RequestKind,
-        client: IpAddr,
-    ) -> Result<Option<ResponseKind>, Box<dyn Error>> {
-        let version = header.request_api_version;
-        let image = self.lock().image.clone();
-        let context = Context::new(header, client, &image, 1, 1);
-        Ok(Some(match request {
-            RequestKind::Produce(it) => return Ok(self.produce(it, version).map(Into::into)),
-            RequestKind::Fetch(it) => self.fetch(&it, version).into(),
-            RequestKind::ListOffsets(it) => self.lock().list_offsets(it).into(),
-            RequestKind::Metadata(it) => self.lock().metadata(&it).into(),
-            RequestKind::CreateTopics(it) => self.lock().create_topics(it).into(),
-            RequestKind::ApiVersions(_) => api_versions_response(
-                version,
-                NON_COORDINATOR_APIS.into_iter().chain(APIS),
-                &FEATURES,
-            )
-            .into(),
-            // [
-            RequestKind::FindCoordinator(it) => {
-                find_coordinator(it, &context, |_, _| Ok((NODE_ID, HOST, self.lock().port))).into()
-            }
-            request => {
-                let mut exchange = Exchange::new(request, &context).map_err(|_| "unknown API")?;
-                while let Some((id, call)) = exchange.next_call() {
-                    exchange.complete(id, self.run(call));
-                }
-                exchange.into_response(&context)
-            }
-        }))
-        // ]
-    }
-
-    /// Serves one request after the other, until the client disconnects or sends an invalid one.
-    fn serve(&self, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
-        client.set_nodelay(true)?;
-        let mut length = [0; 4];
-        while client.read_exact(&mut length).is_ok() {
-            let length = u32::from_be_bytes(length);
-            if length > MAX_REQUEST_BYTES {
-                return Err(format!("a request of {length} bytes is too large").into());
-            }
-            let mut frame = vec![0; length.try_into()?];
-            client.read_exact(&mut frame)?;
-            let header_prefix = Preamble::read(&frame)?;
-            let (header, request) = decode_request(frame.into())?;
-            if let Some(response) = self.respond(&header, request, client.peer_addr()?.ip())? {
-                let mut bytes = BytesMut::new();
-                encode_response(header_prefix, &response, &mut bytes)?;
-                client
-                    .write_all(&[&u32::try_from(bytes.len())?.to_be_bytes(), &*bytes].concat())?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -589,44 +478,162 @@ fn describe(topic: TopicView<'_>) -> MetadataResponseTopic {
         .with_partitions(partitions.collect())
 }
 
-fn error_code<T>(result: Result<T, ErrorCode>) -> i16 {
-    result.map_or_else(ErrorCode::code, |_| 0)
+/// The broker behind its lock, and a condition variable that signals new records or replies.
+struct Server {
+    broker: Mutex<Broker>,
+    changed: Condvar,
+    advertised_port: u16,
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
-    const USAGE: &str = "usage: exactly_once PORT [ADVERTISED PORT]";
-    let ports: Result<Vec<u16>, _> = std::env::args().skip(1).map(|port| port.parse()).collect();
-    let ports = ports.map_err(|_| USAGE)?;
-    let (&port, &advertised) = ports.first().zip(ports.last()).ok_or(USAGE)?;
+impl Server {
+    fn lock(&self) -> MutexGuard<'_, Broker> {
+        self.broker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs a call, and waits for its reply.
+    fn run(&self, call: Call) -> Reply {
+        if let Call::Admission(call) = call {
+            std::thread::sleep(Duration::from_millis(call.backoff_ms().into()));
+            let reply = self.run(call.local_call().into());
+            return call.finish_local(reply);
+        }
+        let mut broker = self.lock();
+        let request = broker.new_request();
+        broker.start(request, call);
+        broker.poll();
+        self.changed.notify_all();
+        loop {
+            if let Some(reply) = broker.replies.remove(&request) {
+                return reply;
+            }
+            broker = self.changed.wait(broker).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    /// Runs the calls of an exchange one after the other.
+    fn exchange<R>(&self, mut exchange: Exchange<R>, context: &Context<'_>) -> R {
+        while let Some((id, call)) = exchange.next_call() {
+            exchange.complete(id, self.run(call));
+        }
+        exchange.into_response(context)
+    }
+
+    /// Each pass reads all partitions. Sessions that track changes would need a fresh `context`.
+    fn fetch(&self, request: &FetchRequest, context: &Context<'_>) -> FetchResponse {
+        let mut broker = self.lock();
+        let Broker { sessions, clock, .. } = &mut *broker;
+        let mut fetch = FetchExchange::new(request, 0, context, sessions, clock.monotonic());
+        loop {
+            while let Some(call) = fetch.next_call() {
+                let Ok(Log { state, storage, .. }) = broker.log(call.partition()) else {
+                    fetch.fail(&call, ErrorCode::NotLeaderOrFollower);
+                    continue;
+                };
+                if let Some(read) = fetch.start(&call, state) {
+                    let batches = storage.batches.range(read.offsets.start..);
+                    fetch.complete(&call, state, batches.map(|(_, bytes)| bytes.clone()));
+                }
+            }
+            let Broker { sessions, random, clock, .. } = &mut *broker;
+            let now = clock.monotonic();
+            if fetch.is_ready(now) {
+                return fetch.finish(context, sessions, random, 0, now).into_response();
+            }
+            let wait = Duration::from_millis(fetch.deadline().millis_since(now).unsigned_abs());
+            broker =
+                self.changed.wait_timeout(broker, wait).unwrap_or_else(PoisonError::into_inner).0;
+            fetch.read_again(context, &mut broker.sessions);
+        }
+    }
+
+    /// Returns `None` for a `Produce` with `acks=0`.
+    fn respond(
+        &self,
+        request: RequestKind,
+        version: i16,
+        context: &Context<'_>,
+    ) -> Result<Option<ResponseKind>> {
+        let port = self.advertised_port;
+        Ok(Some(match request {
+            RequestKind::Produce(it) => {
+                let mut exchange = ProduceExchange::new(it, context);
+                while let Some((id, call)) = exchange.next_call() {
+                    exchange.complete(id, self.run(call));
+                }
+                match exchange.into_response(context, 0) {
+                    ProduceOutcome::Respond(response) => response.into(),
+                    ProduceOutcome::NoResponse => return Ok(None),
+                    ProduceOutcome::Close(_) => return Err("a write with acks=0 has failed".into()),
+                }
+            }
+            RequestKind::Fetch(it) => self.fetch(&it, context).into(),
+            RequestKind::ListOffsets(it) => {
+                self.exchange(Exchange::list_offsets(it, context), context).into()
+            }
+            RequestKind::Metadata(it) => self.lock().metadata(it, port).into(),
+            RequestKind::CreateTopics(it) => self.lock().create_topics(it).into(),
+            RequestKind::ApiVersions(_) => {
+                let apis = OWN_APIS.into_iter().chain(DATA_APIS).chain(APIS);
+                api_versions_response(version, apis, &FEATURES).into()
+            }
+            RequestKind::FindCoordinator(it) => {
+                find_coordinator(it, context, |_, _| Ok((NODE_ID, HOST, port))).into()
+            }
+            it => self.exchange(Exchange::new(it, context).map_err(|_| "unknown API")?, context),
+        }))
+    }
+
+    /// Serves one request after the other, until the client disconnects or sends an invalid one.
+    fn serve(&self, mut client: TcpStream) -> Result<()> {
+        client.set_nodelay(true)?;
+        let mut length = [0; 4];
+        while client.read_exact(&mut length).is_ok() {
+            let length = u32::from_be_bytes(length);
+            if length > MAX_REQUEST_BYTES {
+                return Err(format!("a request of {length} bytes is too large").into());
+            }
+            let mut frame = vec![0; length.try_into()?];
+            client.read_exact(&mut frame)?;
+            let header_prefix = Preamble::read(&frame)?;
+            let (header, request) = decode_request(frame.into())?;
+            let image = self.lock().topics.image.clone();
+            let context = Context::new(&header, client.peer_addr()?.ip(), &image, 1, 1);
+            if let Some(response) = self.respond(request, header.request_api_version, &context)? {
+                let mut bytes = BytesMut::new();
+                encode_response(header_prefix, &response, &mut bytes)?;
+                let length = u32::try_from(bytes.len())?.to_be_bytes();
+                client.write_all(&[&length, &*bytes].concat())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn main() -> Result<()> {
+    const USAGE: &str = "usage: exactly_once [--data-dir=DIR] PORT [ADVERTISED PORT]";
+    let mut arguments = std::env::args().skip(1).peekable();
+    let directory = arguments.next_if(|it| it.starts_with("--data-dir="));
+    let directory = directory.as_ref().and_then(|it| it.strip_prefix("--data-dir="));
+    let ports: Vec<u16> =
+        arguments.map(|it| it.parse().or(Err(USAGE))).collect::<Result<_, _>>()?;
+    let (&port, &advertised_port) = ports.first().zip(ports.last()).ok_or(USAGE)?;
     let listener = TcpListener::bind((HOST, port))?;
-    let mut broker = Broker {
-        port: advertised,
-        clock: SystemClock::new(),
-        random: SeededRandom::new(RandomState::new().hash_one(port)),
-        image: ClusterImage::new(),
-        logs: HashMap::new(),
-        sessions: FetchCache::default(),
-        coordinators: Coordinators::new(),
-    };
-    broker.poll();
-    let server = &Server { broker: Mutex::new(broker), changed: Condvar::new() };
+    directory.map(fs::create_dir_all).transpose()?;
+    let lock = directory.map(|it| File::create(format!("{it}/lock"))).transpose()?;
+    lock.iter().try_for_each(File::try_lock).or(Err("another broker has the data directory"))?;
+    let broker = Mutex::new(Broker::open(Disk(directory.map(PathBuf::from)))?);
+    let server = &Server { broker, changed: Condvar::new(), advertised_port };
     println!("listening on {HOST}:{port}");
     std::thread::scope(|threads| {
-        // [
         threads.spawn(|| {
             loop {
                 std::thread::sleep(Duration::from_millis(50));
-                server.lock().handle_timeouts();
+                or_exit(server.lock().tick());
                 server.changed.notify_all();
             }
         });
-        // ]
         for client in listener.incoming().flatten() {
-            threads.spawn(move || {
-                if let Err(error) = server.serve(client) {
-                    eprintln!("connection closed: {error}");
-                }
-            });
+            threads.spawn(|| server.serve(client).map_err(|it| eprintln!("disconnected: {it}")));
         }
     });
     Ok(())

@@ -201,6 +201,7 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
+    "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
 }
 
 

@@ -7,6 +7,7 @@ import shutil
 import sys
 from contextlib import redirect_stdout
 from functools import partial
+from pathlib import Path
 
 import command_line
 import compatibility
@@ -17,6 +18,7 @@ import hosts
 import killed
 import own_tests
 import pattern
+import restart
 import rolling
 import scenarios
 import streams
@@ -173,6 +175,13 @@ def with_files(run_scenario, kinds, options, program):
                 return hosts.Host(build("exactly_once"), log)
 
             run_scenario("host-exactly-once", transform.transform, transformers, start=one_file)
+            for kind in transformers:
+                data = Path(hosts.directory(WORK, "exactly-once"))
+
+                def durable(log: Path, data: Path = data) -> hosts.Host:
+                    return hosts.Host(build("exactly_once"), log, f"--data-dir={data}")
+
+                run_scenario(f"host-exactly-once-restart-{kind.name}", restart.restart, kind, data, start=durable)
 
 
 def arguments():

@@ -5,9 +5,11 @@ import shutil
 import socket
 import threading
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from struct import unpack_from
 
-from client import Batch
+from client import Batch, Failed
 from process import Process
 from scenarios import consume
 
@@ -47,9 +49,25 @@ class LossyProxy:
     def __init__(self, port):
         self.lost = self.incremental = self.full = self._responses = 0
         self._port, self._lock = port, threading.Lock()
+        # Whether the next Produce response is held, has been reached, and may be dropped.
+        self._holds, self._held, self._released = False, threading.Event(), threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
+
+    @contextmanager
+    def losing_response_to(self, produce: Callable[[], None]) -> Iterator[None]:
+        """Runs the block once the host has responded to a Produce request. The client retries it afterwards."""
+        self._held.clear()
+        self._released.clear()
+        self._holds = True
+        try:
+            produce()
+            if not self._held.wait(30):
+                raise Failed("no Produce request has reached the host")
+            yield
+        finally:
+            self._released.set()
 
     def _accept(self):
         while True:
@@ -75,6 +93,10 @@ class LossyProxy:
         with self._lock:
             if api == FETCH:
                 self._count(request, version)
+            if api == PRODUCE and self._holds:
+                self._holds = False
+                self._held.set()
+                return self._released.wait()
             self._responses += api == PRODUCE
             is_lost = api == PRODUCE and self._responses % LOST == 0
             self.lost += is_lost
@@ -125,8 +147,8 @@ def exactly_once(report, host, launcher, kinds, restarts):
     report.check(f"{proxy.lost} responses were lost", proxy.lost > 0)
 
 
-def directory(work):
-    """Deletes the directory of the host's object store, and returns its path."""
-    path = work / "objects"
+def directory(work, name="objects"):
+    """Deletes the directory of a host's data, and returns its path."""
+    path = work / name
     shutil.rmtree(path, ignore_errors=True)
     return str(path)

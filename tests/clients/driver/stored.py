@@ -1,17 +1,19 @@
 """Reads what a broker has stored, without a client library: with raw requests in old, simple versions."""
 
 import socket
+from pathlib import Path
 from struct import calcsize, pack, unpack_from
 from typing import NamedTuple
 
 from client import Failed
 from hosts import frame
 
-FETCH, CREATE_TOPICS = 1, 19
+FETCH, METADATA, CREATE_TOPICS = 1, 3, 19
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
 CONTROL = 0x20
+RECORD_COUNT_POSITION = 57
 
 
 class StoredBatch(NamedTuple):
@@ -41,6 +43,23 @@ def batches(address: str, topic: str) -> list[StoredBatch]:
         found.append(StoredBatch(CODECS[attributes & 7], last_delta + 1, bool(attributes & CONTROL)))
         at += calcsize(">qi") + length
     return found
+
+
+def file_records(file: Path) -> tuple[int, int]:
+    """The number of records in a file of batches, and the offset after its last batch."""
+    content, at, count, end_offset = file.read_bytes(), 0, 0, 0
+    while at < len(content):
+        base_offset, length, *_, last_delta = unpack_from(BATCH_HEADER, content, at)
+        count += unpack_from(">i", content, at + RECORD_COUNT_POSITION)[0]
+        end_offset = base_offset + last_delta + 1
+        at += calcsize(">qi") + length
+    return count, end_offset
+
+
+def metadata(address: str, topic: str) -> bytes:
+    """The Metadata response for a topic, in a version that has its id."""
+    # The header's tagged fields, and one topic without an id. It is not created.
+    return _call(address, METADATA, 12, pack(">bb16xb", 0, 2, len(topic) + 1) + topic.encode() + bytes(4))
 
 
 def open_session(address: str) -> None:
