@@ -11,7 +11,8 @@
 //!
 //! A broker starts at [`broker`] and [`wire::dispatch`]: copy `examples/exactly_once.rs`, a complete
 //! broker in one file. [`broker`] joins partition logs and the coordinators of groups and
-//! transactions. [`wire::dispatch`] serves their requests from raw frames, beside any codec.
+//! transactions. [`wire::dispatch`] serves their requests, `Produce` and `Fetch` included, from raw
+//! frames, beside any codec.
 //!
 //! ```toml
 //! [dependencies]

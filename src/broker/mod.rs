@@ -15,9 +15,10 @@
 //! A shard is the coordinator for one partition of an internal topic. Keep the shard under the lock
 //! of that partition's log, and look it up with [`Coordinators`](crate::Coordinators). Both shard
 //! types implement [`Shard`], so one event loop can drive both. With the feature `wire`,
-//! [`wire::dispatch`] turns requests into calls to the shards.
+//! [`wire::dispatch`] turns requests into calls to the logs and the shards.
 //!
-//! `examples/exactly_once.rs` is a complete broker on this layer, in one file.
+//! `examples/exactly_once.rs` is a complete broker on this layer, in one file. It restarts from its
+//! stored batches, and compacts the logs of its shards with [`log`](crate::log).
 //!
 #![cfg_attr(feature = "wire", doc = "[`wire::dispatch`]: ../wire/dispatch/index.html")]
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: crate#features")]

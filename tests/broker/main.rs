@@ -4,6 +4,7 @@
 //! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
 //!   exactly-once semantics is rejected, or is impossible.
 //! - [`restart_mistakes`]: each mistake in a restart or a load is refused or logged.
+//! - [`coordinator_compaction`]: the cleaner on the logs of both coordinators.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
 //!
@@ -23,6 +24,7 @@
 extern crate alloc;
 
 mod cluster;
+mod coordinator_compaction;
 #[path = "../support/events.rs"]
 mod events;
 mod host_mistakes;
