@@ -36,6 +36,9 @@ use kafka_coordination::kraft::log::{ControlLog, ControlRecord, VoterHistory, Vo
 use kafka_coordination::kraft::voter_changes::{ChangeEffect, Leader, LeaderError, VoterChanges};
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::kraft::{ChangeError, QuorumDescription, UpgradeError};
+use kafka_coordination::log::{
+    CleanedGroup, Cleaner, CleanerError, CleaningPlan, OffsetMap, Segment,
+};
 use kafka_coordination::metadata::{
     ChangedTopic, ClusterImage, ImageChanges, ImageDelta, ImageError, TopicView,
 };
@@ -360,6 +363,7 @@ const _: () = {
     assert_send_sync::<Rebuild>();
     assert_send_sync::<Snapshots>();
     assert_send_sync::<Verification>();
+    assert_send_sync::<(Segment, CleaningPlan, OffsetMap, Cleaner, CleanedGroup, CleanerError)>();
     assert_send_sync::<Backoff>();
     assert_send_sync::<DeleteCall>();
     assert_send_sync::<TopologyEffect>();

@@ -64,8 +64,14 @@ impl TimeEntry {
     }
 }
 
-/// The number of entries at the start of an index that meet a condition, and the last of them.
-type Prefix<T> = (u32, Option<T>);
+/// The entries at the start of an index that meet a condition.
+pub(super) struct Prefix<T> {
+    pub(super) count: u32,
+    /// The last of them.
+    pub(super) last: Option<T>,
+    /// The entry that follows them.
+    pub(super) next: Option<T>,
+}
 
 impl<R: SegmentReader> Files<'_, R> {
     /// The entries of the offset index whose offset is at or below `offset`.
@@ -98,23 +104,25 @@ impl<R: SegmentReader> Files<'_, R> {
         decode: impl Fn([u8; N]) -> T,
         included: impl Fn(T) -> bool,
     ) -> Result<Prefix<T>, SegmentError<R::Error>> {
-        let (mut low, mut high, mut last) = (0, entries, None);
+        let (mut low, mut high, mut last, mut next) = (0, entries, None, None);
         let mut probe = entries.saturating_sub(BLOCK_ENTRIES);
         while high - low > BLOCK_ENTRIES {
-            match self.entries(file, probe, 1)?.first().map(|bytes| decode(*bytes)) {
-                Some(entry) if included(entry) => (low, last) = (probe + 1, Some(entry)),
-                _ => high = probe,
+            let entry = self.entries(file, probe, 1)?.first().map(|bytes| decode(*bytes));
+            if entry.is_some_and(&included) {
+                (low, last) = (probe + 1, entry);
+            } else {
+                (high, next) = (probe, entry);
             }
             probe = low + (high - low) / 2;
         }
-        if low == high {
-            return Ok((low, last));
-        }
-        let block = self.entries(file, low, high - low)?;
+        let block = if low < high { self.entries(file, low, high - low)? } else { &[] };
         let count = block.partition_point(|bytes| included(decode(*bytes)));
-        let found = count.checked_sub(1).and_then(|index| block.get(index));
-        let count = u32::try_from(count).unwrap_or(BLOCK_ENTRIES);
-        Ok((low + count, found.map(|bytes| decode(*bytes)).or(last)))
+        let entry = |index| block.get::<usize>(index).map(|bytes| decode(*bytes));
+        Ok(Prefix {
+            count: low + u32::try_from(count).unwrap_or(BLOCK_ENTRIES),
+            last: count.checked_sub(1).and_then(entry).or(last),
+            next: entry(count).or(next),
+        })
     }
 
     /// Fails if the last of several entries is all zeros, as Kafka leaves the indexes of the active

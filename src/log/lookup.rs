@@ -57,7 +57,7 @@ pub fn find_offset<R: SegmentReader>(
 /// `timestamp`. Markers count as records. The record may be above the high watermark.
 ///
 /// O(segments), two index lookups, and the headers up to the record. Only batches with a high
-/// enough maximum timestamp are decoded, and no record is buffered.
+/// enough maximum timestamp are decoded, and no record is buffered. No CRC is verified.
 ///
 /// Deviation: Kafka searches only the first segment whose largest timestamp is high enough. It
 /// finds nothing if that is the timestamp of a deleted record or of an empty batch, or the
@@ -75,9 +75,9 @@ pub fn find_timestamp<R: SegmentReader>(
     let segments = from_offset(segments, log_start_offset);
     for segment in segments.iter().filter(|segment| segment.max_timestamp >= timestamp) {
         let mut files = Files { segment, reader };
-        let (_, entry) = files.time_entries_while(|entry| entry.timestamp <= timestamp)?;
+        let entry = files.time_entries_while(|entry| entry.timestamp <= timestamp)?.last;
         let offset = entry.map_or(log_start_offset, |entry| entry.offset.max(log_start_offset));
-        let (_, entry) = files.offset_entries_through(offset)?;
+        let entry = files.offset_entries_through(offset)?.last;
         let may_match = |batch: &BatchSummary| {
             stop_if(batch.max_timestamp >= timestamp && batch.last_offset >= offset)
         };

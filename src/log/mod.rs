@@ -29,12 +29,12 @@
 //! use kafka_coordination::broker::PartitionLog;
 //! use kafka_coordination::log::{CleaningPlan, LogConfig};
 //! use kafka_coordination::producer::{BatchHeader, ProducerConfig, RecordBatch, encode_records};
-//! use kafka_coordination::{Timestamp, TopicName, TopicPartition};
+//! use kafka_coordination::{Timestamp, TopicPartition};
 //! use std::collections::BTreeMap;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let now = Timestamp::from_millis(1_000);
-//! let partition = TopicPartition::new(TopicName::new("prices")?, 0);
+//! let partition = TopicPartition::new("prices", 0);
 //! let mut log = PartitionLog::new(partition, ProducerConfig::default());
 //! let mut batches = BTreeMap::new();
 //! for (base_offset, key) in (0..).zip(["tea", "rice", "tea"]) {

@@ -5,10 +5,14 @@ use core::ops::ControlFlow;
 use thiserror::Error;
 
 use super::batch::BatchSummary;
-use super::index::OffsetEntry;
+use super::index::{OffsetEntry, Prefix};
 use super::segment::Segment;
 use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
+
+/// Two entries of the offset index that are further apart have a large batch between them: twice
+/// the default of `index.interval.bytes`.
+const LARGE_GAP_BYTES: u64 = 8192;
 
 /// One of the files of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -109,8 +113,17 @@ impl<R: SegmentReader> Files<'_, R> {
 
     /// Returns the first batch whose last offset is at or above `offset`.
     pub(super) fn find(&mut self, offset: i64) -> Result<Option<Located>, SegmentError<R::Error>> {
-        let entry = self.offset_entries_through(offset)?.1;
-        self.walk_from_entry(entry, |batch| stop_if(batch.last_offset >= offset))
+        let Prefix { last, next, .. } = self.offset_entries_through(offset)?;
+        // Large batches each have an entry, and then the next entry saves a read.
+        let start = last.map_or(0, |entry| entry.position);
+        if let Some(next) = next.filter(|next| next.position > start + LARGE_GAP_BYTES)
+            && last.is_none_or(|last| last.offset < offset)
+            && let Some((position, batch)) = self.walk(next.position, |_| ControlFlow::Break(()))?
+            && batch.base_offset.is_some_and(|base| (base..=batch.last_offset).contains(&offset))
+        {
+            return Ok(Some((position, batch)));
+        }
+        self.walk_from_entry(last, |batch| stop_if(batch.last_offset >= offset))
     }
 
     /// Like [`walk`](Self::walk), from an entry of the offset index, or from the segment's start.

@@ -210,15 +210,30 @@ impl Segment {
         if let Some((_, first)) = files.walk(0, |_| ControlFlow::Break(()))? {
             resumed.first_timestamp = first.max_timestamp;
         }
-        if let (_, Some(TimeEntry { timestamp, offset })) = files.time_entries_while(|_| true)? {
+        let time_entry = files.time_entries_while(|_| true)?.last;
+        if let Some(TimeEntry { timestamp, offset }) = time_entry {
             (resumed.max_timestamp, resumed.max_timestamp_offset) = (timestamp, offset);
             resumed.indexed_timestamp = timestamp;
         }
-        let (_, last_entry) = files.offset_entries_through(i64::MAX)?;
+        let last_entry = files.offset_entries_through(i64::MAX)?.last;
         files.walk_from_entry(last_entry, |batch| {
             resumed.observe(batch);
             ControlFlow::Continue(())
         })?;
+        // A time index that has lost its entries would let retention delete records too early.
+        let is_consistent = match time_entry {
+            Some(entry) => entry.offset < resumed.next_offset,
+            None => last_entry.is_none() || resumed.first_timestamp.as_millis() < 0,
+        };
+        if !is_consistent {
+            let position =
+                u64::from(time_entries.saturating_sub(1)) * Self::TIME_ENTRY_BYTES as u64;
+            return Err(SegmentError::Corrupt {
+                base_offset,
+                file: SegmentFile::TimeIndex,
+                position,
+            });
+        }
         Ok(resumed)
     }
 
@@ -238,8 +253,9 @@ impl Segment {
         let mut truncated = self.clone();
         if let Some((position, _)) = files.find(offset)? {
             truncated.size_bytes = position;
-            truncated.offset_entries = files.offset_entries_through(offset.saturating_sub(1))?.0;
-            truncated.time_entries = files.time_entries_while(|entry| entry.offset < offset)?.0;
+            truncated.offset_entries =
+                files.offset_entries_through(offset.saturating_sub(1))?.count;
+            truncated.time_entries = files.time_entries_while(|entry| entry.offset < offset)?.count;
             truncated.modified = now;
         }
         truncated.resume(reader, if truncated.size_bytes == 0 { now } else { self.created })

@@ -19,6 +19,7 @@ mod group;
 )]
 mod host;
 mod kraft;
+mod log;
 mod offsets;
 #[cfg(feature = "wire")]
 mod produce;
@@ -29,6 +30,8 @@ mod replica;
 #[path = "../support/steady_state.rs"]
 #[allow(clippy::indexing_slicing, reason = "a test program, which fails by panicking")]
 mod steady_state;
+#[path = "../support/stored_log.rs"]
+mod stored_log;
 mod streams_group;
 #[path = "../support/streams_group.rs"]
 #[allow(dead_code, clippy::expect_used, reason = "each test program uses a part of it")]

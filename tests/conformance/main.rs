@@ -92,7 +92,6 @@ mod quorum;
 mod runner;
 mod snapshot_file;
 #[path = "../support/stored_log.rs"]
-#[allow(dead_code, reason = "each program of tests uses a part of it")]
 mod stored_log;
 mod streams_assignor;
 #[path = "../support/streams_broker/mod.rs"]

@@ -1,5 +1,16 @@
 //! A host of the module `log` that keeps its files in memory, and an encoder of batches.
 
+#![allow(
+    dead_code,
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    clippy::cast_sign_loss,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::std_instead_of_core,
+    reason = "each test program uses a part of it, and fails by panicking"
+)]
+
 use kafka_coordination::Timestamp;
 use kafka_coordination::log::{
     BatchSummary, LogConfig, Segment, SegmentError, SegmentFile, SegmentReader,

@@ -13,7 +13,7 @@ const TABLE_BYTES_PER_KEY: usize = 32;
 
 /// The latest offset of each key.
 ///
-/// Kafka stores MD5 digests in place of keys, so a collision deletes a record.
+/// Deviation: Kafka stores MD5 digests in place of keys, so a collision deletes a record.
 pub(super) struct KeyOffsets {
     table: HashTable<Slot>,
     /// The entries: an offset, the key's length, and the key.

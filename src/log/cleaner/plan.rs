@@ -142,7 +142,7 @@ impl CleaningPlan {
     /// Sets the size beyond which no batch may grow, by default `segment.bytes`. A batch that has
     /// no room for a delete horizon gets none, and keeps its tombstones.
     ///
-    /// Kafka lets a batch grow beyond `segment.bytes`, and then no follower can append
+    /// Deviation: Kafka lets a batch grow beyond `segment.bytes`, and then no follower can append
     /// it.
     pub const fn with_batch_bytes_max(mut self, bytes: u64) -> Self {
         self.batch_bytes_max = bytes;

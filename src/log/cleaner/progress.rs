@@ -70,7 +70,7 @@ impl RecordOffsets {
 
     /// Returns the offset of the next record.
     ///
-    /// Kafka's cleaner trusts the offset deltas, which it does not check in a produced
+    /// Deviation: Kafka's cleaner trusts the offset deltas, which it does not check in a produced
     /// batch. With a wrong one, a value supersedes a later value.
     #[inline]
     pub(super) fn offset_of(&mut self, record: &Record<'_>) -> Result<i64, CleanerError> {

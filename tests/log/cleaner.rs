@@ -1,0 +1,332 @@
+//! Single rounds of the cleaner: compression, bad batches, limits, and mistakes of a host.
+
+use crate::codecs::{CODECS, COMPRESSIONS, Codecs, compress, decode, encode, horizon};
+use crate::stored_log::{OwnedRecord, StoredLog, at, encode_batch, encode_records, header_for};
+use kafka_coordination::TopicPartition;
+use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::log::{
+    Cleaner, CleanerError, CleaningPlan, Decoder, LogConfig, LogOffsets, OffsetMap, StreamCodec,
+};
+use kafka_coordination::producer::{
+    BatchHeader, Compression, EndMarker, MarkerKind, ProducerConfig, RecordBatch, RecordBatchError,
+    encode_marker,
+};
+
+const NOW: i64 = 1 << 40;
+const DELETE_RETENTION_MS: i64 = 86_400_000;
+/// All batches of these tests are below the active segment, which starts here.
+const ACTIVE: i64 = 100_000;
+const OFFSETS: LogOffsets =
+    LogOffsets { start: 0, last_stable: ACTIVE, high_watermark: ACTIVE, end: ACTIVE };
+
+fn config() -> LogConfig {
+    let mut config = LogConfig::default();
+    config.compact = true;
+    config
+}
+
+fn record(offset: i64, key: &str, value: Option<&str>) -> OwnedRecord {
+    let (key, value) = (Some(key.into()), value.map(Vec::from));
+    OwnedRecord { offset, timestamp: NOW, key, value, headers: Vec::new() }
+}
+
+fn batch(compression: Compression, records: &[OwnedRecord]) -> Vec<u8> {
+    encode(&BatchHeader { compression, ..header_for(records) }, records)
+}
+
+fn single(offset: i64, key: &str, value: Option<&str>) -> Vec<u8> {
+    batch(Compression::None, &[record(offset, key, value)])
+}
+
+fn read(bytes: &[u8]) -> RecordBatch<'_> {
+    RecordBatch::read(bytes).unwrap()
+}
+
+fn plan(batches: &[Vec<u8>], checkpoint: Option<i64>) -> CleaningPlan {
+    let mut log = StoredLog::new(0, config(), at(NOW));
+    for batch in batches {
+        log.append(batch, at(NOW));
+    }
+    log.roll(ACTIVE, at(NOW));
+    CleaningPlan::new(&log.segments, OFFSETS, checkpoint, &config(), at(NOW)).unwrap()
+}
+
+fn map(
+    plan: CleaningPlan,
+    batches: &[Vec<u8>],
+    codec: Option<&dyn StreamCodec>,
+) -> Result<Cleaner, CleanerError> {
+    let mut map = OffsetMap::new(plan, Vec::new(), []);
+    let offsets = map.offsets();
+    for batch in batches.iter().map(|it| read(it)) {
+        if offsets.contains(&batch.header().base_offset) && map.add(&batch, codec)?.is_break() {
+            break;
+        }
+    }
+    map.finish()
+}
+
+/// Returns what stays of the batches, which are one group.
+fn round(
+    plan: CleaningPlan,
+    batches: &[Vec<u8>],
+    codec: Option<&dyn StreamCodec>,
+) -> Result<Vec<Vec<u8>>, CleanerError> {
+    let (mut cleaner, mut kept) = (map(plan, batches, codec)?, Vec::new());
+    for batch in batches {
+        kept.extend(cleaner.clean(&read(batch), codec)?.map(<[u8]>::to_vec));
+    }
+    assert_eq!(cleaner.finish_group()?.is_changed, kept != batches);
+    assert_eq!(cleaner.group(), None);
+    Ok(kept)
+}
+
+#[test]
+fn a_rewritten_batch_keeps_its_codec_and_its_remaining_records() {
+    // More records than one word of the selection, and more bytes than one chunk of a compressor.
+    let records = (0..300).map(|offset| OwnedRecord {
+        timestamp: NOW - offset * 7 % 100,
+        value: (offset != 250).then(|| vec![offset as u8; 200]),
+        headers: vec![(b"trace".to_vec(), (offset % 2 == 0).then(|| vec![1, 2]))],
+        ..record(offset, &format!("key {}", offset % 200), None)
+    });
+    let records: Vec<_> = records.collect();
+    for compression in COMPRESSIONS {
+        let batches =
+            [batch(compression, &records), batch(compression, &[record(300, "", Some(""))])];
+        let kept = round(plan(&batches, None), &batches, Some(&CODECS)).unwrap();
+        let first = read(&kept[0]);
+        assert_eq!(first.header().compression, compression);
+        assert_eq!(decode(&first), records[100..]);
+        assert_eq!(horizon(&first), Some(NOW + DELETE_RETENTION_MS));
+        assert_eq!(kept[1], batches[1], "a batch that loses nothing is copied");
+    }
+}
+
+#[test]
+fn a_batch_that_cannot_be_decoded_fails_either_pass() {
+    let records = [record(0, "key", Some("old")), record(1, "other", Some("value"))];
+    for compression in COMPRESSIONS {
+        let header = BatchHeader { compression, ..header_for(&records) };
+        let plain = encode_records(&header, &records);
+        let compressed = compress(compression, &plain);
+        let mut flipped = encode_batch(&header, &compressed);
+        *flipped.last_mut().unwrap() ^= 1;
+        let of_plain = |plain: &[u8]| encode_batch(&header, &compress(compression, plain));
+        let cases = [
+            ("checksum", flipped),
+            ("garbage", encode_batch(&header, &[0xff; 40])),
+            ("truncated stream", encode_batch(&header, &compressed[..compressed.len() * 2 / 3])),
+            ("truncated record", of_plain(&plain[..plain.len() - 1])),
+            ("trailing bytes", of_plain(&[&plain[..], &[0]].concat())),
+            (
+                "missing record",
+                of_plain(&encode_records(&header, &[record(0, "long key", Some("value"))])),
+            ),
+            ("negative length", of_plain(&[&[1], &plain[..]].concat())),
+        ];
+        for (name, bad) in cases {
+            let batches = [bad, single(2, "key", None)];
+            // With the checkpoint behind it, only the second pass decodes the batch.
+            for checkpoint in [None, Some(2), Some(ACTIVE)] {
+                let result = round(plan(&batches, checkpoint), &batches, Some(&CODECS));
+                assert!(
+                    matches!(result, Err(CleanerError::Batch(_) | CleanerError::Codec { .. })),
+                    "{compression:?}, {name}, {checkpoint:?}: {result:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_compressed_batch_needs_a_codec_that_can_hold_its_records() {
+    let large = "x".repeat(1_000);
+    let batches = [batch(Compression::Zstd, &[record(0, "key", Some(&large))])];
+    let run = |codec: Option<&dyn StreamCodec>| round(plan(&batches, None), &batches, codec);
+    assert_eq!(run(None), Err(RecordBatchError::Compressed.into()));
+    let error = run(Some(&Codecs { record_bytes_max: 1_009, ..CODECS })).unwrap_err();
+    assert_eq!(error.to_string(), "a compressed record has 1010 bytes, more than 1009");
+    assert_eq!(run(Some(&Codecs { record_bytes_max: 1_010, ..CODECS })).unwrap(), batches);
+}
+
+type Fill<'a> = &'a mut dyn FnMut(&mut Vec<u8>) -> bool;
+
+/// Decompresses correctly, and compresses with this function.
+struct BadCompressor(fn(Vec<u8>, Fill<'_>) -> Result<Vec<u8>, String>);
+
+impl StreamCodec for BadCompressor {
+    fn decompress<'a>(&'a self, compression: Compression, compressed: &'a [u8]) -> Decoder<'a> {
+        CODECS.decompress(compression, compressed)
+    }
+
+    fn compress(&self, _: Compression, out: Vec<u8>, fill: Fill<'_>) -> Result<Vec<u8>, String> {
+        self.0(out, fill)
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+}
+
+#[test]
+fn a_codec_that_fails_or_drops_records_or_the_header_fails_the_round() {
+    let batches = [batch(Compression::Gzip, &[record(0, "key", None)])];
+    for codec in [
+        BadCompressor(|_, _| Err("no memory".into())),
+        BadCompressor(|out, _| Ok(out)),
+        BadCompressor(|_, fill| CODECS.compress(Compression::Gzip, Vec::new(), fill)),
+    ] {
+        let result = round(plan(&batches, None), &batches, Some(&codec));
+        assert!(matches!(result, Err(CleanerError::Codec { .. })), "{result:?}");
+    }
+}
+
+#[test]
+fn a_round_does_not_go_on_after_an_error() {
+    let batches = [single(0, "key", Some("old")), single(1, "key", None)];
+    let mut corrupt = batches[0].clone();
+    corrupt[30] ^= 1;
+    let mut first_pass = OffsetMap::new(plan(&batches, None), Vec::new(), []);
+    assert!(matches!(first_pass.add(&read(&corrupt), None), Err(CleanerError::Batch(_))));
+    assert_eq!(first_pass.add(&read(&batches[1]), None), Err(CleanerError::Ended));
+    assert_eq!(first_pass.finish().unwrap_err(), CleanerError::Ended);
+
+    let mut cleaner = map(plan(&batches, None), &batches, None).unwrap();
+    assert!(matches!(cleaner.clean(&read(&corrupt), None), Err(CleanerError::Batch(_))));
+    assert_eq!(cleaner.clean(&read(&batches[1]), None), Err(CleanerError::Ended));
+    assert_eq!(cleaner.finish_group(), Err(CleanerError::Ended));
+    assert_eq!(cleaner.end_offset(), 0);
+}
+
+#[test]
+fn a_host_that_skips_repeats_or_adds_a_batch_gets_an_error() {
+    let batches = [single(0, "key", Some("old")), single(1, "key", Some("new"))];
+    let size = batches[0].len() as u64;
+    let incomplete = CleanerError::Incomplete { expected: 2 * size, actual: size };
+    assert_eq!(map(plan(&batches, None), &batches[1..], None).unwrap_err(), incomplete);
+
+    let without_segments = CleaningPlan::without_segments(OFFSETS, None, &config(), at(NOW));
+    for plan in [plan(&batches, None), without_segments.unwrap()] {
+        let cleaner = || map(plan.clone(), &batches, None).unwrap();
+        let mut skipping = cleaner();
+        skipping.clean(&read(&batches[1]), None).unwrap();
+        assert_eq!(skipping.finish_group(), Err(incomplete.clone()));
+        assert_eq!(skipping.end_offset(), 0, "the checkpoint stays");
+        for offset in [0, ACTIVE] {
+            let mut cleaner = cleaner();
+            cleaner.clean(&read(&batches[0]), None).unwrap();
+            let wrong = single(offset, "key", None);
+            assert_eq!(
+                cleaner.clean(&read(&wrong), None),
+                Err(CleanerError::OutOfOrder { offset })
+            );
+        }
+    }
+}
+
+#[test]
+fn records_whose_offsets_do_not_ascend_within_their_batch_fail_the_round() {
+    let header = header_for(&[record(5, "", None), record(6, "", None)]);
+    for (first, second) in [(5, 5), (6, 5), (5, 9), (5, 4)] {
+        let records = [record(first, "a", Some("1")), record(second, "b", Some("1"))];
+        let batches = [encode(&header, &records), single(7, "b", Some("2"))];
+        let result = round(plan(&batches, None), &batches, None);
+        assert_eq!(result, Err(CleanerError::OutOfOrder { offset: second }));
+    }
+}
+
+#[test]
+fn a_batch_without_room_for_a_delete_horizon_keeps_its_tombstones() {
+    let records: Vec<_> = (0..20).map(|offset| record(offset, &offset.to_string(), None)).collect();
+    let batches = [batch(Compression::None, &records), single(20, "0", Some("new"))];
+    let run = |batches: &[Vec<u8>], max_bytes| {
+        let kept = round(plan(batches, None).with_batch_bytes_max(max_bytes), batches, None);
+        kept.unwrap().swap_remove(0)
+    };
+    assert_eq!(run(&batches[..1], 0), batches[0]);
+    let with_horizon = run(&batches, u64::MAX);
+    assert!(with_horizon.len() > batches[0].len() && horizon(&read(&with_horizon)).is_some());
+    assert_eq!(run(&batches, with_horizon.len() as u64), with_horizon);
+    let without = run(&batches, with_horizon.len() as u64 - 1);
+    assert_eq!((horizon(&read(&without)), decode(&read(&without))), (None, records[1..].to_vec()));
+}
+
+#[test]
+fn a_batch_that_would_outgrow_the_limit_without_a_horizon_fails_the_round() {
+    // The second record becomes the base of the timestamp deltas, and is far from all others.
+    let mut records: Vec<_> = (0..20).map(|it| record(it, &it.to_string(), Some(""))).collect();
+    records[1].timestamp = 0;
+    let batches = [batch(Compression::None, &records), single(20, "0", Some("new"))];
+    let result = round(plan(&batches, None).with_batch_bytes_max(0), &batches, None);
+    assert_eq!(result, Err(CleanerError::TooLarge { offset: 0 }));
+}
+
+#[test]
+fn keys_with_the_same_md5_digest_both_stay() {
+    // The collision of Wang and Yu.
+    let hex = "d131dd02c5e6eec4693d9a0698aff95c2fcab58712467eab4004583eb8fb7f89\
+               55ad340609f4b30283e488832571415a085125e8f7cdc99fd91dbdf280373c5b\
+               d8823e3156348f5bae6dacd436c919c6dd53e2b487da03fd02396306d248cda0\
+               e99f33420f577ee8ce54b67080a80d1ec69821bcb6a8839396f9652b6ff72a70";
+    let byte = |at: usize| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap();
+    let one: Vec<_> = (0..128).map(byte).collect();
+    let mut other = one.clone();
+    for at in [19, 45, 59, 83, 109, 123] {
+        other[at] ^= 0x80;
+    }
+    let with_key =
+        |offset, key| OwnedRecord { key: Some(key), ..record(offset, "", Some("value")) };
+    let batches = [batch(Compression::None, &[with_key(0, one), with_key(1, other)])];
+    assert_eq!(round(plan(&batches, None), &batches, None).unwrap(), batches);
+}
+
+#[test]
+fn the_offset_map_stays_within_its_memory_and_always_takes_a_key() {
+    let records: Vec<_> = (0..5_000).map(|it| record(it, &format!("{it:016}"), Some(""))).collect();
+    let batches = [batch(Compression::None, &records)];
+    for limit in [0, 200, 10_000, 100_000, 250_000] {
+        let mut map =
+            OffsetMap::new(plan(&batches, None).with_map_bytes_max(limit), Vec::new(), []);
+        let memory = allocation_counter::measure(|| {
+            assert!(map.add(&read(&batches[0]), None).unwrap().is_break());
+        });
+        // The limit may be exceeded by one key, and by the smallest table.
+        assert!(memory.bytes_current as usize <= limit + 100, "{limit}: {memory:?}");
+        let mut cleaner = map.finish().unwrap();
+        cleaner.clean(&read(&batches[0]), None).unwrap();
+        assert!(!cleaner.finish_group().unwrap().is_changed);
+        let keys = cleaner.end_offset() as usize;
+        assert!(keys >= 1 && keys + 1 >= limit / (16 + 44), "{limit}: {keys}");
+    }
+}
+
+#[test]
+fn without_delete_retention_tombstones_and_unused_markers_go_in_a_round_that_is_not_due() {
+    let marker = EndMarker { kind: MarkerKind::Commit, coordinator_epoch: 0, timestamp: at(NOW) };
+    let marker = encode_marker(2, 0, 7, 0, marker).to_vec();
+    let batches = [single(0, "kept", Some("value")), single(1, "key", None), marker];
+    let plan = plan(&batches, Some(ACTIVE));
+    assert!(!plan.is_due());
+    assert_eq!(round(plan.clone(), &batches, None).unwrap().len(), 3);
+    assert_eq!(round(plan.without_delete_retention(), &batches, None).unwrap(), batches[..1]);
+}
+
+#[test]
+fn there_is_no_plan_without_the_policy_compact_or_without_a_segment() {
+    let log = StoredLog::new(0, LogConfig::default(), at(NOW));
+    assert!(CleaningPlan::new(&log.segments, OFFSETS, None, &log.config, at(NOW)).is_none());
+    assert!(CleaningPlan::without_segments(OFFSETS, None, &log.config, at(NOW)).is_none());
+    assert!(CleaningPlan::new(&[], OFFSETS, None, &config(), at(NOW)).is_none());
+}
+
+#[test]
+fn a_log_refuses_a_plan_beyond_its_last_stable_offset() {
+    let partition = TopicPartition::new("prices", 0);
+    let mut log = PartitionLog::new(partition, ProducerConfig::default());
+    let batches = [single(ACTIVE - 1, "key", None)];
+    log.replay(&read(&batches[0]), at(NOW)).unwrap();
+    assert_eq!(log.begin_cleaning(plan(&batches, None)).unwrap_err(), CleanerError::StalePlan);
+    log.advance_high_watermark(ACTIVE);
+    assert_eq!(log.begin_cleaning(plan(&batches, None)).unwrap().offsets(), 0..ACTIVE);
+}
