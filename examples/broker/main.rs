@@ -154,6 +154,8 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     } else {
         serve()?;
         print_stats_until_shutdown(&broker, &mut signals).await;
+        // An error is logged, and the next start computes the offset from the retention.
+        broker.topics().replicas().for_each(|partition| _ = partition.log().store_start_offset());
     }
     // Scripts read the final counters. On a terminal they are printed only with `--stats` or
     // `--stats-json`.

@@ -151,6 +151,7 @@ mod log;
 mod producer_ids;
 mod read;
 mod shard;
+mod topic_config;
 mod topology;
 mod transactions;
 mod validation;

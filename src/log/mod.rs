@@ -85,6 +85,7 @@ mod reader;
 mod records;
 mod retention;
 mod segment;
+mod topic_config;
 mod transaction_index;
 
 pub use batch::BatchSummary;
@@ -97,4 +98,5 @@ pub use reader::{SegmentError, SegmentFile, SegmentReader};
 pub use records::{Decoder, StreamCodec};
 pub use retention::{ExpiredSegments, expired_segments};
 pub use segment::{IndexEntries, LogOffsets, Segment};
+pub use topic_config::{ConfigDefinition, ConfigError, ConfigType, TopicConfig};
 pub use transaction_index::AbortedTransaction;

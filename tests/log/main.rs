@@ -37,3 +37,4 @@ mod retention;
 mod seed;
 #[path = "../support/stored_log.rs"]
 mod stored_log;
+mod topic_config;

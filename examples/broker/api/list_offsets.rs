@@ -4,10 +4,9 @@
 use super::coordinators::context;
 use crate::net::server::ConnectionState;
 use crate::topics::Topics;
-use kafka_coordination::ErrorCode;
-use kafka_coordination::Timestamp;
 use kafka_coordination::wire::dispatch::{Call, Exchange, ListOffsetsCall, RecordSearch, Reply};
 use kafka_coordination::wire::partition::offset_for_leader_epoch_response;
+use kafka_coordination::{ErrorCode, OffsetAndEpoch};
 use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, RequestHeader,
@@ -29,12 +28,13 @@ pub(super) fn handle(
 
 fn find_offset(topics: &Topics, call: ListOffsetsCall) -> Result<Reply, ErrorCode> {
     let partition = topics.partition(&call.partition().topic, call.partition().partition)?;
-    let search = call.search().map(|search| match search {
-        RecordSearch::AtOrAfter(time) => partition.log().find_timestamp(time.as_millis()),
-        RecordSearch::MaxTimestamp => partition.log().find_max_timestamp(),
-    });
-    let found = search.and_then(|search| search.run());
-    Ok(partition.list_offsets(call, found.map(|(time, at)| (Timestamp::from_millis(time), at))))
+    let found = match call.search() {
+        Some(RecordSearch::AtOrAfter(timestamp)) => partition.find_timestamp(Some(timestamp))?,
+        Some(RecordSearch::MaxTimestamp) => partition.find_timestamp(None)?,
+        None => None,
+    };
+    let found = found.map(|it| (it.timestamp, OffsetAndEpoch::new(it.offset, it.leader_epoch)));
+    Ok(partition.list_offsets(call, found))
 }
 
 pub(super) fn for_leader_epoch(

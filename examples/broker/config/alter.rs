@@ -1,8 +1,8 @@
 //! Incremental changes of the config overrides of a topic, a group or a broker.
 
-use super::definitions::ConfigDefinition;
-use super::value::list_items;
+use super::definitions::find;
 use super::{BrokerDefaults, ConfigOverrides};
+use kafka_coordination::log::{ConfigDefinition, ConfigType};
 
 /// The maximum length of a config value, in bytes.
 const MAX_VALUE_BYTES: usize = 32_767;
@@ -27,7 +27,7 @@ impl AlterConfigOp {
         overrides: &mut ConfigOverrides,
         name: &str,
     ) -> Result<(), String> {
-        self.apply_to(ConfigDefinition::find(definitions, name), defaults, overrides, name)
+        self.apply_to(find(definitions, name), defaults, overrides, name)
     }
 
     /// Like [`apply`](Self::apply), with the definition of the config if there is one.
@@ -46,7 +46,7 @@ impl AlterConfigOp {
             }
             Self::Append(added) => {
                 let mut list = current_items(definition, defaults, overrides, name, "APPEND")?;
-                for part in list_items(&added).map(str::to_owned) {
+                for part in ConfigType::list_items(&added).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
                     }
@@ -55,7 +55,7 @@ impl AlterConfigOp {
             }
             Self::Subtract(removed) => {
                 let mut list = current_items(definition, defaults, overrides, name, "SUBTRACT")?;
-                list.retain(|part| !list_items(&removed).any(|item| item == part));
+                list.retain(|part| !ConfigType::list_items(&removed).any(|item| item == part));
                 list.join(",")
             }
         };
@@ -81,5 +81,5 @@ fn current_items(
         .filter(|definition| definition.kind.is_list())
         .ok_or_else(|| format!("Can't {operation} to key {name} because its type is not LIST."))?;
     let value = overrides.get(name).cloned().unwrap_or_else(|| defaults.value(definition).0);
-    Ok(list_items(&value).filter(|part| !part.is_empty()).map(str::to_owned).collect())
+    Ok(ConfigType::list_items(&value).filter(|part| !part.is_empty()).map(str::to_owned).collect())
 }

@@ -5,12 +5,12 @@
 //! what it can validate.
 
 use super::alter::AlterConfigOp;
-use super::definitions::{ConfigDefinition, DEFINITIONS, with_synonym};
-use super::static_config::{BROKER_CONFIGS, SUPPORTED_TOPIC_CONFIGS};
-use super::value::{ConfigType, list_items};
+use super::definitions::DEFINITIONS;
+use super::static_config::{BROKER_CONFIGS, is_ignored_topic_config};
 use super::{BrokerDefaults, ConfigOverrides, group, overrides_in};
 use crate::api_error::ApiError;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::log::{ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 
 const CORDONED: &str = "cordoned.log.dirs";
@@ -18,8 +18,9 @@ const CORDONED: &str = "cordoned.log.dirs";
 const CORDONING_METADATA_VERSION: i16 = 30;
 
 pub(crate) const CORDONED_LOG_DIRS: ConfigDefinition =
-    with_synonym(CORDONED, ConfigType::ListOf(&[]), "", CORDONED)
-        .documentation("The log directories that get no new replicas; '*' is all of them.");
+    ConfigDefinition::new(CORDONED, ConfigType::ListOf(&[]), "")
+        .with_broker_synonym(CORDONED)
+        .with_documentation("The log directories that get no new replicas; '*' is all of them.");
 
 /// The configs that `kafka-reassign-partitions.sh` sets for a throttle.
 const THROTTLE_RATES: &[&str] = &[
@@ -101,11 +102,11 @@ pub(crate) fn validate(
     }
     for (name, kind) in written {
         let value = configs.get(name).map_or("", String::as_str);
-        kind.check(name, value).map_err(invalid)?;
+        kind.check(name, value).map_err(|error| invalid(error.to_string()))?;
         if name == CORDONED {
             check_cordoned(defaults, image, value)?;
         } else {
-            check_value(&configs, name, value).map_err(invalid)?;
+            check_value(&configs, name).map_err(invalid)?;
         }
     }
     Ok(())
@@ -133,14 +134,10 @@ fn cannot_validate(name: &str) -> String {
 }
 
 /// Checks what Kafka requires beyond the type of a config.
-fn check_value(configs: &ConfigOverrides, name: &str, value: &str) -> Result<(), String> {
+fn check_value(configs: &ConfigOverrides, name: &str) -> Result<(), String> {
     const MIN_LAG: &str = "log.cleaner.min.compaction.lag.ms";
     const MAX_LAG: &str = "log.cleaner.max.compaction.lag.ms";
     let long = |name| configs.get(name)?.trim().parse::<i64>().ok();
-    if !value.is_ascii() {
-        // Java trims only ASCII whitespace.
-        return Err(format!("Invalid value {value} for configuration {name}: Not in ASCII"));
-    }
     if name == "log.retention.ms" && long(name) == Some(0) {
         return Err(format!("{name} must be unlimited (-1) or, greater than or equal to 1"));
     }
@@ -160,7 +157,7 @@ fn check_cordoned(
     image: &ClusterImage,
     value: &str,
 ) -> Result<(), ApiError> {
-    let dirs: Vec<_> = list_items(value).collect();
+    let dirs: Vec<_> = ConfigType::list_items(value).collect();
     let unknown = dirs.iter().find(|dir| **dir != "*" && !defaults.is_log_dir(dir));
     let (code, reason) = if dirs.contains(&"*") && dirs.len() > 1 {
         let reason = format!("When {CORDONED} is set to *, it must not contain other values");
@@ -195,10 +192,7 @@ pub(crate) fn newly_ignored<'a>(
         for (name, value) in image.configs(ConfigResourceType::BROKER, &resource) {
             let topic_config = DEFINITIONS.iter().find(|it| it.broker_synonym == Some(name));
             let has_effect = topic_config.is_some_and(|it| {
-                // The controller applies `unclean.leader.election.enable`.
-                (SUPPORTED_TOPIC_CONFIGS.contains(&it.name)
-                    || name == "unclean.leader.election.enable")
-                    && it.kind.check(name, value).is_ok()
+                !is_ignored_topic_config(it.name) && it.kind.check(name, value).is_ok()
             }) || (name == CORDONED && !resource.is_empty());
             let has_changed =
                 before.config(ConfigResourceType::BROKER, &resource, name) != Some(value);

@@ -1,7 +1,7 @@
 //! Topic configs: their overrides, their effective values, and the log config derived from them.
 //!
-//! [`definitions`] lists all topic configs of Apache Kafka. The configs that this broker supports
-//! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
+//! `kafka_coordination` defines and validates topic configs. Those that this broker supports are
+//! enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
 //! [`group`] has the group configs, and [`static_config`] and [`dynamic_broker`] those of the broker.
 
 pub(crate) mod alter;
@@ -12,19 +12,17 @@ pub(crate) mod resource;
 pub(crate) mod static_config;
 #[cfg(test)]
 mod tests;
-pub(crate) mod value;
 
 use crate::args::Args;
-use crate::log::{CompactionConfig, LogConfig};
-use definitions::{ConfigDefinition, find};
+use crate::log::LogConfig;
+use definitions::{DEFINITIONS, find};
 use kafka_coordination::broker::LogValidator;
+use kafka_coordination::log::{self, ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
-use kafka_coordination::producer::{self, TimestampType};
-use static_config::{SUPPORTED_TOPIC_CONFIGS, StaticConfig};
+use static_config::{StaticConfig, is_ignored_topic_config};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use value::list_items;
 
 /// A topic's config overrides, by name.
 pub(crate) type ConfigOverrides = BTreeMap<String, String>;
@@ -101,7 +99,7 @@ impl BrokerDefaults {
     pub(crate) fn is_cordoned(&self) -> bool {
         let (dirs, source) = self.value(&dynamic_broker::CORDONED_LOG_DIRS);
         source == ConfigSource::DynamicBroker
-            && list_items(&dirs).any(|dir| dir == "*" || self.is_log_dir(dir))
+            && ConfigType::list_items(&dirs).any(|dir| dir == "*" || self.is_log_dir(dir))
     }
 
     /// The value and source of a config that a topic or a group does not override.
@@ -127,7 +125,7 @@ impl BrokerDefaults {
             Some((definition.kind.canonical(value), source))
         };
         let static_value =
-            self.static_synonym_value(definition).or_else(|| match definition.name {
+            self.static_config.synonym_value(definition).or_else(|| match definition.name {
                 "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
                 "retention.ms" if !self.uses_default_retention => Some("-1".to_owned()),
                 "segment.bytes" => Some(self.segment_bytes.to_string()),
@@ -149,9 +147,12 @@ impl BrokerDefaults {
         .flatten()
     }
 
-    /// The static value of the config's broker synonym, if it is set.
-    fn static_synonym_value(&self, definition: &ConfigDefinition) -> Option<String> {
-        self.static_config.synonym_value(definition.broker_synonym?)
+    /// Whether `--retention-bytes` supplies the default of `retention.bytes`.
+    fn has_retention_option(&self) -> bool {
+        find(DEFINITIONS, "retention.bytes").is_some_and(|it| {
+            self.value(it).1 == ConfigSource::StaticBroker
+                && self.static_config.synonym_value(it).is_none()
+        })
     }
 
     /// The effective value for a topic or a group, and its source. An override is reported with
@@ -199,33 +200,32 @@ impl TopicConfig {
         defaults: &BrokerDefaults,
         overrides: ConfigOverrides,
     ) -> Result<Self, String> {
-        for (name, value) in &overrides {
-            let definition =
-                find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
-            definition.kind.check(name, value)?;
-        }
-        let values = EffectiveValues { defaults, overrides: &overrides };
-        let (min, max) =
-            (values.long("min.compaction.lag.ms"), values.long("max.compaction.lag.ms"));
-        if min > max {
-            return Err(format!(
-                "conflict topic config setting min.compaction.lag.ms ({min}) > \
-                 max.compaction.lag.ms ({max})"
-            ));
-        }
-        if values.boolean("remote.storage.enable") {
-            return Err("Tiered Storage functionality is disabled in the broker. \
-                        Topic cannot be configured with remote log storage."
-                .to_owned());
-        }
+        let pairs = overrides.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        log::TopicConfig::new(pairs, |it| Some(defaults.value(it).0))
+            .map_err(|error| error.to_string())?;
         Ok(Self::restore(defaults, overrides))
     }
 
     /// Builds the config from stored overrides. They are not re-validated: an earlier release
     /// accepted values that this release rejects.
     pub(crate) fn restore(defaults: &BrokerDefaults, overrides: ConfigOverrides) -> Self {
-        let values = EffectiveValues { defaults, overrides: &overrides };
-        let (validator, log) = (values.validator(), values.log_config());
+        let pairs = overrides.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let values = log::TopicConfig::restore(pairs, |it| Some(defaults.value(it).0));
+        let (mut validator, mut topic) = (LogValidator::from(&values), values.log_config());
+        // `--segment-bytes` limits no batch. `PartitionLog` applies Kafka's `segment.bytes`.
+        validator.segment_bytes = LogValidator::default().segment_bytes;
+        // `--retention-bytes` is a maximum. A topic's `retention.bytes` is the minimum to retain,
+        // which a log exceeds by up to one segment.
+        let is_option =
+            defaults.has_retention_option() && !overrides.contains_key("retention.bytes");
+        let max_bytes = if is_option {
+            topic.retention_bytes = None;
+            defaults.retention_bytes
+        } else {
+            let max = topic.retention_bytes.map(|min| min.saturating_add(topic.segment_bytes));
+            max.and_then(|max| max.try_into().ok())
+        };
+        let log = LogConfig { topic, max_bytes: max_bytes.filter(|_| topic.delete) };
         Self { overrides, validator, log }
     }
 
@@ -237,10 +237,9 @@ impl TopicConfig {
     /// The overrides that differ from Kafka's default, and have no effect on this broker.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
         let ignored = self.overrides.iter().filter(|(name, value)| {
-            let is_default = find(name).is_some_and(|it| it.kind.canonical(value) == it.default);
-            // The controller applies this config.
-            let is_applied = *name == "unclean.leader.election.enable";
-            !(is_default || is_applied || SUPPORTED_TOPIC_CONFIGS.contains(&name.as_str()))
+            find(DEFINITIONS, name).is_none_or(|it| {
+                is_ignored_topic_config(name) && it.kind.canonical(value) != it.default
+            })
         });
         ignored.map(|(name, _)| name.as_str())
     }
@@ -252,89 +251,5 @@ impl TopicConfig {
         definition: &ConfigDefinition,
     ) -> (String, ConfigSource) {
         defaults.resolve(&self.overrides, ConfigSource::Topic, definition)
-    }
-}
-
-/// Typed access to the effective values of validated configs.
-struct EffectiveValues<'a> {
-    defaults: &'a BrokerDefaults,
-    overrides: &'a ConfigOverrides,
-}
-
-impl EffectiveValues<'_> {
-    fn string(&self, name: &str) -> String {
-        let value = self.overrides.get(name).map(|value| value.trim().to_owned());
-        value.or_else(|| Some(self.defaults.value(find(name)?).0)).unwrap_or_default()
-    }
-
-    fn long(&self, name: &str) -> i64 {
-        self.string(name).parse().unwrap_or(0)
-    }
-
-    fn boolean(&self, name: &str) -> bool {
-        self.string(name).eq_ignore_ascii_case("true")
-    }
-
-    fn validator(&self) -> LogValidator {
-        let size = |name| usize::try_from(self.long(name)).unwrap_or(0);
-        let mut validator = LogValidator::default();
-        validator.max_message_bytes = size("max.message.bytes");
-        validator.max_decompressed_message_bytes = size("max.decompressed.message.bytes");
-        validator.is_compacted = self.has_policy("compact");
-        if self.string("message.timestamp.type") == "LogAppendTime" {
-            validator.timestamp_type = TimestampType::LogAppendTime;
-        }
-        validator.timestamp_before_max_ms = self.long("message.timestamp.before.max.ms");
-        validator.timestamp_after_max_ms = self.long("message.timestamp.after.max.ms");
-        validator.compression = match self.string("compression.type").as_str() {
-            "uncompressed" => Some(producer::Compression::None),
-            "gzip" => Some(producer::Compression::Gzip),
-            "snappy" => Some(producer::Compression::Snappy),
-            "lz4" => Some(producer::Compression::Lz4),
-            "zstd" => Some(producer::Compression::Zstd),
-            _ => None,
-        };
-        validator
-    }
-
-    fn log_config(&self) -> LogConfig {
-        let deletes = self.has_policy("delete");
-        let segment_bytes = self.long("segment.bytes").unsigned_abs();
-        let compaction = self.has_policy("compact").then(|| CompactionConfig {
-            min_dirty_ratio: self.string("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
-            min_lag_ms: self.long("min.compaction.lag.ms"),
-            max_lag_ms: self.long("max.compaction.lag.ms"),
-            delete_retention_ms: self.long("delete.retention.ms"),
-        });
-        let segment_ms = self.long("segment.ms");
-        LogConfig {
-            retention_bytes: self.retention_bytes(segment_bytes).filter(|_| deletes),
-            retention_ms: Some(self.long("retention.ms")).filter(|ms| deletes && *ms >= 0),
-            may_delete_records: deletes || compaction.is_none(),
-            segment_bytes,
-            // The active segment is not compacted, so it rolls within `max.compaction.lag.ms`.
-            segment_ms: compaction.map_or(segment_ms, |it| segment_ms.min(it.max_lag_ms)),
-            compaction,
-        }
-    }
-
-    /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
-    /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
-    fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        let is_from_command_line = |it: &ConfigDefinition| {
-            self.defaults.value(it).1 == ConfigSource::StaticBroker
-                && self.defaults.static_synonym_value(it).is_none()
-        };
-        if !self.overrides.contains_key("retention.bytes")
-            && find("retention.bytes").is_some_and(is_from_command_line)
-        {
-            return self.defaults.retention_bytes;
-        }
-        let min = u64::try_from(self.long("retention.bytes")).ok()?;
-        Some(usize::try_from(min.saturating_add(segment_bytes)).unwrap_or(usize::MAX))
-    }
-
-    fn has_policy(&self, policy: &str) -> bool {
-        list_items(&self.string("cleanup.policy")).any(|part| part == policy)
     }
 }

@@ -3,11 +3,14 @@
 //! A config that this broker supports is validated. Any other config is ignored with a warning, so
 //! that the lines of a `server.properties` can be passed unchanged.
 
-use super::definitions::{ConfigDefinition, DEFINITIONS, broker_config};
+use super::definitions::{DEFINITIONS, find};
 use super::group::heartbeat_bounds;
-use super::value::ConfigType::{self, Boolean, Int, Long, OneOf, OneOfIgnoreCase, Short};
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
+use kafka_coordination::log::ConfigDefinition;
+use kafka_coordination::log::ConfigType::{
+    self, Boolean, Int, Long, OneOf, OneOfIgnoreCase, Short,
+};
 use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
 use kafka_coordination::producer::{ProducerConfig, ProducerConfigError};
 use kafka_coordination::transaction::TransactionConfig;
@@ -23,6 +26,16 @@ const MIGRATION_POLICIES: &[&str] = &["bidirectional", "upgrade", "downgrade", "
 const MINUTE_MS: i64 = 60_000;
 /// Kafka's `replica.socket.timeout.ms`, which is fixed in this broker.
 pub(crate) const REPLICA_SOCKET_TIMEOUT_MS: u16 = 30_000;
+
+/// Defines a broker config, which is its own synonym. An empty default is no value.
+const fn broker_config(
+    name: &'static str,
+    kind: ConfigType,
+    default: &'static str,
+) -> ConfigDefinition {
+    let definition = ConfigDefinition::new(name, kind, default).with_broker_synonym(name);
+    if default.is_empty() { definition.with_default_synonym(None) } else { definition }
+}
 
 /// The supported broker configs, other than the synonyms of topic configs.
 pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
@@ -87,10 +100,11 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
 ];
 
 /// The supported topic configs. Their broker synonyms are supported too.
-pub(super) const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
+const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
+    "index.interval.bytes",
     "max.compaction.lag.ms",
     "max.decompressed.message.bytes",
     "max.message.bytes",
@@ -103,8 +117,17 @@ pub(super) const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
     "retention.bytes",
     "retention.ms",
     "segment.bytes",
+    "segment.index.bytes",
     "segment.ms",
 ];
+
+/// Whether this is a topic config that has no effect on this broker.
+pub(crate) fn is_ignored_topic_config(name: &str) -> bool {
+    // The controller applies `unclean.leader.election.enable`.
+    !SUPPORTED_TOPIC_CONFIGS.contains(&name)
+        && name != "unclean.leader.election.enable"
+        && find(DEFINITIONS, name).is_some()
+}
 
 /// The type of a broker config, or `None` if the broker ignores the config.
 fn config_type(name: &str) -> Option<ConfigType> {
@@ -126,7 +149,7 @@ pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let is_unlimited =
         name == "log.retention.ms" && value.trim().parse().is_ok_and(i64::is_negative);
     let value = if is_unlimited { "-1" } else { value };
-    kind.check(name, value)?;
+    kind.check(name, value).map_err(|error| error.to_string())?;
     Ok((name.to_owned(), kind.canonical(value)))
 }
 
@@ -188,17 +211,11 @@ impl StaticConfig {
         }
     }
 
-    /// The value of a broker synonym. As in Kafka, milliseconds override minutes and hours.
-    pub(super) fn synonym_value(&self, name: &str) -> Option<String> {
-        let in_units = |name, unit_ms: i64| Some((self.get::<i64>(name)? * unit_ms).max(-1));
-        let converted = match name {
-            "log.retention.ms" => in_units("log.retention.minutes", MINUTE_MS)
-                .or_else(|| in_units("log.retention.hours", 60 * MINUTE_MS)),
-            "log.roll.ms" => in_units("log.roll.hours", 60 * MINUTE_MS),
-            _ => None,
-        };
-        let configured = self.0.get(name).filter(|_| config_type(name).is_some());
-        configured.cloned().or_else(|| converted.map(|ms| ms.to_string()))
+    /// The value that a supported broker synonym gives a config, if one is set.
+    pub(super) fn synonym_value(&self, definition: &ConfigDefinition) -> Option<String> {
+        definition.broker_value(|name| {
+            self.0.get(name).filter(|_| config_type(name).is_some()).map(String::as_str)
+        })
     }
 
     pub(crate) fn groups(&self, mut config: GroupConfig) -> GroupConfig {

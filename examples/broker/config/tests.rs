@@ -1,4 +1,4 @@
-//! Tests the effect of each config on a topic, and Kafka's error messages for invalid values.
+//! Tests the broker's defaults, and the effect of each config on a topic.
 
 use super::alter::AlterConfigOp;
 use super::definitions::{DEFINITIONS, find};
@@ -31,113 +31,7 @@ fn batch(value: &[u8], delta_ms: i64) -> Vec<u8> {
 }
 
 #[test]
-fn every_topic_default_is_valid() {
-    let names: Vec<_> = DEFINITIONS.iter().map(|definition| definition.name).collect();
-    assert!(names.is_sorted(), "they are searched by name");
-    for definition in DEFINITIONS {
-        let (value, _) = defaults().value(definition);
-        TopicConfig::new(&defaults(), overrides(&[(definition.name, &value)])).unwrap();
-        assert!(!definition.documentation.is_empty(), "{}", definition.name);
-    }
-}
-
-#[test]
-fn invalid_values_get_kafkas_messages() {
-    for (name, value, expected) in [
-        ("no.such", "1", "Unknown topic config name: no.such"),
-        (
-            "segment.bytes",
-            "1",
-            "Invalid value 1 for configuration segment.bytes: Value must be at least 1048576",
-        ),
-        (
-            "max.message.bytes",
-            "2147483648",
-            "Invalid value 2147483648 for configuration max.message.bytes: Not a number of type INT",
-        ),
-        (
-            "retention.ms",
-            "-2",
-            "Invalid value -2 for configuration retention.ms: Value must be at least -1",
-        ),
-        (
-            "retention.ms",
-            "a week",
-            "Invalid value a week for configuration retention.ms: Not a number of type LONG",
-        ),
-        (
-            "compression.gzip.level",
-            "0",
-            "Invalid value 0 for configuration compression.gzip.level: \
-             Value must be between 1 and 9 or equal to -1",
-        ),
-        (
-            "max.decompressed.message.bytes",
-            "0",
-            "Invalid value 0 for configuration max.decompressed.message.bytes: Value must be at least 1",
-        ),
-        (
-            "max.decompressed.message.bytes",
-            "2147483640",
-            "Invalid value 2147483640 for configuration max.decompressed.message.bytes: \
-             Value must be no more than 2147483639",
-        ),
-        (
-            "min.cleanable.dirty.ratio",
-            "1.5",
-            "Invalid value 1.5 for configuration min.cleanable.dirty.ratio: Value must be no more than 1",
-        ),
-        (
-            "preallocate",
-            "yes",
-            "Invalid value yes for configuration preallocate: Expected value to be either true or false",
-        ),
-        (
-            "message.timestamp.type",
-            "createtime",
-            "Invalid value createtime for configuration message.timestamp.type: \
-             String must be one of: CreateTime, LogAppendTime",
-        ),
-        (
-            "cleanup.policy",
-            "compact,keep",
-            "Invalid value keep for configuration cleanup.policy: String must be one of: compact, delete",
-        ),
-        (
-            "remote.storage.enable",
-            "true",
-            "Tiered Storage functionality is disabled in the broker. \
-             Topic cannot be configured with remote log storage.",
-        ),
-    ] {
-        let rejected = TopicConfig::new(&defaults(), overrides(&[(name, value)]));
-        assert_eq!(rejected.unwrap_err(), expected);
-    }
-    let lags = overrides(&[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")]);
-    assert_eq!(
-        TopicConfig::new(&defaults(), lags).unwrap_err(),
-        "conflict topic config setting min.compaction.lag.ms (2) > max.compaction.lag.ms (1)"
-    );
-}
-
-#[test]
-fn unusual_valid_values_are_normalized_as_in_kafka() {
-    for (name, value, described) in [
-        ("remote.copy.lag.ms", "-1", "-1"),
-        ("cleanup.policy", "compact, compact", "compact"),
-        ("leader.replication.throttled.replicas", "1:2, ", "1:2,"),
-        ("preallocate", " TRUE", "true"),
-        ("retention.ms", "+05", "5"),
-        ("min.cleanable.dirty.ratio", "1", "1.0"),
-    ] {
-        let (found, _) = topic_config(&[(name, value)]).value(&defaults(), find(name).unwrap());
-        assert_eq!(found, described);
-    }
-}
-
-#[test]
 fn every_group_default_is_valid() {
-    assert!(group::DEFINITIONS.is_sorted_by_key(|definition| definition.name));
     for heartbeat_ms in [100, 5_000, 20_000] {
         let defaults = BrokerDefaults::of(&Args { heartbeat_ms, ..Args::default() });
         for definition in group::DEFINITIONS {
@@ -148,48 +42,45 @@ fn every_group_default_is_valid() {
 }
 
 #[test]
+fn invalid_group_configs_get_kafkas_messages() {
+    for (name, value, expected) in [
+        ("consumer.session.timeout.ms", "1", "must be in the range 45000 to 60000 inclusive."),
+        ("consumer.session.timeout.ms", "x", ": Not a number of type INT"),
+        ("streams.num.standby.replicas", "3", ": Value must be no more than 2"),
+        ("share.auto.offset.reset", "none", "or of the format 'by_duration:<PnDTnHnMn.nS>'."),
+    ] {
+        let error = group::validate(&defaults(), &overrides(&[(name, value)])).unwrap_err();
+        assert!(error.ends_with(expected), "{error}");
+    }
+}
+
+#[test]
 fn each_topic_config_has_its_source() {
     let args = Args { retention_bytes: Some(5_000), ..Args::default() };
     let defaults = BrokerDefaults::of(&args);
     let config = TopicConfig::new(&defaults, overrides(&[("retention.ms", "7")])).unwrap();
-    let value = |name| config.value(&defaults, find(name).unwrap());
+    let value = |name| config.value(&defaults, find(DEFINITIONS, name).unwrap());
     assert_eq!(value("retention.ms"), ("7".to_owned(), ConfigSource::Topic));
     assert_eq!(value("retention.bytes"), ("5000".to_owned(), ConfigSource::StaticBroker));
     assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), ConfigSource::Default));
 }
 
 #[test]
-fn retention_follows_the_cleanup_policy() {
+fn retention_bytes_is_a_minimum_and_the_option_a_maximum() {
     let log = topic_config(&[]).log;
-    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && log.may_delete_records);
-    assert!(log.compaction.is_none());
+    assert_eq!(
+        (log.topic.retention_ms, log.topic.retention_bytes, log.max_bytes),
+        (None, None, None)
+    );
 
-    let limits = [("retention.ms", "10"), ("retention.bytes", "100")];
-    let log = topic_config(&limits).log;
-    assert_eq!((log.retention_ms, log.retention_bytes), (Some(10), Some(100 + (1 << 20))));
-
-    let compact = [limits[0], limits[1], ("cleanup.policy", "compact")];
-    let log = topic_config(&compact).log;
-    assert!(log.retention_ms.is_none() && log.retention_bytes.is_none() && !log.may_delete_records);
-    assert!(log.compaction.is_some());
-
-    let both = [
-        limits[0],
-        ("cleanup.policy", " compact , delete "),
-        ("min.compaction.lag.ms", "3"),
-        ("max.compaction.lag.ms", "4"),
-        ("delete.retention.ms", "5"),
-        ("min.cleanable.dirty.ratio", "0.25"),
-        ("segment.ms", "1000"),
-        ("segment.bytes", "2097152"),
-    ];
-    let log = topic_config(&both).log;
-    let compaction = log.compaction.unwrap();
-    assert!(log.retention_ms == Some(10) && log.may_delete_records);
-    assert_eq!((compaction.min_lag_ms, compaction.max_lag_ms), (3, 4));
-    assert_eq!((compaction.delete_retention_ms, compaction.min_dirty_ratio), (5, 0.25));
-    // The active segment is never compacted, so it rolls within `max.compaction.lag.ms`.
-    assert_eq!((log.segment_ms, log.segment_bytes), (4, 2 << 20));
+    let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(7), ..Args::default() });
+    let limits = |pairs| {
+        let log = TopicConfig::new(&defaults, overrides(pairs)).unwrap().log;
+        (log.topic.retention_bytes, log.max_bytes)
+    };
+    assert_eq!(limits(&[]), (None, Some(7)));
+    assert_eq!(limits(&[("retention.bytes", "100")]), (Some(100), Some(100 + (1 << 20))));
+    assert_eq!(limits(&[("retention.bytes", "-1")]), (None, None));
 }
 
 #[test]
@@ -197,7 +88,7 @@ fn internal_topics_are_compacted_regardless_of_broker_retention() {
     let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
-        assert!(log.compaction.is_some() && log.retention_bytes.is_none(), "{name}");
+        assert!(log.topic.compact && !log.topic.delete && log.max_bytes.is_none(), "{name}");
     }
     assert!(internal_topic_overrides("other").is_empty());
 }
@@ -311,7 +202,7 @@ fn static_configs_are_the_defaults_of_topics() {
     let value = |configs: &[&str], name: &str| {
         let config = configs.iter().map(|it| super::static_config::parse(it).unwrap()).collect();
         let defaults = BrokerDefaults::of(&Args { config, ..Args::default() });
-        defaults.value(find(name).unwrap())
+        defaults.value(find(DEFINITIONS, name).unwrap())
     };
     let from_broker = |value: &str| (value.to_owned(), ConfigSource::StaticBroker);
     let (hours, ms) = ("log.retention.hours=2", "log.retention.ms= 5");

@@ -6,7 +6,7 @@
 use crate::memory::budget::{Allocation, Budget};
 use crate::records::batch_fields;
 use bytes::Bytes;
-use kafka_coordination::producer::BatchHeader;
+use kafka_coordination::producer::{BatchHeader, RecordBatch};
 use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
@@ -24,8 +24,6 @@ const CHUNK_OVERHEAD_BYTES: usize = 64;
 pub(super) struct IndexEntry {
     /// The last offset plus one. The base offset is in the batch itself: compaction leaves gaps.
     end_offset: i64,
-    /// The largest record timestamp; `i64::MIN` if compaction has removed all records.
-    max_timestamp: i64,
     /// The byte position: the total size of all earlier batches, including deleted batches.
     position: usize,
 }
@@ -34,8 +32,6 @@ pub(super) struct IndexEntry {
 #[derive(Debug)]
 struct Chunk {
     position: usize,
-    /// The largest timestamp of the chunk's batches, including deleted batches.
-    max_timestamp: i64,
     bytes: Bytes,
 }
 
@@ -60,6 +56,16 @@ pub(crate) struct LogSlice {
     pub(crate) size: usize,
     /// The offset after the last batch.
     pub(crate) end: i64,
+}
+
+/// Parses the batches in a chunk.
+pub(super) fn parse(chunk: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
+    let mut rest = &chunk[..];
+    std::iter::from_fn(move || {
+        let (batch, remaining) = RecordBatch::read_first(rest).ok()?;
+        rest = remaining;
+        Some(batch)
+    })
 }
 
 impl Batches {
@@ -115,13 +121,11 @@ impl Batches {
         if is_large {
             self.concatenate_tail();
         }
-        let max_timestamp =
-            if header.count > 0 { header.max_timestamp.as_millis() } else { i64::MIN };
         let position = self.end_position;
         self.end_offset = header.last_offset() + 1;
         self.end_position += bytes.len();
-        self.index.push_back(IndexEntry { end_offset: self.end_offset, max_timestamp, position });
-        self.chunks.push_back(Chunk { position, max_timestamp, bytes });
+        self.index.push_back(IndexEntry { end_offset: self.end_offset, position });
+        self.chunks.push_back(Chunk { position, bytes });
         if is_large || self.end_position - self.concatenated_until >= CHUNK_BYTES {
             self.concatenate_tail();
         }
@@ -151,11 +155,6 @@ impl Batches {
         let bytes: Vec<_> = single_batches.iter().map(|chunk| &*chunk.bytes).collect();
         self.chunks.push_back(Chunk {
             position: single_batches.first().map_or(0, |chunk| chunk.position),
-            max_timestamp: single_batches
-                .iter()
-                .map(|chunk| chunk.max_timestamp)
-                .max()
-                .unwrap_or(i64::MIN),
             bytes: bytes.concat().into(),
         });
     }
@@ -190,11 +189,8 @@ impl Batches {
         all.iter_mut()
             .skip(chunks.end)
             .for_each(|chunk| chunk.position = shift_later(chunk.position));
-        let moved = |it: &Chunk| Chunk {
-            position: relocate_new(it.position),
-            bytes: it.bytes.clone(),
-            ..*it
-        };
+        let moved =
+            |it: &Chunk| Chunk { position: relocate_new(it.position), bytes: it.bytes.clone() };
         all.splice(chunks, new.chunks.iter().map(moved));
         (self.index, self.chunks) = (index.into(), all.into());
         (self.end_position, self.concatenated_until) =
@@ -231,7 +227,6 @@ impl Batches {
             if last.position + last.bytes.len() > self.end_position {
                 last.bytes =
                     Bytes::copy_from_slice(&last.bytes.slice(..self.end_position - last.position));
-                last.max_timestamp = self.max_timestamp_of(self.indexes(&last));
             }
             self.chunks.push_back(last);
         }
@@ -324,41 +319,10 @@ impl Batches {
         self.index.partition_point(|batch| batch.end_offset <= offset)
     }
 
-    /// The indexes of the batches with a record at or after `timestamp`.
-    pub(super) fn find_timestamp(&self, timestamp: i64) -> impl Iterator<Item = usize> {
-        let chunks = self.chunks.iter().filter(move |chunk| chunk.max_timestamp >= timestamp);
-        chunks.flat_map(|chunk| self.indexes(chunk)).filter(move |index| {
-            self.index.get(*index).is_some_and(|batch| batch.max_timestamp >= timestamp)
-        })
-    }
-
-    /// The largest timestamp of all records.
-    pub(super) fn max_timestamp(&self) -> Option<i64> {
-        // Some batches of the first chunk may have been deleted.
-        let first = self.max_timestamp_of(self.indexes(self.chunks.front()?));
-        let all = self.chunks.iter().skip(1).map(|chunk| chunk.max_timestamp).chain([first]);
-        all.max().filter(|timestamp| *timestamp > i64::MIN)
-    }
-
-    /// The largest timestamp in an offset range; `i64::MIN` without records. O(batches in range).
-    pub(super) fn max_timestamp_within(&self, offsets: Range<i64>) -> i64 {
-        let first = self.index_of(offsets.start);
-        self.max_timestamp_of(first..self.index_of(offsets.end).max(first))
-    }
-
-    fn max_timestamp_of(&self, indexes: Range<usize>) -> i64 {
-        self.index.range(indexes).map(|batch| batch.max_timestamp).max().unwrap_or(i64::MIN)
-    }
-
-    /// The largest timestamp of the first batch that ends after `offset`.
-    pub(super) fn timestamp_at(&self, offset: i64) -> Option<i64> {
-        self.index.get(self.index_of(offset)).map(|batch| batch.max_timestamp)
-    }
-
-    /// The indexes of the batches in a chunk.
-    fn indexes(&self, chunk: &Chunk) -> Range<usize> {
-        let index = |position: usize| self.index.partition_point(|batch| batch.position < position);
-        index(chunk.position)..index(chunk.position + chunk.bytes.len())
+    /// The rest of the chunk from `skip` bytes after the start of the batch that contains `offset`.
+    pub(super) fn chunk_at(&self, offset: i64, skip: u64) -> Option<Bytes> {
+        let from = self.position(self.index_of(offset)) + usize::try_from(skip).ok()?;
+        self.chunks(from, self.end_position).next().map(|(_, bytes)| bytes)
     }
 
     /// The byte position of a batch, or the end position if `index` is past the last batch.

@@ -195,6 +195,17 @@ impl Files {
         )
     }
 
+    /// Fsyncs these segments and the log start offset.
+    pub(super) fn sync_segments(&self, segments: impl Iterator<Item = i64>) -> io::Result<()> {
+        let paths = segments.map(|base| self.path(base, LOG_EXTENSION));
+        paths.chain([self.path_of(START)]).try_for_each(|path| disk::sync(&path))
+    }
+
+    /// Fsyncs the names of the files.
+    pub(super) fn sync_directory(&self) -> io::Result<()> {
+        disk::sync(&self.directory)
+    }
+
     /// Fsyncs the files and their parent directories.
     pub(super) fn sync(&self) -> io::Result<()> {
         let names = self.names()?;

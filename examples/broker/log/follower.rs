@@ -1,8 +1,10 @@
 //! The `LogStorage` through which `kafka_coordination` appends to a follower's log, truncates it,
 //! and rebuilds its producer state.
 
+use super::batches::parse;
 use super::files::{LOG_EXTENSION, TXN_INDEX_EXTENSION};
 use super::recovery::quarantine;
+use super::segments::IndexedSegment;
 use super::space::storage_error;
 use super::{LocalLog, Log, RecoveryStats, replacement};
 use crate::storage::{Priority, disk};
@@ -10,6 +12,7 @@ use bytes::Bytes;
 use kafka_coordination::broker::{
     AbortedTransaction, Checkpoint, FollowerUpdate, LogStorage, PartitionLog, UpdatedLog,
 };
+use kafka_coordination::log::BatchSummary;
 use kafka_coordination::partition::LogOperation;
 use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{ErrorCode, Timestamp};
@@ -149,7 +152,7 @@ impl LocalLog {
         while let Some(last) = self.segments.active_base().filter(|last| *last > segment) {
             self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
             self.batches.truncate(last);
-            self.segments.remove_last();
+            self.segments.replace(last..i64::MAX, None);
         }
         let removed = self.batches.size_within(end..i64::MAX) as u64;
         let len = self.segments.active_bytes().saturating_sub(removed);
@@ -158,7 +161,14 @@ impl LocalLog {
             disk::truncate(&files.path(segment, LOG_EXTENSION), len)?;
         }
         self.batches.truncate(end);
-        self.segments.set_active_bytes(len);
+        // The batches below the log start offset are only in the file.
+        let live = self.batches.read(segment, end, usize::MAX, false);
+        let mut active = IndexedSegment::new(segment, now);
+        active.segment.size_bytes = len - live.size as u64;
+        for batch in live.chunks.iter().flat_map(parse) {
+            active.append(&BatchSummary::from(&batch), &self.config.topic, now);
+        }
+        self.segments.replace(segment..i64::MAX, Some(active));
         (self.first_dirty_offset, self.is_half_truncated) =
             (self.first_dirty_offset.min(segment), false);
         self.epochs.trim(self.start(), end);
@@ -172,7 +182,7 @@ impl LocalLog {
         self.begin_truncation(-1)?;
         while let Some(last) = self.segments.active_base() {
             self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
-            self.segments.remove_last();
+            self.segments.replace(last..i64::MAX, None);
         }
         self.batches.reset(start_offset);
         (self.first_dirty_offset, self.stored_start_offset) = (start_offset, start_offset);
@@ -198,6 +208,7 @@ impl LocalLog {
             replacement::finish(files)?;
         }
         self.delete_snapshots(|offset| offset > end)?;
+        self.segments.generation += 1;
         (self.unindexed_marker, self.is_half_truncated) = (None, true);
         Ok(())
     }

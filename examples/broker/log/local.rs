@@ -9,6 +9,7 @@ use super::{LogConfig, LogContext, LogResources, replacement};
 use crate::storage::Priority;
 use bytes::Bytes;
 use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::log::{self, BatchSummary};
 use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::BTreeSet;
@@ -96,8 +97,13 @@ impl LocalLog {
         self.update_txn_index(state);
         let priority = self.reserved_space_priority(&bytes, header, state).unwrap_or(priority);
         self.check_space(bytes.len(), priority, state)?;
-        self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
-        self.segments.record_append(bytes.len(), now);
+        let (summary, config) =
+            (BatchSummary::read(&bytes).map_err(|error| error.code())?, self.topic_config());
+        if self.segments.active().is_none_or(|it| it.should_roll(&summary, &config, now)) {
+            self.roll(state, priority, now).map_err(|error| storage_error(&error))?;
+        }
+        self.write(&bytes, header, state, priority).map_err(|error| storage_error(&error))?;
+        self.segments.append(&summary, &config, now);
         self.dirty_appends.add(bytes.len(), priority);
         self.unindexed_marker = header.is_control.then_some(header.base_offset);
         self.batches_since_snapshot += 1;
@@ -126,18 +132,14 @@ impl LocalLog {
         has_tombstone.then_some(Priority::Cleanup)
     }
 
-    /// Writes a batch to the active segment, after rolling the segment if it is full.
+    /// Writes a batch to the active segment.
     fn write(
         &mut self,
         bytes: &[u8],
         header: &BatchHeader,
         state: &PartitionLog,
         priority: Priority,
-        now: Timestamp,
     ) -> io::Result<()> {
-        if self.should_roll(header, bytes.len()) {
-            self.roll(state, priority, now)?;
-        }
         self.take_periodic_snapshot(state);
         self.store_epoch(header, priority)?;
         match (&self.files, self.segments.active_base()) {
@@ -148,14 +150,15 @@ impl LocalLog {
         }
     }
 
-    /// Whether this batch needs a new segment, because of `segment.bytes` or `segment.ms`, or
-    /// because Kafka's indexes have 31 bits for an offset within its segment.
-    fn should_roll(&self, header: &BatchHeader, bytes: usize) -> bool {
-        let Some(segment) = self.segments.active_base() else { return true };
-        let is_full = self.segments.active_bytes() + bytes as u64 > self.segment_bytes() as u64;
-        let first = self.batches.timestamp_at(segment).filter(|first| *first >= 0);
-        let age = first.map_or(0, |first| header.max_timestamp.as_millis().saturating_sub(first));
-        is_full || age > self.config.segment_ms || header.last_offset() - segment > i32::MAX.into()
+    /// The topic's configs, with the size at which a segment is rolled here: an index has 31 bits
+    /// for a position, and compaction holds a copy of one segment in memory.
+    pub(super) fn topic_config(&self) -> log::LogConfig {
+        let mut config = self.config.topic;
+        config.segment_bytes = config.segment_bytes.min(i32::MAX.unsigned_abs().into());
+        if config.compact {
+            config.segment_bytes = config.segment_bytes.min(self.resources.compaction_bytes as u64);
+        }
+        config
     }
 
     /// Rolls a new segment and takes a producer snapshot, unless the active segment is empty.
@@ -193,7 +196,7 @@ impl LocalLog {
                 replacement::finish(files)?;
                 files.delete(segment)?;
             }
-            self.segments.remove_first();
+            self.segments.replace(segment..segment + 1, None);
             self.delete_snapshots(|offset| offset <= segment)?;
         }
         Ok(())

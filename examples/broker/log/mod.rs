@@ -28,9 +28,10 @@ pub(crate) mod tests;
 
 pub(crate) use batches::LogSlice;
 pub(crate) use compaction::{compact, reclaim};
-pub(crate) use config::{CompactionConfig, LogConfig, LogContext};
+pub(crate) use config::{LogConfig, LogContext};
 pub(crate) use manager::{LogManager, UnopenedLog};
 pub(crate) use recovery::{RecoveryStats, VerifiedLog};
+pub(crate) use search::find_timestamp;
 pub(crate) use space::LogResources;
 
 use crate::storage::Priority;
@@ -105,6 +106,10 @@ impl Log {
     }
 
     pub(crate) fn update_config(&mut self, config: LogConfig) {
+        if config.max_bytes != self.local.config.max_bytes {
+            // After an error, the next retention check stores it.
+            let _ = self.store_start_offset();
+        }
         self.local.config = config;
         self.update_usage();
     }
@@ -115,8 +120,10 @@ impl Log {
         self.update_usage();
     }
 
-    /// Fsyncs all files of the log.
-    pub(crate) fn flush(&self) -> io::Result<()> {
+    /// Stores the log start offset, and fsyncs all files of the log.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        // After an error, recovery computes it from the retention.
+        let _ = self.store_start_offset();
         self.local.files.as_ref().map_or(Ok(()), files::Files::sync)
     }
 

@@ -20,6 +20,7 @@ use crate::storage::Priority;
 use crate::storage::disk::{self, corrupt_file_error, with_path, with_suffix};
 use crate::torn_write;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
+use kafka_coordination::log::BatchSummary;
 use kafka_coordination::producer::{RecordBatch, RecordBatchError, Snapshot};
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::fmt::Display;
@@ -171,7 +172,7 @@ impl VerifiedLog {
                     break;
                 }
             };
-            let mut header = *batch.header();
+            let (mut header, summary) = (*batch.header(), BatchSummary::from(&batch));
             if header.base_offset > end {
                 first_gap.get_or_insert((position, end));
             }
@@ -188,10 +189,10 @@ impl VerifiedLog {
                 batch_fields::LEADER_EPOCH.set(&mut bytes, SINGLE_NODE_EPOCH.to_be_bytes());
             }
             local.epochs.recover(&header);
-            local.segments.record_append(bytes.len(), modified);
+            local.segments.append(&summary, &local.config.topic, modified);
             local.batches.push(bytes.into_boxed_slice().into(), &header);
             let start_for_size =
-                local.config.retention_bytes.map(|max| local.batches.start_for_size(max));
+                local.config.max_bytes.map(|max| local.batches.start_for_size(max));
             let start = self.start.max(start_for_size.unwrap_or(0).min(self.high_watermark));
             local.batches.advance_start_offset(start.min(local.end()));
         }
@@ -243,7 +244,7 @@ impl VerifiedLog {
         (local.files, local.stored_start_offset) = (Some(files), start);
         let active = local.segments.active_base().unwrap_or(0);
         let index_entries = aborted.iter().filter(|it| it.last_offset >= active).count();
-        local.segments.set_txn_index_entries(index_entries);
+        local.segments.txn_index_entries = index_entries;
         if start > local.end() {
             local.truncate_fully(start, now)?;
         }
@@ -271,7 +272,7 @@ impl VerifiedLog {
     fn repair_segments(&self) -> io::Result<usize> {
         let (files, local) = (&self.files, &self.log.local);
         if local.segments.active_base().is_some() || local.resources.is_replicated {
-            files.clean_up(local.segments.base_offsets())?;
+            files.clean_up(&local.segments.base_offsets())?;
         }
         for segment in &self.segments_after_loss {
             let (path, end) = (files.path(*segment, LOG_EXTENSION), local.end());
@@ -295,9 +296,10 @@ impl VerifiedLog {
     /// Makes each transaction index match its segment.
     fn rebuild_indexes(&self) -> io::Result<()> {
         let local = &self.log.local;
-        let ends = local.segments.base_offsets().iter().skip(1).copied().chain([i64::MAX]);
+        let bases = local.segments.base_offsets();
+        let ends = bases.iter().skip(1).copied().chain([i64::MAX]);
         let mut aborted = self.aborted.as_slice();
-        for (&base, end) in local.segments.base_offsets().iter().zip(ends) {
+        for (&base, end) in bases.iter().zip(ends) {
             let (entries, later) =
                 aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;

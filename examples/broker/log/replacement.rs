@@ -1,6 +1,7 @@
-//! Replaces segments with one compacted segment, atomically even if the process crashes.
+//! Replaces segments with one compacted segment, atomically even at a power failure.
 //!
 //! 1. The new segment and its index are written next to the old files, as `NAME.cleaned`.
+//!    The segment is fsynced. Recovery rebuilds the index.
 //! 2. The segments to replace are listed in the file `cleaned`. This commits the replacement.
 //! 3. The old segments are deleted, the new files are renamed, and the list is deleted. An
 //!    interrupted step 3 is repeated when the log is opened, or before a segment is changed.
@@ -10,10 +11,11 @@ use super::index;
 use crate::storage::Priority;
 use crate::storage::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_suffix};
 use bytes::Bytes;
-use kafka_coordination::broker::AbortedTransaction;
+use kafka_coordination::log::CleanedGroup;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The name of the file that lists the replaced segments, and the extension of the new files.
 pub(super) const CLEANED: &str = "cleaned";
@@ -24,18 +26,23 @@ pub(super) fn replace(
     files: &Files,
     segments: &[i64],
     batches: &[Bytes],
-    aborted: &[AbortedTransaction],
+    group: &CleanedGroup,
 ) -> io::Result<()> {
     let Some(&first) = segments.first() else { return Ok(()) };
     finish(files)?;
-    let index = index::encode(aborted);
+    let index = index::encode(&group.aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * DISK_BLOCK_BYTES;
+    // Records without timestamps expire by the modification time.
+    let modified = Duration::from_millis(group.modified.as_millis().try_into().unwrap_or(0));
     // Compaction frees space, so on a full disk it may use the preallocated disk reserve.
     let committed = files.reserve.write(Priority::Cleanup, bytes, || {
-        disk::write(&cleaned_path(files, first, LOG_EXTENSION), batches)?;
+        let segment = cleaned_path(files, first, LOG_EXTENSION);
+        disk::write(&segment, batches)?;
+        disk::set_modified(&segment, UNIX_EPOCH + modified)?;
+        disk::sync(&segment)?;
         disk::write(&cleaned_path(files, first, TXN_INDEX_EXTENSION), &[&index])?;
-        disk::replace(&files.path_of(CLEANED), list.as_bytes())
+        disk::replace_synced(&files.path_of(CLEANED), list.as_bytes())
     });
     // A failure of the remaining renames and deletions does not change the result.
     let _ = finish(files);
@@ -92,6 +99,7 @@ pub(super) fn apply_to_listing(
 /// Idempotent.
 pub(super) fn finish(files: &Files) -> io::Result<()> {
     if let Some(list) = read_list(files)? {
+        files.sync_directory()?;
         for (first, others) in list {
             others.into_iter().try_for_each(|segment| files.delete(segment))?;
             for extension in [TXN_INDEX_EXTENSION, LOG_EXTENSION] {

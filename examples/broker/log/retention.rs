@@ -4,18 +4,23 @@
 //! watermark. Once the log start offset has advanced, this module
 //! [deletes](Log::delete_below_start) the records below that offset.
 
-use super::Log;
 use super::space::storage_error;
+use super::{LocalLog, Log};
 use crate::storage::Priority;
+use kafka_coordination::log::expired_segments;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 
-const NO_TIMESTAMP: i64 = -1;
+impl LocalLog {
+    pub(super) const fn may_delete_records(&self) -> bool {
+        self.config.topic.delete || !self.config.topic.compact
+    }
+}
 
 impl Log {
-    /// The log start offset that `retention.bytes` requires, if the offset has to advance.
+    /// The log start offset that the maximum size requires, if the offset has to advance.
     pub(crate) fn start_offset_by_size(&self) -> Option<i64> {
-        let start = self.local.batches.start_for_size(self.local.config.retention_bytes?);
+        let start = self.local.batches.start_for_size(self.local.config.max_bytes?);
         Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
     }
 
@@ -23,39 +28,27 @@ impl Log {
     /// advance.
     pub(crate) fn start_offset_by_retention(&mut self, now: Timestamp) -> Option<i64> {
         let by_size = self.start_offset_by_size();
-        let from = by_size.unwrap_or_else(|| self.local.start());
-        let by_age = self.end_of_expired_segments(from, now);
-        if by_age == from {
+        let (segments, config) = (self.local.live_segments(), &self.local.config.topic);
+        let expired = expired_segments(&segments, self.state.offsets(), config, now);
+        if expired.count == 0 {
             return by_size;
         }
         // Take a producer snapshot: some producers' state is only in the records to be deleted.
         self.local.snapshot_and_prune(&self.state);
-        Some(by_age)
-    }
-
-    /// The end of the committed segments, from `start` on, whose records have all expired.
-    fn end_of_expired_segments(&self, mut start: i64, now: Timestamp) -> i64 {
-        let local = &self.local;
-        let Some(retention_ms) = local.config.retention_ms else { return start };
-        let cutoff_ms = now.as_millis().saturating_sub(retention_ms);
-        let ends = local.segments.base_offsets().iter().skip(1).copied().chain([local.end()]);
-        for (end, last_modified) in ends.zip(local.segments.modified()) {
-            let max_timestamp = match local.batches.max_timestamp_within(start..end) {
-                // As in Kafka, records without timestamps are as old as their file.
-                NO_TIMESTAMP => last_modified.as_millis(),
-                max_timestamp => max_timestamp,
-            };
-            if max_timestamp >= cutoff_ms || end > self.state.high_watermark() {
-                break;
-            }
-            start = start.max(end);
-        }
-        start
+        by_size.max(Some(expired.start_offset))
     }
 
     /// Whether `cleanup.policy` allows `DeleteRecords`.
     pub(crate) const fn may_delete_records(&self) -> bool {
-        self.local.config.may_delete_records
+        self.local.may_delete_records()
+    }
+
+    /// Persists the log start offset, if the files have records below it. They would return after a
+    /// restart with a longer retention.
+    pub(crate) fn store_start_offset(&mut self) -> Result<(), ErrorCode> {
+        let start = self.state.start_offset();
+        let has_earlier_records = self.local.segments.containing(start - 1).is_some();
+        if has_earlier_records { self.persist_start_offset(start) } else { Ok(()) }
     }
 
     /// Persists a log start offset that retention would not recompute after a restart.

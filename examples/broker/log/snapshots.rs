@@ -40,7 +40,7 @@ impl LocalLog {
         let latest = self.snapshots.last().copied();
         let committed = self.snapshots.range(..=state.high_watermark()).next_back().copied();
         let is_obsolete = |offset: &i64| {
-            self.segments.base_offsets().binary_search(offset).is_err()
+            self.segments.base_containing(*offset) != Some(*offset)
                 && ![latest, committed].contains(&Some(*offset))
         };
         let obsolete: Vec<_> = self.snapshots.iter().copied().filter(is_obsolete).collect();

@@ -76,8 +76,8 @@ impl Default for LogResources {
 /// A log's memory use in addition to its batches, and its share of the disk reserve.
 #[derive(Debug)]
 pub(super) struct ResourceUsage {
-    /// The memory of the aborted transaction index.
-    aborted: Allocation,
+    /// The memory of the segments, their indexes, and the index of aborted transactions.
+    indexes: Allocation,
     producers: Allocation,
     reserve: Allocation,
     /// The current limit on the producer count.
@@ -86,9 +86,9 @@ pub(super) struct ResourceUsage {
 
 impl ResourceUsage {
     pub(super) fn of(resources: &LogResources) -> Self {
-        let (aborted, producers) =
+        let (indexes, producers) =
             (Allocation::of(&resources.record_memory), Allocation::of(&resources.producer_memory));
-        Self { aborted, producers, reserve: resources.reserve.new_share(), producers_max: 0 }
+        Self { indexes, producers, reserve: resources.reserve.new_share(), producers_max: 0 }
     }
 }
 
@@ -116,22 +116,25 @@ impl Log {
         let (local, producers) = (&mut self.local, self.state.producers());
         // The transaction index's capacity may be twice its length.
         let index_capacity = 2 * self.state.transaction_index(0..i64::MAX).len();
-        local.usage.aborted.set(index_capacity * size_of::<AbortedTransaction>());
+        local.segments.drop_indexes_below(local.start());
+        local
+            .usage
+            .indexes
+            .set(index_capacity * size_of::<AbortedTransaction>() + local.segments.memory_bytes);
         local.usage.producers.set(producers.stats().bytes);
         if local.files.is_none() {
             return local.usage.reserve.set(0);
         }
         let size = local.batches.size();
-        let for_compaction = match local.config.compaction {
+        let for_compaction = match local.topic_config() {
             _ if local.resources.is_internal => size,
-            Some(_) => size.min(local.segment_bytes()),
-            None => 0,
+            config if config.compact => size.min(config.segment_bytes.try_into().unwrap_or(size)),
+            _ => 0,
         };
         let first_undecided = producers.first_undecided_offset();
         let for_markers = first_undecided
             .map_or(0, |_| DISK_BLOCK_BYTES + producers.producer_count() * MARKER_BYTES);
-        let for_deletion =
-            if local.config.may_delete_records && size > 0 { DELETION_BYTES } else { 0 };
+        let for_deletion = if local.may_delete_records() && size > 0 { DELETION_BYTES } else { 0 };
         local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
 
@@ -174,12 +177,6 @@ impl Log {
 }
 
 impl LocalLog {
-    /// The size at which a segment is rolled. Compaction holds a copy of one segment in memory.
-    pub(super) fn segment_bytes(&self) -> usize {
-        let bytes = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
-        self.config.compaction.map_or(bytes, |_| bytes.min(self.resources.compaction_bytes))
-    }
-
     pub(super) const fn clear_dirty_appends(&mut self) {
         (self.dirty_appends.bytes, self.dirty_appends.has_cleanup) = (0, false);
     }
@@ -295,16 +292,16 @@ impl LocalLog {
     /// The number of bytes that `retention.bytes` deletes when `bytes` are appended.
     fn bytes_over_retention(&self, bytes: usize) -> usize {
         let size = self.batches.size();
-        self.config.retention_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
+        self.config.max_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
     }
 
     /// Grows the disk reserve to cover what a batch adds to this log's share. For a coordinator it
     /// also covers the batch itself, so that [`Log::has_capacity`] predicts the write.
     fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
-        let share_increase = match self.config.compaction {
+        let share_increase = match self.config.topic {
             _ if self.resources.is_internal => 2 * bytes + DISK_BLOCK_BYTES,
-            Some(_) => bytes,
-            None => 0,
+            config if config.compact => bytes,
+            _ => 0,
         };
         self.resources.reserve.ensure(share_increase + DISK_BLOCK_BYTES)
     }

@@ -23,6 +23,7 @@ use crate::log::Log;
 use crate::storage::Priority;
 use crate::sync::lock;
 use kafka_coordination::broker::{Appended, PartitionLog, ReplicaChange};
+use kafka_coordination::log::TimestampAndOffset;
 use kafka_coordination::partition::{PartitionError, RemovalReason};
 use kafka_coordination::transaction::TransactionMarker;
 use kafka_coordination::wire::dispatch::{
@@ -165,6 +166,15 @@ impl Partition {
             let slice = log.read(read.offsets, read.max_bytes, read.min_one_batch);
             fetch.complete(call, &log.state, slice.chunks);
         }
+    }
+
+    /// Finds the first record with this timestamp or a later one, or with `None` the first of the
+    /// records with the largest timestamp.
+    pub(crate) fn find_timestamp(
+        &self,
+        timestamp: Option<Timestamp>,
+    ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
+        crate::log::find_timestamp(&self.log, timestamp)
     }
 
     /// Serves one partition of `ListOffsets`.

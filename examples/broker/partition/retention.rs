@@ -41,7 +41,10 @@ impl Partition {
     pub(crate) fn enforce_retention(&self) -> io::Result<()> {
         let mut log = self.log_with_current_hwm();
         let start = log.start_offset_by_retention(self.replicas.timestamp());
-        self.advance_start(&mut log, start)
+        let deleted = self.advance_start(&mut log, start);
+        // After an error, which is logged, the next check stores it.
+        let _ = log.store_start_offset();
+        deleted
     }
 
     /// Enforces only the retention size, after an append.

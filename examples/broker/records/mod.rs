@@ -11,6 +11,7 @@ pub(crate) mod varint;
 
 use compression::{Decoder, invalid, too_large};
 use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
+use kafka_coordination::log::{self, StreamCodec};
 use kafka_coordination::producer::{
     self, BatchHeader, Compression, Record, RecordBatch, RecordBatchError, TimestampType,
 };
@@ -49,6 +50,42 @@ impl RecordCodec for Codec {
         let mut bytes = bytes.map_err(|error| codec_error(&error))?;
         bytes.drain(..batch_fields::HEADER_BYTES);
         Ok(bytes)
+    }
+}
+
+/// The codecs for the cleaner and for timestamp searches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Streams {
+    pub(crate) limit: usize,
+    /// The size of the batch that is rewritten. It may grow by `limit` bytes.
+    pub(crate) batch_bytes: usize,
+}
+
+impl StreamCodec for Streams {
+    fn decompress<'a>(&'a self, compression: Compression, bytes: &'a [u8]) -> log::Decoder<'a> {
+        let mut decoder = compression::decompress(bytes, compression, self.limit);
+        Box::new(move |out| {
+            let chunk = decoder.fill_buf().map_err(|error| error.to_string())?;
+            let len = chunk.len();
+            out.extend_from_slice(chunk);
+            decoder.consume(len);
+            Ok(len > 0)
+        })
+    }
+
+    fn compress(
+        &self,
+        compression: Compression,
+        out: Vec<u8>,
+        fill: &mut dyn FnMut(&mut Vec<u8>) -> bool,
+    ) -> Result<Vec<u8>, String> {
+        let max_bytes = self.limit.saturating_add(self.batch_bytes);
+        compression::compress(out, compression, max_bytes, |chunk| Ok(fill(chunk)))
+            .map_err(|error| error.to_string())
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        self.limit
     }
 }
 

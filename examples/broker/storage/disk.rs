@@ -9,6 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::SystemTime;
 use tokio::sync::watch;
 
 /// The unit in which common file systems allocate space.
@@ -103,6 +104,18 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     rename(&temp, path).inspect_err(|_| drop(remove(&temp)))
 }
 
+/// Like [`replace`], but a power failure cannot leave the file with a part of its content.
+pub(crate) fn replace_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temp = with_suffix(path, TEMP_EXTENSION);
+    write(&temp, &[bytes])?;
+    sync(&temp).and_then(|()| rename(&temp, path)).inspect_err(|_| drop(remove(&temp)))
+}
+
+pub(crate) fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
+    mutate(|| OpenOptions::new().write(true).open(path)?.set_modified(time))
+        .map_err(with_path(path))
+}
+
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     mutate(|| fs::rename(from, to)).map_err(with_path(from))
 }
@@ -119,7 +132,12 @@ pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
 
 /// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    if_found(mutate(|| File::open(path)?.sync_all())).map(drop).map_err(with_path(path))
+    // The tests simulate power failures, and would wait for thousands of fsyncs.
+    let sync = |file: File| if cfg!(test) { Ok(()) } else { file.sync_all() };
+    if_found(mutate(|| sync(File::open(path)?))).map_err(with_path(path))?;
+    #[cfg(test)]
+    injection::SYNCED.with_borrow_mut(|it| it.as_mut().map(|it| it.extend(fs::read(path))));
+    Ok(())
 }
 
 /// The bytes of a file, if it exists.
@@ -168,6 +186,8 @@ pub(crate) mod injection {
         static FAILURE_SCHEDULE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
         /// A directory, and how many blocks its files may take.
         static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
+        /// While `Some`, the content of each file that is fsynced.
+        pub(crate) static SYNCED: RefCell<Option<Vec<Vec<u8>>>> = const { RefCell::new(None) };
     }
 
     /// Fails if appending `bytes` to the file would exceed the capacity.

@@ -2,13 +2,14 @@
 
 use super::{source_id, str_bytes};
 use crate::api_error::ApiError;
-use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, ConfigDefinition, DEFINITIONS};
+use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, DEFINITIONS};
 use crate::config::resource::{BROKER, CLIENT_METRICS, GROUP, TOPIC, check_broker, group_configs};
-use crate::config::value::ConfigType;
+use crate::config::static_config::is_ignored_topic_config;
 use crate::config::{
     BrokerDefaults, ConfigOverrides, ConfigSource, dynamic_broker, group, overrides_in,
 };
 use crate::topics::{MetadataCache, Topics};
+use kafka_coordination::log::{ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -197,7 +198,10 @@ fn config_entry(
 ) -> DescribeConfigsResourceResult {
     let documentation = Some(definition.documentation)
         .filter(|it| options.include_documentation && !it.is_empty())
-        .map(str_bytes);
+        .map(|it| {
+            let is_ignored = is_ignored_topic_config(definition.name);
+            str_bytes([it, if is_ignored { " This broker ignores it." } else { "" }].concat())
+        });
     DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(name))
         .with_value(Some(str_bytes(value)))

@@ -1,50 +1,38 @@
-//! Log compaction: retains the latest record of each key, and the same records as Apache Kafka's
-//! log cleaner.
+//! Log compaction. The cleaner of `kafka_coordination` decides which records stay.
 //!
 //! 1. [`Log::plan`] decides under the log's lock whether the log is dirty enough, and takes the
-//!    cleanable batches: whole segments, except the active segment and those from the last
-//!    stable offset on.
+//!    cleanable batches.
 //! 2. Each group of segments is rewritten in turn, without the lock, while the log is in use.
 //! 3. [`Log::replace`] swaps each rewritten group in, under the lock. So compaction needs extra
 //!    memory and disk space for only one segment.
 //!
-//! Offsets never change. Removed batches leave gaps. A rewritten segment keeps its last batch,
-//! empty if necessary, so that it still ends at the next segment's base offset.
+//! Unlike in Kafka, a rewritten segment keeps its last batch, empty if necessary: recovery takes a
+//! segment that ends below the next base offset for one that has lost records.
 //!
-//! A batch that cannot be decoded or re-encoded fails the pass, and the log is not compacted again
-//! until the broker restarts. If the pass kept the batch and went on, it could remove the tombstone
-//! of a value in that batch. In a cluster the same holds for a batch that would grow beyond
-//! `segment.bytes`, which Kafka's followers could not append.
+//! After a batch has failed a pass, the log is not compacted again until the broker restarts.
 
-mod cleaner;
-mod offset_map;
-mod plan;
-mod rewrite;
 #[cfg(test)]
 mod tests;
-mod transactions;
 
-use super::batches::Batches;
+use super::batches::{Batches, parse};
 use super::files::Files;
+use super::segments::IndexedSegment;
 use super::{Log, replacement};
+use crate::records::compression::invalid;
+use crate::records::{Streams, batch_fields};
 use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
-use cleaner::{Cleaner, LastRecord};
-use kafka_coordination::broker::AbortedTransaction;
+use kafka_coordination::log::{
+    BatchSummary, CleanedGroup, Cleaner, CleanerError, CleaningPlan, LogConfig, OffsetMap,
+};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{Timestamp, TopicPartition};
-use offset_map::OffsetMap;
-use plan::{CompactionPlan, SegmentGroup};
-use std::borrow::Cow;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use tracing::warn;
-use transactions::CleanedTransactionMetadata;
-
-/// How many producers are looked up per acquisition of the log's lock.
-const PRODUCERS_PER_LOCK: usize = 1_000;
 
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,24 +45,30 @@ enum CompactionTrigger {
     OutOfSpace,
 }
 
+/// What a pass takes from the log, so that it needs no lock.
+#[derive(Debug)]
+struct PassInput {
+    /// The offsets and the batches of each segment that is still to be rewritten.
+    segments: VecDeque<(Range<i64>, Vec<Bytes>)>,
+    first_uncleanable_offset: i64,
+    config: LogConfig,
+    files: Option<Files>,
+    decompression_bytes: usize,
+}
+
 /// One pass over a log.
 #[derive(Debug)]
 struct CompactionPass {
-    groups: VecDeque<SegmentGroup>,
+    input: PassInput,
     cleaner: Cleaner,
-    /// The first uncleanable offset.
-    first_uncleanable_offset: i64,
-    files: Option<Files>,
-    /// The base offset of the batch that has failed the pass.
-    failed_offset: Option<i64>,
 }
 
 /// The compacted segment that replaces a group of consecutive segments.
 #[derive(Debug)]
 struct RewrittenSegment {
-    group: SegmentGroup,
+    group: CleanedGroup,
+    segment: IndexedSegment,
     batches: Batches,
-    aborted: Vec<AbortedTransaction>,
 }
 
 /// Compacts a log if it is dirty enough. Returns whether it was compacted.
@@ -92,8 +86,8 @@ pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
 
 fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::Result<bool> {
     let mut target_offset = None;
-    while let Some(pass) = CompactionPass::begin(log, now, trigger) {
-        let target_offset = *target_offset.get_or_insert(pass.first_uncleanable_offset);
+    while let Some(pass) = CompactionPass::begin(log, now, trigger)? {
+        let target_offset = *target_offset.get_or_insert(pass.input.first_uncleanable_offset);
         if pass.finish(log, Ok(None))? >= target_offset {
             break;
         }
@@ -104,71 +98,86 @@ fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::
     Ok(target_offset.is_some())
 }
 
+fn failed_at(batch: &RecordBatch<'_>, error: &CleanerError) -> io::Error {
+    invalid(format!("offset {}: {error}", batch.header().base_offset))
+}
+
+impl PassInput {
+    const fn codec(&self, batch: &RecordBatch<'_>) -> Streams {
+        Streams { limit: self.decompression_bytes, batch_bytes: batch.bytes().len() }
+    }
+
+    /// Finds the latest offset of each key in the dirty segments.
+    fn map(&self, mut map: OffsetMap) -> io::Result<Cleaner> {
+        let offsets = map.offsets();
+        let dirty = || self.segments.iter().filter(|(it, _)| offsets.contains(&it.start));
+        for batch in dirty().flat_map(|(_, chunks)| chunks).flat_map(parse) {
+            let added = map.add(&batch, Some(&self.codec(&batch)));
+            if added.map_err(|error| failed_at(&batch, &error))?.is_break() {
+                break;
+            }
+        }
+        let cleaner = map.finish().map_err(invalid)?;
+        if let Some(files) = &self.files {
+            // A record must survive a power failure before those that it supersedes are removed.
+            files.sync_segments(dirty().map(|(it, _)| it.start))?;
+        }
+        Ok(cleaner)
+    }
+}
+
 impl CompactionPass {
-    fn begin(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> Option<Self> {
-        let plan = lock(log).plan(now, trigger)?;
-        let offset_map = OffsetMap::build(&plan);
-        let last_records = last_records_of_producers(log, &plan);
-        let CompactionPlan {
-            first_uncleanable_offset,
-            mut groups,
-            aborted,
-            config,
-            keeps_tombstones,
-            files,
-            decompression_bytes,
-            max_batch_bytes,
-            ..
-        } = plan;
-        groups.retain(|group| group.base() < offset_map.end_offset);
-        let cleaner = Cleaner {
-            offset_map,
-            transactions: CleanedTransactionMetadata::new(&aborted),
-            last_records,
-            delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
-            now: now.as_millis(),
-            decompression_bytes,
-            max_batch_bytes,
-        };
-        Some(Self {
-            groups: groups.into(),
-            cleaner,
-            first_uncleanable_offset,
-            files,
-            failed_offset: None,
-        })
+    fn begin(
+        log: &Mutex<Log>,
+        now: Timestamp,
+        trigger: CompactionTrigger,
+    ) -> io::Result<Option<Self>> {
+        let Some((input, map)) = lock(log).plan(now, trigger)? else { return Ok(None) };
+        let cleaner = input.map(map).inspect_err(|error| lock(log).end_pass(Some(error)))?;
+        Ok(Some(Self { input, cleaner }))
     }
 
     /// Rewrites the next segment group that compaction changes, and replaces its files.
     fn rewrite_next(&mut self) -> io::Result<Option<RewrittenSegment>> {
-        while let Some(group) = self.groups.pop_front() {
+        let Self { input, cleaner } = self;
+        while let Some(offsets) = cleaner.group() {
+            let count = input.segments.partition_point(|(it, _)| it.start < offsets.end);
+            let old: Vec<_> = input.segments.drain(..count).collect();
             // The new batches count against the memory budget only once they are swapped in.
-            let mut batches = Batches::new(group.base(), &Arc::default());
-            let mut has_changed = group.segments.len() > 1;
-            for batch in group.chunks.iter().flat_map(plan::batches) {
-                let is_last = batch.header().last_offset() + 1 == group.end;
-                let kept = self.cleaner.clean(&batch, is_last).inspect_err(|_| {
-                    self.failed_offset = Some(batch.header().base_offset);
-                })?;
-                has_changed |= !matches!(kept, Some(Cow::Borrowed(_)));
-                if let Some(kept) = kept {
-                    let header = *RecordBatch::read(&kept).map_err(io::Error::other)?.header();
-                    batches.push(Bytes::copy_from_slice(&kept), &header);
+            let mut batches = Batches::new(offsets.start, &Arc::default());
+            let mut has_changed = old.len() > 1;
+            for batch in old.iter().flat_map(|(_, chunks)| chunks).flat_map(parse) {
+                let kept = cleaner.clean(&batch, Some(&input.codec(&batch)));
+                let kept = match kept.map_err(|error| failed_at(&batch, &error))? {
+                    Some(kept) => Bytes::copy_from_slice(kept),
+                    None if batch.header().last_offset() + 1 == offsets.end => {
+                        batch_fields::without_records(batch.bytes()).into()
+                    }
+                    None => Bytes::new(),
+                };
+                has_changed |= kept != batch.bytes();
+                if !kept.is_empty() {
+                    batches.push(kept, batch.header());
                 }
             }
-            batches.concatenate_tail();
-            let aborted = self.cleaner.transactions.take_retained();
+            let group = cleaner.finish_group().map_err(invalid)?;
             if !has_changed || batches.len() == 0 {
                 continue;
             }
-            if let Some(files) = &self.files {
+            batches.concatenate_tail();
+            let chunks = batches.read(offsets.start, offsets.end, usize::MAX, true).chunks;
+            let mut segment = IndexedSegment::new(offsets.start, group.modified);
+            for batch in chunks.iter().flat_map(parse) {
+                segment.append(&BatchSummary::from(&batch), &input.config, group.modified);
+            }
+            if let Some(files) = &input.files {
                 // A snapshot may list a transaction as ongoing, and this pass may remove that
                 // transaction's marker.
-                files.delete_snapshots_before(group.end)?;
-                let contents = batches.read(group.base(), group.end, usize::MAX, true);
-                replacement::replace(files, &group.segments, &contents.chunks, &aborted)?;
+                files.delete_snapshots_before(offsets.end)?;
+                let bases: Vec<_> = old.iter().map(|(it, _)| it.start).collect();
+                replacement::replace(files, &bases, &chunks, &group)?;
             }
-            return Ok(Some(RewrittenSegment { group, batches, aborted }));
+            return Ok(Some(RewrittenSegment { group, segment, batches }));
         }
         Ok(None)
     }
@@ -190,44 +199,80 @@ impl CompactionPass {
             next = self.rewrite_next().transpose();
             locked_log = lock(log);
         }
-        let local = &mut locked_log.local;
-        local.compacting_until = None;
-        if local.is_closed {
+        locked_log.end_pass(next.as_ref().and_then(|next| next.as_ref().err()));
+        if locked_log.local.is_closed {
             return Ok(i64::MAX);
         }
-        // Deletes the segments that expired during the pass. The next retention check retries.
-        let _ = local.delete_old_segments();
-        if let (Some(offset), Some(Err(error))) = (self.failed_offset, &next) {
-            local.is_uncleanable = true;
-            let TopicPartition { topic, partition, .. } = locked_log.state.partition();
-            warn!(%topic, partition, offset, %error, "the log is not compacted until a restart");
-        }
         next.transpose()?;
-        locked_log.local.first_dirty_offset = self.cleaner.offset_map.end_offset;
+        locked_log.local.first_dirty_offset = self.cleaner.end_offset();
         Ok(locked_log.local.first_dirty_offset)
     }
 }
 
-/// Returns the last record of each producer that has batches in the plan.
-fn last_records_of_producers(log: &Mutex<Log>, plan: &CompactionPlan) -> HashMap<i64, LastRecord> {
-    let mut producer_ids =
-        plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
-    let mut last_records = HashMap::new();
-    loop {
-        let producer_ids: HashSet<_> = producer_ids.by_ref().take(PRODUCERS_PER_LOCK).collect();
-        if producer_ids.is_empty() {
-            return last_records;
-        }
-        let log = lock(log);
-        last_records.extend(producer_ids.into_iter().filter_map(|id| {
-            let entry = log.state.producers().producer(id)?;
-            let data_offset = entry.window().newest().map(|batch| batch.last_offset);
-            Some((id, LastRecord { data_offset, epoch: entry.epoch() }))
-        }));
-    }
-}
-
 impl Log {
+    /// Plans a compaction pass and marks it as running, if the log is dirty enough.
+    fn plan(
+        &mut self,
+        now: Timestamp,
+        trigger: CompactionTrigger,
+    ) -> io::Result<Option<(PassInput, OffsetMap)>> {
+        let (local, config) = (&self.local, self.local.topic_config());
+        if !config.compact
+            || local.is_closed
+            || local.is_uncleanable
+            || local.compacting_until.is_some()
+        {
+            return Ok(None);
+        }
+        let (segments, checkpoint) = (local.live_segments(), Some(local.first_dirty_offset));
+        let plan = CleaningPlan::new(&segments, self.state.offsets(), checkpoint, &config, now)
+            .filter(|plan| plan.first_dirty_offset() < plan.first_uncleanable_offset())
+            .filter(|plan| plan.is_due() || trigger != CompactionTrigger::Schedule);
+        let Some(plan) = plan else { return Ok(None) };
+        // The pass does not see the values below the log start offset, and may remove their
+        // tombstones. So they must not return after a restart.
+        self.store_start_offset().map_err(|code| io::Error::other(code.to_string()))?;
+
+        let (local, until) = (&mut self.local, plan.first_uncleanable_offset());
+        // Kafka's followers cannot append a batch that is larger than `segment.bytes`.
+        let batch_bytes = self.state.segment_bytes().filter(|_| local.resources.is_replicated);
+        let mut plan = plan
+            .with_map_bytes_max(local.resources.compaction_bytes)
+            .with_batch_bytes_max(batch_bytes.map_or(u64::MAX, |bytes| bytes as u64));
+        // In a cluster a lagging replica must still find the tombstones and markers.
+        if trigger == CompactionTrigger::OutOfSpace && !local.resources.is_replicated {
+            plan = plan.without_delete_retention();
+        }
+        let map = self.state.begin_cleaning(plan).map_err(io::Error::other)?;
+        let bases = || segments.iter().map(|segment| segment.base_offset);
+        let cleanable = bases().zip(bases().skip(1)).take_while(|(_, end)| *end <= until);
+        let read =
+            |(base, end)| (base..end, local.batches.read(base, end, usize::MAX, false).chunks);
+        let input = PassInput {
+            segments: cleanable.map(read).collect(),
+            first_uncleanable_offset: until,
+            config,
+            files: local.files.clone(),
+            decompression_bytes: local.resources.decompression_bytes,
+        };
+        local.compacting_until = Some(until);
+        Ok(Some((input, map)))
+    }
+
+    fn end_pass(&mut self, error: Option<&io::Error>) {
+        self.local.compacting_until = None;
+        if self.local.is_closed {
+            return;
+        }
+        // Deletes the segments that expired during the pass. The next retention check retries.
+        let _ = self.local.delete_old_segments();
+        if let Some(error) = error.filter(|it| it.kind() == io::ErrorKind::InvalidData) {
+            self.local.is_uncleanable = true;
+            let TopicPartition { topic, partition, .. } = self.state.partition();
+            warn!(%topic, partition, %error, "the log is not compacted until a restart");
+        }
+    }
+
     /// Makes all batches compactable, by rolling the active segment.
     fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<()> {
         let local = &mut self.local;
@@ -241,17 +286,14 @@ impl Log {
     }
 
     /// Replaces the batches of a segment group with the compacted batches. O(later batches).
-    fn replace(&mut self, rewritten: RewrittenSegment) {
-        let RewrittenSegment { group, batches, aborted } = rewritten;
-        let (local, offsets) = (&mut self.local, group.base()..group.end);
-        local.segments.merge(offsets.clone(), batches.size());
-        local.batches.splice(offsets.clone(), batches);
+    fn replace(&mut self, RewrittenSegment { group, segment, batches }: RewrittenSegment) {
+        let local = &mut self.local;
+        local.segments.replace(group.offsets.clone(), Some(segment));
+        local.segments.generation += 1;
+        local.batches.splice(group.offsets.clone(), batches);
         // The files of the earlier snapshots are already deleted.
-        local.snapshots.retain(|offset| *offset >= group.end);
-        self.state.retain_aborted(|it| {
-            !offsets.contains(&it.last_offset)
-                || aborted.binary_search_by_key(&it.last_offset, |kept| kept.last_offset).is_ok()
-        });
+        local.snapshots.retain(|offset| *offset >= group.offsets.end);
+        self.state.apply_cleaned(&group);
         self.update_usage();
     }
 }

@@ -5,7 +5,7 @@ mod fixture;
 
 use super::compact;
 use crate::log::batches::Batches;
-use crate::log::{CompactionConfig, LogConfig, LogResources};
+use crate::log::{Log, LogContext, LogResources};
 use crate::self_test::client;
 use crate::storage::disk::injection;
 use crate::sync::lock;
@@ -16,7 +16,9 @@ use fixture::{
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
 use proptest::prelude::*;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Generates client operations and time-based retention.
 fn client_step() -> impl Strategy<Value = Step> {
@@ -170,13 +172,10 @@ fn the_log_survives_the_failure_of_any_file_operation() {
     }
 }
 
-/// Creates a log on disk, with one batch per segment.
-fn fixture(log_config: impl FnOnce(&mut LogConfig, &mut CompactionConfig)) -> Fixture {
+/// Creates a log on disk.
+fn fixture(segment_bytes: u64) -> Fixture {
     let mut config = config(false);
-    config.config.segment_bytes = 1;
-    let mut compaction = config.config.compaction.unwrap();
-    log_config(&mut config.config, &mut compaction);
-    config.config.compaction = Some(compaction);
+    config.config.topic.segment_bytes = segment_bytes;
     Fixture::new(config, true, "producer")
 }
 
@@ -190,7 +189,7 @@ fn offsets(fixture: &Fixture) -> Vec<i64> {
 
 #[test]
 fn earlier_values_are_removed_except_in_the_active_segment() {
-    let mut fixture = fixture(|_, _| {});
+    let mut fixture = fixture(1);
     for value in 0..4 {
         write(
             &mut fixture,
@@ -208,7 +207,7 @@ fn earlier_values_are_removed_except_in_the_active_segment() {
 
 #[test]
 fn a_tombstone_stays_for_delete_retention_ms() {
-    let mut fixture = fixture(|_, _| {});
+    let mut fixture = fixture(1);
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(0))]);
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, None)]);
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
@@ -225,41 +224,76 @@ fn a_tombstone_stays_for_delete_retention_ms() {
 }
 
 #[test]
-fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
-    let mut fixture = fixture(|_, compaction| {
-        compaction.min_dirty_ratio = 0.5;
-        compaction.max_lag_ms = 100;
-    });
-    let try_compact = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
-    for key in 0..5 {
-        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(0))]);
+fn a_log_is_compacted_only_when_it_is_due() {
+    let mut context = config(false);
+    (context.config.topic.segment_bytes, context.config.topic.min_cleanable_dirty_ratio) = (1, 0.5);
+    let mut fixture = Fixture::new(context, false, "producer");
+    let mut keys = 0..KEY_COUNT;
+    for (batches, is_due) in [(5, true), (2, false), (3, true)] {
+        for _ in 0..batches {
+            write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(keys.next().unwrap(), Some(0))]);
+        }
+        assert_eq!(compact(&fixture.log, fixture.time()).unwrap(), is_due, "{batches}");
     }
-    assert!(try_compact(&fixture), "the whole log is dirty");
-    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(1))]);
-    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(2))]);
-    assert!(!try_compact(&fixture), "two of six batches are dirty");
-    fixture.now += 101;
-    assert!(try_compact(&fixture), "max.compaction.lag.ms is exceeded");
+}
+
+/// A power failure keeps only what was fsynced. That includes the first value of each key.
+#[test]
+fn a_power_failure_during_or_after_compaction_loses_no_flushed_key() {
+    let mut context = config(false);
+    context.resources = Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
+    for operations in 0.. {
+        injection::SYNCED.set(Some(Vec::new()));
+        let mut fixture = Fixture::new(context.clone(), true, "producer");
+        (0..KEY_COUNT).for_each(|key| write(&mut fixture, 2, &[(key, Some(0))]));
+        lock(&fixture.log).flush().unwrap();
+        (0..KEY_COUNT).for_each(|key| write(&mut fixture, 2, &[(key / 2, Some(1))]));
+        injection::crash_after(operations);
+        let is_complete = compact(&fixture.log, fixture.time()).is_ok() && !injection::is_failing();
+        injection::clear();
+        let (directory, synced) =
+            (fixture.directory.as_ref().unwrap(), injection::SYNCED.take().unwrap());
+        for (path, content) in directory.contents() {
+            let kept = synced.iter().filter(|it| content.starts_with(it)).map(Vec::len).max();
+            std::fs::write(path, &content[..kept.unwrap_or(0)]).unwrap();
+        }
+        let unclean = LogContext { had_unclean_shutdown: true, ..context.clone() };
+        let (log, _) = Log::open(&unclean, directory.path(), fixture.time()).unwrap();
+        let keys: BTreeSet<_> = read(&log).into_iter().map(|(_, key, _)| key).collect();
+        assert_eq!(keys.len(), usize::from(KEY_COUNT), "{operations}");
+        if is_complete {
+            assert!(!offsets(&fixture).contains(&0));
+            break;
+        }
+    }
+}
+
+/// The cleaner does not see the value below the log start offset, and removes its tombstone.
+#[test]
+fn a_value_that_retention_has_deleted_does_not_outlive_its_tombstone() {
+    let mut context = config(true);
+    (context.config.topic.segment_bytes, context.config.max_bytes) = (150, Some(300));
+    let mut fixture = Fixture::new(context.clone(), true, "producer");
+    for record in [(0, Some(0)), (1, Some(0)), (0, None), (2, Some(0)), (3, Some(0))] {
+        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[record]);
+    }
+    fixture.step(Step::ReclaimSpace);
+    assert_eq!(offsets(&fixture), [1, 3, 4]);
+    context.config.max_bytes = None;
+    let directory = fixture.directory.as_ref().unwrap();
+    let (opened, _) = Log::open(&context, directory.path(), fixture.time()).unwrap();
+    assert_eq!(read(&opened), read(&lock(&fixture.log)));
 }
 
 #[test]
-fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
-    let mut fixture = fixture(|_, compaction| compaction.min_lag_ms = 100);
-    let try_compact = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
-    for producer in [
-        NON_IDEMPOTENT_PRODUCER,
-        NON_IDEMPOTENT_PRODUCER,
-        0,
-        NON_IDEMPOTENT_PRODUCER,
-        NON_IDEMPOTENT_PRODUCER,
-    ] {
-        write(&mut fixture, producer, &[(0, Some(0))]);
-    }
-    assert!(!try_compact(&fixture), "the records are within min.compaction.lag.ms");
-    fixture.now += 100;
-    assert!(try_compact(&fixture));
-    fixture.send(Append::Marker(0, true));
-    assert_eq!(offsets(&fixture), [1, 2, 3, 4], "records from the open transaction on are kept");
+fn a_compacted_segment_keeps_its_modification_time() {
+    let mut fixture = fixture(1);
+    (0..2).for_each(|_| write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(0)), (0, None)]));
+    let written = UNIX_EPOCH + Duration::from_millis(fixture.now.unsigned_abs());
+    fixture.now += 10;
+    fixture.step(Step::Compact);
+    let first = fixture.directory.as_ref().unwrap().files("log").unwrap().remove(0);
+    assert_eq!(first.metadata().unwrap().modified().unwrap(), written);
 }
 
 /// Writes two batches, compacts the log, and lets tombstones expire.
@@ -272,7 +306,7 @@ fn write_and_compact(fixture: &mut Fixture, producer: i64, key: u8) {
 
 #[test]
 fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
-    let mut fixture = fixture(|log_config, _| log_config.segment_bytes = 160);
+    let mut fixture = fixture(160);
     write(&mut fixture, 0, &[(0, Some(0))]);
     write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
     // This append rolls the segment, which takes a snapshot.
@@ -332,7 +366,7 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
 #[test]
 fn a_batch_that_cannot_be_rewritten_fails_the_round() {
     let mut config = config(false);
-    config.config.segment_bytes = 1;
+    config.config.topic.segment_bytes = 1;
     config.resources =
         Arc::new(LogResources { decompression_bytes: 1 << 20, ..LogResources::default() });
     let mut fixture = Fixture::new(config, true, "producer");
@@ -362,7 +396,7 @@ fn a_batch_that_cannot_be_rewritten_fails_the_round() {
 /// A flipped bit turns key 1 into key 0, which must not remove the value of key 0.
 #[test]
 fn a_corrupt_batch_supersedes_nothing_and_fails_the_round() {
-    let mut fixture = fixture(|log_config, _| log_config.segment_bytes = 1);
+    let mut fixture = fixture(1);
     for key in 0..3 {
         write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(7))]);
     }

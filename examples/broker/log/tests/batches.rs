@@ -15,7 +15,6 @@ use std::sync::Arc;
 struct ModelBatch {
     base_offset: i64,
     end_offset: i64,
-    timestamp: i64,
     bytes: Bytes,
 }
 
@@ -33,14 +32,13 @@ impl Model {
 
     /// Generates the next batch.
     fn next_batch(&mut self) -> (Bytes, BatchHeader) {
-        let timestamp = i64::try_from(self.random_below(1_000)).unwrap();
         let offset_delta = i32::try_from(self.random_below(5)).unwrap();
         // Mostly small batches, and occasionally one that fills a chunk.
         let size = if self.random_below(50) == 0 { 70_000 } else { 1 + self.random_below(3_000) };
         let marker = EndMarker {
             kind: MarkerKind::Commit,
             coordinator_epoch: 0,
-            timestamp: Timestamp::from_millis(timestamp),
+            timestamp: Timestamp::from_millis(0),
         };
         let marker = encode_marker(self.end, 0, 1, 0, marker);
         let mut header = *RecordBatch::read(&marker).unwrap().header();
@@ -50,7 +48,7 @@ impl Model {
         let bytes = Bytes::from(bytes);
         let end_offset = self.end + i64::from(offset_delta) + 1;
         let base_offset = self.end;
-        self.batches.push(ModelBatch { base_offset, end_offset, timestamp, bytes: bytes.clone() });
+        self.batches.push(ModelBatch { base_offset, end_offset, bytes: bytes.clone() });
         self.end = end_offset;
         (bytes, header)
     }
@@ -94,11 +92,6 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     assert_eq!((slice.size, slice.end), (bytes.len(), end));
     assert!(slice.chunks.iter().all(|chunk| !chunk.is_empty()));
 
-    let timestamp = i64::try_from(model.random_below(1_100)).unwrap();
-    let found = model.batches.iter().position(|batch| batch.timestamp >= timestamp);
-    assert_eq!(batches.find_timestamp(timestamp).next(), found, "timestamp {timestamp}");
-    let largest = model.batches.iter().map(|batch| batch.timestamp).max();
-    assert_eq!(batches.max_timestamp(), largest);
     if !model.batches.is_empty() {
         let index = model.random_below(model.batches.len());
         let batch = &model.batches[index];

@@ -2,9 +2,8 @@
 //! the file's name.
 
 use super::crash::{NOW, log_context, observed_state, random_producers};
-use crate::log::{Log, LogContext, RecoveryStats, index};
+use crate::log::{Log, LogContext, RecoveryStats};
 use crate::tests::crash::Directory;
-use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -121,18 +120,6 @@ fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
             fixture.restore();
         }
     }
-}
-
-#[test]
-fn a_transaction_index_entry_has_kafkas_format() {
-    let entry = AbortedTransaction {
-        producer_id: 1,
-        first_offset: 2,
-        last_offset: 3,
-        last_stable_offset: 4,
-    };
-    let fields = [1_i64, 2, 3, 4].map(i64::to_be_bytes).concat();
-    assert_eq!(index::encode([&entry]), [&[0, 0][..], &fields].concat());
 }
 
 #[test]

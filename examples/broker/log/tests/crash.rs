@@ -1,7 +1,7 @@
 //! Crash recovery after every append, and with the last segment truncated at every byte.
 
 use super::leader::marker;
-use crate::log::{Log, LogConfig, LogContext, RecoveryStats};
+use crate::log::{Log, LogContext, RecoveryStats};
 use crate::self_test::client::{BatchProducer, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -18,9 +18,10 @@ const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// A log context with segments of a few batches each.
-pub(super) fn log_context(retention_bytes: Option<usize>) -> LogContext {
-    let log_config = LogConfig { retention_bytes, segment_bytes: 600, ..LogConfig::default() };
-    LogContext { config: log_config, ..LogContext::default() }
+pub(super) fn log_context(max_bytes: Option<usize>) -> LogContext {
+    let mut context = LogContext::default();
+    (context.config.topic.segment_bytes, context.config.max_bytes) = (600, max_bytes);
+    context
 }
 
 /// Producers that write to a log at random.
@@ -140,7 +141,7 @@ fn recovery_restores_the_log_after_every_append() {
 #[test]
 fn the_last_five_batches_of_recent_producers_are_recovered() {
     let mut context = log_context(None);
-    context.config.segment_bytes = 1;
+    context.config.topic.segment_bytes = 1;
     let directory = Directory::new("windows").unwrap();
     let (mut log, _) = open(&directory, &context);
     let mut append = |id: i64, sequence: i32| {

@@ -1,6 +1,6 @@
 //! A log whose disk is full for a while.
 
-use crate::log::{Log, LogConfig, LogContext};
+use crate::log::{Log, LogContext};
 use crate::self_test::client::batch;
 use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
@@ -10,8 +10,9 @@ use std::os::unix::fs::symlink;
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 fn log_context(segment_bytes: u64) -> LogContext {
-    let log_config = LogConfig { segment_bytes, ..LogConfig::default() };
-    LogContext { config: log_config, ..LogContext::default() }
+    let mut context = LogContext::default();
+    context.config.topic.segment_bytes = segment_bytes;
+    context
 }
 
 #[test]

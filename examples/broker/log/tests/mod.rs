@@ -7,5 +7,7 @@ mod crash;
 mod disk;
 pub(crate) mod leader;
 mod replica;
+mod retention;
+mod search;
 #[path = "../../../../tests/support/seed.rs"]
 mod seed;

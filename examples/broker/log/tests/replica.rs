@@ -4,7 +4,7 @@
 use super::crash::{NOW, log_context, observed_state, random_producers};
 use super::leader::partition;
 use crate::log::follower::LocalLogStorage;
-use crate::log::{CompactionConfig, Log, LogContext, LogResources, compact};
+use crate::log::{Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
@@ -231,7 +231,7 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
 
 /// Writes ten uncommitted records of one key, each in its own segment and leader epoch.
 fn write_uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
-    context.config.segment_bytes = 1;
+    context.config.topic.segment_bytes = 1;
     let (mut log, _) = Log::open(context, directory.path(), NOW).unwrap();
     for epoch in 0..10 {
         log.state.set_leader_epoch(Some(epoch));
@@ -244,7 +244,7 @@ fn write_uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
 fn retention_stops_at_the_high_watermark() {
     for (retention_bytes, retention_ms) in [(Some(1), None), (None, Some(1))] {
         let (directory, mut context) = (Directory::new("retained").unwrap(), replica_context());
-        (context.config.retention_bytes, context.config.retention_ms) =
+        (context.config.max_bytes, context.config.topic.retention_ms) =
             (retention_bytes, retention_ms);
         let mut log = write_uncommitted(&mut context, &directory);
         for high_watermark in [0, 4, 9] {
@@ -259,15 +259,10 @@ fn retention_stops_at_the_high_watermark() {
 fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
     let (directory, mut context) =
         (Directory::new("compacted-replica").unwrap(), replica_context());
-    context.config.compaction = Some(CompactionConfig {
-        min_dirty_ratio: 0.0,
-        min_lag_ms: 0,
-        max_lag_ms: 1,
-        delete_retention_ms: 1,
-    });
+    context.config.topic.compact = true;
     let mut log = write_uncommitted(&mut context, &directory);
     log.state.advance_high_watermark(6);
-    context.config.segment_bytes = 1 << 20;
+    context.config.topic.segment_bytes = 1 << 20;
     log.update_config(context.config.clone());
     let log = Mutex::new(log);
     assert!(compact(&log, NOW).unwrap());

@@ -3,9 +3,10 @@
 use super::{LocalController, NODE_ID};
 use crate::api_error::ApiError;
 use crate::config::alter::AlterConfigOp;
-use crate::config::definitions::{ConfigDefinition, DEFINITIONS};
+use crate::config::definitions::DEFINITIONS;
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{ConfigOverrides, TopicConfig, group};
+use kafka_coordination::log::ConfigDefinition;
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;

@@ -2,9 +2,10 @@
 
 use crate::args::Args;
 use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
-use crate::log::compaction::{CompactionPass, CompactionTrigger, compact, plan, reclaim};
+use crate::log::batches::parse;
+use crate::log::compaction::{CompactionPass, CompactionTrigger, compact, reclaim};
 use crate::log::tests::leader::marker;
-use crate::log::{CompactionConfig, Log, LogConfig, LogContext};
+use crate::log::{Log, LogContext};
 use crate::records::Records;
 use crate::storage::disk::injection;
 use crate::sync::lock;
@@ -103,20 +104,12 @@ pub(super) struct Fixture {
 }
 
 pub(super) fn config(has_delete_policy: bool) -> LogContext {
-    let compaction = CompactionConfig {
-        min_dirty_ratio: 0.0,
-        min_lag_ms: 0,
-        max_lag_ms: i64::MAX,
-        delete_retention_ms: DELETE_RETENTION_MS,
-    };
-    let log_config = LogConfig {
-        retention_ms: has_delete_policy.then_some(RETENTION_MS),
-        may_delete_records: has_delete_policy,
-        segment_bytes: 400,
-        compaction: Some(compaction),
-        ..LogConfig::default()
-    };
-    LogContext { config: log_config, ..LogContext::default() }
+    let mut context = LogContext::default();
+    let config = &mut context.config.topic;
+    (config.compact, config.delete, config.segment_bytes) = (true, has_delete_policy, 400);
+    (config.retention_ms, config.delete_retention_ms) = (Some(RETENTION_MS), DELETE_RETENTION_MS);
+    config.min_cleanable_dirty_ratio = 0.0;
+    context
 }
 
 impl Fixture {
@@ -204,11 +197,9 @@ impl Fixture {
 
     fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
         let open_count = self.open_count;
-        let Some(mut pass) =
-            CompactionPass::begin(&self.log, self.time(), CompactionTrigger::Schedule)
-        else {
-            return;
-        };
+        let begun = CompactionPass::begin(&self.log, self.time(), CompactionTrigger::Schedule);
+        assert!(begun.is_ok() || self.may_have_failed(), "{begun:?}");
+        let Ok(Some(mut pass)) = begun else { return };
         for step in before {
             self.step(step);
         }
@@ -351,7 +342,7 @@ impl Fixture {
             assert_eq!(log.start(), new_start);
             self.deleted_until = new_start;
         } else {
-            assert!(self.may_have_failed() || !self.context.config.may_delete_records);
+            assert!(self.may_have_failed() || !self.context.config.topic.delete);
             assert_eq!(log.start(), start);
         }
     }
@@ -403,7 +394,7 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
     let mut aborted = aborted.into_iter().peekable();
     let (mut aborted_producers, mut records) = (HashSet::new(), Vec::new());
     let mut end = log.start();
-    for batch in found.records.iter().flat_map(plan::batches) {
+    for batch in found.records.iter().flat_map(parse) {
         batch.check_checksum().unwrap();
         let header = batch.header();
         assert!(header.base_offset >= end || end == log.start());

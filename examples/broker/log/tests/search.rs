@@ -1,0 +1,82 @@
+//! Timestamp searches, compared with a scan, while the log's batches and indexes change.
+
+use super::crash::NOW;
+use crate::log::batches::parse;
+use crate::log::follower::LocalLogStorage;
+use crate::log::{Log, LogContext, compact, find_timestamp};
+use crate::records::Records;
+use crate::sync::lock;
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::{LogStorage, LogValidator};
+use kafka_coordination::producer::{BatchHeader, Compression, encode_records};
+use kafka_coordination::{Random, Timestamp};
+use rand_pcg::Pcg32;
+use std::num::NonZeroU32;
+use std::sync::Mutex;
+
+/// The timestamp and the offset of each record.
+fn scan(log: &Log) -> Vec<(Timestamp, i64)> {
+    let mut found = Vec::new();
+    for batch in log.read(0..i64::MAX, usize::MAX, true).chunks.iter().flat_map(parse) {
+        let mut records = Records::of(&batch, usize::MAX);
+        while let Some(record) = records.next().unwrap() {
+            found.push((
+                record.timestamp,
+                batch.header().base_offset + i64::from(record.offset_delta),
+            ));
+        }
+    }
+    found.retain(|(_, offset)| *offset >= log.start());
+    found
+}
+
+fn assert_searches_match_a_scan(log: &Mutex<Log>) {
+    let records = scan(&lock(log));
+    let times = (0..200).step_by(23).map(|ms| Some(Timestamp::from_millis(ms)));
+    for timestamp in times.chain([None]) {
+        let at_least = timestamp.or_else(|| records.iter().map(|it| it.0).max());
+        let expected = records.iter().copied().find(|it| Some(it.0) >= at_least);
+        let found = find_timestamp(log, timestamp).unwrap();
+        assert_eq!(found.map(|it| (it.timestamp, it.offset)), expected, "{timestamp:?}");
+    }
+}
+
+#[test]
+fn searches_match_a_scan_after_deletion_compaction_truncation_and_restart() {
+    for seed in super::seed::seeds(3) {
+        let mut random = Pcg32::new(seed, 0);
+        let mut below = |bound| i64::from(random.below(NonZeroU32::new(bound).unwrap()));
+        let (directory, mut context) = (Directory::new("search").unwrap(), LogContext::default());
+        let config = &mut context.config.topic;
+        (config.compact, config.segment_bytes, config.index_interval_bytes) = (true, 900, 100);
+        let open = || Mutex::new(Log::open(&context, directory.path(), NOW).unwrap().0);
+        let (mut log, mut validator) = (open(), LogValidator::default());
+        for step in 0..150 {
+            let (start, end) = {
+                let log = lock(&log);
+                (log.start(), log.end())
+            };
+            match below(20) {
+                0 => lock(&log).delete_records((start + below(8)).min(end), NOW).unwrap(),
+                1 => _ = compact(&log, NOW).unwrap(),
+                2 if end > start + 9 => {
+                    let mut locked = lock(&log);
+                    let mut storage = LocalLogStorage::new(&mut locked.local, Vec::new(), NOW);
+                    storage.truncate(end - below(6)).unwrap();
+                    drop(locked);
+                    assert_searches_match_a_scan(&log);
+                    log = open();
+                }
+                _ => {
+                    let keys = [below(40), below(40)].map(i64::to_be_bytes);
+                    let header = BatchHeader::new(Timestamp::from_millis(step + below(50)));
+                    let records = keys.iter().map(|key| (&key[..], Some(&b"value"[..])));
+                    let batch = encode_records(header, records).unwrap();
+                    validator.compression = (step % 5 == 0).then_some(Compression::Snappy);
+                    lock(&log).produce_with(&validator, &batch, NOW).unwrap();
+                }
+            }
+            assert_searches_match_a_scan(&log);
+        }
+    }
+}
