@@ -47,6 +47,10 @@
     feature = "access",
     doc = "| [`access`] | whether a client may perform an operation on a resource, by Kafka's ACLs | [`Authorizer`](access::Authorizer) | `StandardAuthorizer`, `AclBindingFilter` |"
 )]
+#![cfg_attr(
+    feature = "access",
+    doc = "| [`quota`] | how long a client that exceeds its quota is throttled | [`ClientQuotas`](quota::ClientQuotas) | `ClientQuotaManager`, `ClientRequestQuotaManager` |"
+)]
 //!
 //! The other modules hold or convert data:
 //!
@@ -96,7 +100,8 @@
 //!
 //! - `std`, on by default: `SystemClock`, quorum-state files, the topic hash of KIP-1101's first
 //!   draft, and hardware-accelerated checksums. Without it the crate needs only `alloc`.
-//! - `access`: the module `access`, an authorizer for Kafka's ACLs. It works without `std`.
+//! - `access`: the module `access`, an authorizer for Kafka's ACLs, and the module `quota`. With
+//!   `cluster` also replication throttles. It works without `std`.
 //! - `cluster`: what a broker in a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
 //! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
@@ -129,6 +134,9 @@ pub mod metadata;
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 pub mod partition;
 pub mod producer;
+#[cfg(feature = "access")]
+#[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+pub mod quota;
 pub mod topology;
 pub mod transaction;
 #[cfg(feature = "wire")]

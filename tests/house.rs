@@ -58,7 +58,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules that are state machines. None imports another.
-const STATE_MACHINES: [&str; 10] = [
+const STATE_MACHINES: [&str; 11] = [
     "access",
     "fetch",
     "lifecycle",
@@ -67,6 +67,7 @@ const STATE_MACHINES: [&str; 10] = [
     "producer",
     "kraft",
     "group",
+    "quota",
     "topology",
     "transaction",
 ];
@@ -404,3 +405,6 @@ const _: () = {
     use kafka_coordination::partition::{Effect, PendingAppend, PendingFetch, ReplicaManager};
     assert_send_sync::<(ReplicaManager, Effect, PendingAppend, PendingFetch)>();
 };
+
+#[cfg(feature = "access")]
+const _: () = assert_send_sync::<kafka_coordination::quota::ClientQuotas>();

@@ -39,6 +39,16 @@ pub struct ReplicationConfig {
     /// size. Use the cluster's config, even if the host's segments have another size. At least
     /// 1 MiB; 1 GiB by default.
     pub log_segment_bytes: u32,
+    /// `replication.quota.window.num`: the number of samples over which the `broker` layer measures
+    /// a throttled rate. At least 1; 11 by default.
+    #[cfg(feature = "access")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+    pub replication_quota_window_num: u32,
+    /// `replication.quota.window.size.seconds`: the duration of such a sample. At least 1, which is
+    /// the default.
+    #[cfg(feature = "access")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+    pub replication_quota_window_size_seconds: u32,
 }
 
 /// How the leader chooses a consumer's preferred read replica (KIP-392).
@@ -79,6 +89,10 @@ impl Default for ReplicationConfig {
             replica_selector: ReplicaSelector::Leader,
             max_delayed_operations: 1_000_000,
             log_segment_bytes: 1 << 30,
+            #[cfg(feature = "access")]
+            replication_quota_window_num: 11,
+            #[cfg(feature = "access")]
+            replication_quota_window_size_seconds: 1,
         }
     }
 }
@@ -103,6 +117,14 @@ impl ReplicationConfig {
             ("min_insync_replicas", self.min_insync_replicas.into(), 1),
             ("max_delayed_operations", i64::from(self.max_delayed_operations), 1),
             ("log_segment_bytes", self.log_segment_bytes.into(), Self::MIN_SEGMENT_BYTES.into()),
+            #[cfg(feature = "access")]
+            ("replication_quota_window_num", self.replication_quota_window_num.into(), 1),
+            #[cfg(feature = "access")]
+            (
+                "replication_quota_window_size_seconds",
+                self.replication_quota_window_size_seconds.into(),
+                1,
+            ),
         ];
         let invalid = configs.into_iter().find(|(_, value, min)| value < min);
         invalid.map_or(Ok(()), |(name, value, min)| Err(ConfigError { name, value, min }))

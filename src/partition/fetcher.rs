@@ -327,6 +327,32 @@ impl ReplicaManager {
         Some((PendingFetch { leader_id, manager_created: self.cx.created }, partitions))
     }
 
+    /// Backs off those of these partitions that the next request to a leader would contain. Call it
+    /// directly before [`begin_fetch`](Self::begin_fetch).
+    #[cfg(feature = "access")]
+    pub(crate) fn postpone_fetch(
+        &mut self,
+        leader_id: i32,
+        ids: impl Iterator<Item = TopicIdPartition>,
+        now: Monotonic,
+    ) {
+        self.expire_backoffs(now);
+        if !self.cx.fetchers.by_leader.get(&leader_id).is_some_and(Fetcher::can_fetch) {
+            return;
+        }
+        // A backoff of 0 would be over before the request begins.
+        let start = now.saturating_add((self.cx.config.replica_fetch_backoff_ms == 0).into());
+        for id in ids {
+            if let Some(key) = self.partitions.find(id).map(Partition::key)
+                && let Some(partition) = self.partitions.get_mut(key)
+                && partition.leader_id == Some(leader_id)
+                && partition.is_ready_for_fetch()
+            {
+                partition.back_off(&mut self.cx, start);
+            }
+        }
+    }
+
     /// Whether this manager has begun the fetch, and not a manager that it has replaced.
     pub(crate) fn has_begun(&self, fetch: &PendingFetch) -> bool {
         fetch.manager_created == self.cx.created

@@ -1,8 +1,8 @@
 //! Conversions to and from the messages of the [`kafka_protocol`] crate (feature `wire`).
 //!
 //! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
-//! Kafka's APIs, including the producer, consumer, group, transaction, topic and quorum APIs. SASL,
-//! quotas and share groups are not supported, and streams groups are in [`streams`]. Decoding
+//! Kafka's APIs, including the producer, consumer, group, transaction, topic and quorum APIs. SASL
+//! and share groups are not supported, and streams groups are in [`streams`]. Decoding
 //! accepts the same input as Apache Kafka 4.4.0, and its memory use is bounded by the size of the
 //! request. [`encode_response`] encodes the response at the request's version. [`decode_response`]
 //! and [`encode_request`] are for clients. [`fields`] adds the fields that the types of
@@ -37,6 +37,8 @@ mod decode;
 mod encode;
 mod error;
 mod hook;
+#[cfg(feature = "access")]
+mod throttle;
 mod validation;
 
 pub use {bytes, kafka_protocol};
@@ -47,6 +49,9 @@ pub use decode::{
 };
 pub use encode::{encode_request, encode_response};
 pub use error::WireError;
+#[cfg(feature = "access")]
+#[cfg_attr(docsrs, doc(cfg(feature = "access")))]
+pub use throttle::raise_throttle_time;
 #[expect(deprecated, reason = "the released path must stay valid")]
 pub use validation::supported_versions;
 pub use validation::{request_versions, supported_response_versions};

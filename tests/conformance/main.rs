@@ -33,6 +33,8 @@
 mod authorizer;
 #[cfg(all(feature = "cluster", feature = "wire"))]
 mod broker_lifecycle;
+#[cfg(all(feature = "access", feature = "cluster", feature = "wire"))]
+mod client_quotas;
 mod fetch_session_handler;
 mod fetch_sessions;
 mod fields;
@@ -97,6 +99,9 @@ mod streams_assignor;
 #[path = "../support/streams_broker/mod.rs"]
 #[allow(dead_code, reason = "each program of tests uses a part of it")]
 mod streams_broker;
+#[cfg(all(feature = "access", feature = "cluster", feature = "wire"))]
+#[path = "../support/throttled_broker.rs"]
+mod throttled_broker;
 mod topic_hash;
 mod topic_hash_layout;
 mod topology_backoff;
@@ -127,6 +132,8 @@ one_test_per_folder! {
     authorizer,
     #[cfg(all(feature = "cluster", feature = "wire"))]
     broker_lifecycle,
+    #[cfg(all(feature = "access", feature = "cluster", feature = "wire"))]
+    client_quotas,
     fetch_session_handler,
     fetch_sessions,
     group_assignors,

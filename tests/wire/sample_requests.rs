@@ -15,6 +15,7 @@ use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
@@ -45,13 +46,13 @@ use kafka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AllocateProducerIdsRequest, ApiKey,
     ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
     CreatePartitionsRequest, CreateTopicsRequest, DeleteGroupsRequest, DeleteTopicsRequest,
-    DescribeAclsRequest, DescribeClusterRequest, DescribeGroupsRequest, DescribeProducersRequest,
-    DescribeTransactionsRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
-    HeartbeatRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
-    ListGroupsRequest, ListOffsetsRequest, ListTransactionsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest, RequestHeader,
-    RequestKind, SyncGroupRequest, TopicName, TxnOffsetCommitRequest, UpdateFeaturesRequest,
-    WriteTxnMarkersRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest,
+    DescribeGroupsRequest, DescribeProducersRequest, DescribeTransactionsRequest, EndTxnRequest,
+    FetchRequest, FindCoordinatorRequest, HeartbeatRequest, InitProducerIdRequest,
+    JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, ListOffsetsRequest,
+    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, ProduceRequest, RequestHeader, RequestKind, SyncGroupRequest, TopicName,
+    TxnOffsetCommitRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -188,6 +189,7 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         | ApiKey::AlterReplicaLogDirs
         | ApiKey::DescribeLogDirs => topic_requests::sample_request(key, v),
         ApiKey::DescribeAcls => RequestKind::DescribeAcls(describe_acls()),
+        ApiKey::DescribeClientQuotas => describe_client_quotas().into(),
         ApiKey::DescribeCluster => RequestKind::DescribeCluster(describe_cluster(v)),
         ApiKey::UpdateFeatures => RequestKind::UpdateFeatures(update_features(v)),
         ApiKey::DescribeProducers => RequestKind::DescribeProducers(describe_producers()),
@@ -207,6 +209,14 @@ fn describe_acls() -> DescribeAclsRequest {
         .with_host_filter(None)
         .with_operation(3)
         .with_permission_type(1)
+}
+
+fn describe_client_quotas() -> DescribeClientQuotasRequest {
+    let of_type = |name| ComponentData::default().with_entity_type(str_bytes(name));
+    DescribeClientQuotasRequest::default().with_strict(true).with_components(vec![
+        of_type("user").with_match(Some(str_bytes("alice"))),
+        of_type("client-id").with_match_type(1).with_match(None),
+    ])
 }
 
 fn describe_cluster(v: i16) -> DescribeClusterRequest {

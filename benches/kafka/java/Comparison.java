@@ -96,6 +96,8 @@ public final class Comparison {
             "Partitions.idleFetch", "partition", "leader/idle fetch/#", 10_000),
         new Operation("replication: lag check of # idle partitions",
             "Partitions.lagCheck", "partition", "leader/lag check/#", 10_000),
+        new Operation("usage recorded under a quota, # clients",
+            "ClientQuotas.record", "quota", "quota/bytes/#", 1_000),
         new Operation("one voter more than #",
             "Voters.add", "kraft", "voters/add/#", 3),
         new Operation("# voters to the bytes of a record",

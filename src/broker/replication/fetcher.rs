@@ -140,7 +140,8 @@ impl Replication {
     /// [`ReplicationEffect::Fetch`](super::ReplicationEffect::Fetch) signals when that changes.
     ///
     /// O(partitions that have changed since the last request), without allocation, while the
-    /// session has the same partitions.
+    /// session has the same partitions. While a [throttle](Self#throttles) is exceeded, also
+    /// O(throttled partitions of that leader outside the ISR).
     ///
     /// Deviation: the request is a full fetch if a partition was removed from the session and
     /// re-added since the last request. The follower may have had another leader in between, with a
@@ -151,6 +152,8 @@ impl Replication {
         leader_id: i32,
         now: Monotonic,
     ) -> Option<(ReplicaFetch, FetchPlan<'_>)> {
+        #[cfg(feature = "access")]
+        self.throttle_fetch(leader_id, now);
         let max_bytes = self.manager.config().replica_fetch_max_bytes;
         let (pending, partitions) = self.manager.begin_fetch(leader_id, now)?;
         let changed = partitions.changed().map(|it| SessionPartition {
@@ -215,6 +218,8 @@ impl Replication {
         {
             self.reset_session(fetch.leader_id());
         }
+        #[cfg(feature = "access")]
+        self.record_fetched(key, records.valid.len(), now);
         let update = self.manager.handle_fetched(
             &fetch.pending,
             key,

@@ -242,6 +242,8 @@ impl Replication {
             self.manager.update_broker(id, state, now);
         }
         let local_changes = update.local(self.manager.broker_id());
+        #[cfg(feature = "access")]
+        self.throttles.apply(update, &local_changes);
         for replica in &local_changes.deleted {
             let is_deleted = image.topic_by_id(replica.topic_id).is_none();
             steps.push(MetadataStep::Remove {

@@ -39,6 +39,8 @@ mod fetcher;
 mod metadata;
 mod read;
 mod storage;
+#[cfg(feature = "access")]
+mod throttle;
 mod write;
 
 pub use effect::{PartitionChange, ReplicationEffect};
@@ -80,6 +82,20 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// | shutdown | [`begin_controlled_shutdown`](Self::begin_controlled_shutdown), [`close`](Self::close) |
 ///
 /// `examples/replication.rs` is a small host.
+///
+/// # Throttles
+///
+/// With the feature `access`, it enforces the configs that `kafka-reassign-partitions.sh --throttle`
+/// sets (KIP-73), from the metadata. Each side, `leader` and `follower`, has one limit for the whole
+/// broker, `SIDE.replication.throttled.rate`. It counts the records of the partitions that their
+/// topic's `SIDE.replication.throttled.replicas` lists with this broker's id.
+///
+/// While the limit is exceeded, a leader returns no records of those partitions to followers outside
+/// the ISR, and a follower outside the ISR leaves them out of its requests for
+/// `replica.fetch.backoff.ms`. Replicas in the ISR use the quota, but are never held back. A whole
+/// response passes before the limit is exceeded, so the rate holds on average.
+///
+/// A host that serves `Fetch` without `wire::dispatch` calls `record_follower_response`.
 #[derive(Debug)]
 pub struct Replication {
     manager: ReplicaManager,
@@ -90,6 +106,8 @@ pub struct Replication {
     has_metadata: bool,
     /// The changes from opening and removing partitions, which the manager does not report.
     changes: VecDeque<PartitionChange>,
+    #[cfg(feature = "access")]
+    throttles: throttle::Throttles,
 }
 
 /// A log's copy of its partition's state in a [`Replication`], as of the last call that took the
@@ -122,6 +140,8 @@ impl Replication {
             hash_seed,
             has_metadata: false,
             changes: VecDeque::new(),
+            #[cfg(feature = "access")]
+            throttles: throttle::Throttles::new(&config, broker_id),
         })
     }
 

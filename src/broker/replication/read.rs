@@ -294,11 +294,14 @@ impl Replication {
                     current_leader_epoch,
                     last_fetched_epoch,
                 };
-                if origin.is_delayed {
+                let read = if origin.is_delayed {
                     self.manager.delayed_follower_fetch(key, &fetch)
                 } else {
                     self.manager.follower_fetch(key, &fetch, now)
-                }
+                }?;
+                #[cfg(feature = "access")]
+                let read = self.throttle_read(key, replica_id, read, now);
+                Ok(read)
             }
             Requester::Consumer { is_read_committed, rack } => {
                 let fetch = ConsumerFetch {

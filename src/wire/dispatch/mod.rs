@@ -110,6 +110,8 @@ mod list_offsets;
 mod members;
 mod offsets;
 mod produce;
+#[cfg(all(feature = "access", feature = "cluster"))]
+mod quotas;
 mod repeats;
 mod streams;
 mod transactions;
@@ -131,6 +133,9 @@ pub use epochs::offset_for_leader_epoch;
 pub use fetch::{BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
 pub use list_offsets::{ListOffsetsCall, RecordSearch};
 pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
+#[cfg(all(feature = "access", feature = "cluster"))]
+#[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]
+pub use quotas::describe_client_quotas;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -121,6 +121,9 @@ pub struct FetchExchange {
     deadline: Monotonic,
     /// Whether a pass has found a reason to respond before the deadline.
     is_satisfied: bool,
+    /// Whether the records have been counted against the replication throttle.
+    #[cfg(all(feature = "access", feature = "cluster"))]
+    is_recorded: bool,
     /// The id of the first pass, which identifies the fetch.
     first_pass: u64,
     /// The number of partitions that the first pass has rejected.
@@ -231,6 +234,8 @@ impl FetchExchange {
             min_bytes: at_least_zero(request.min_bytes),
             deadline: now.saturating_add(request.max_wait_ms.max(0).into()),
             is_satisfied: false,
+            #[cfg(all(feature = "access", feature = "cluster"))]
+            is_recorded: false,
             first_pass: 0,
             first_rejected: 0,
             pass: 0,

@@ -216,11 +216,23 @@ impl FetchExchange {
     /// Ends a pass in a cluster, even one without calls. This keeps a follower in the ISR of the
     /// idle partitions that its session skips. Does nothing unless the fetch
     /// [is from a follower](Self::is_from_follower). O(log brokers).
+    ///
+    /// Call it after all calls of the pass are answered. If the fetch is then ready, its records
+    /// count against the leader's [throttle](Replication#throttles), at O(partitions) if one is set.
     #[cfg(feature = "cluster")]
     #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
     pub fn end_pass_replicated(&mut self, replication: &mut Replication, now: Monotonic) {
         if self.is_from_follower() {
             replication.finish_read(&mut self.origin, now);
+            #[cfg(feature = "access")]
+            if self.record_bytes > 0 && self.is_ready(now) && !self.is_recorded {
+                self.is_recorded = true;
+                let partitions =
+                    self.partitions.iter().zip(&self.reads).filter_map(|(it, read)| {
+                        Some((it.topic.as_deref()?, it.index, read.records_size().into()))
+                    });
+                replication.record_follower_response(partitions, now);
+            }
         }
     }
 

@@ -1,10 +1,11 @@
-//! The schemas of the APIs that describe and alter the configs of topics, groups and brokers.
+//! The schemas of the APIs that describe and alter the configs of topics, groups and brokers,
+//! and client quotas.
 
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
 use crate::wire::validation::schema::{BOOLEAN, Field, INT8, Message, request};
 use kafka_protocol::messages::{
-    AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest,
+    AlterConfigsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };
 
 pub(in crate::wire::validation) const DESCRIBE_CONFIGS: Message = Message {
@@ -72,4 +73,20 @@ pub(in crate::wire::validation) const INCREMENTAL_ALTER_CONFIGS: Message = Messa
 pub(in crate::wire::validation) const LIST_CONFIG_RESOURCES: Message = Message {
     fields: &[Field::new("resource_types", Array(&INT8)).since(1)],
     ..request::<ListConfigResourcesRequest>()
+};
+
+pub(in crate::wire::validation) const DESCRIBE_CLIENT_QUOTAS: Message = Message {
+    flexible_from: 1,
+    fields: &[
+        Field::new(
+            "components",
+            Array(&Struct(&[
+                Field::new("entity_type", String),
+                Field::new("match_type", INT8),
+                Field::new("match", String).nullable(),
+            ])),
+        ),
+        Field::new("strict", BOOLEAN),
+    ],
+    ..request::<DescribeClientQuotasRequest>()
 };

@@ -53,6 +53,7 @@ pub(super) const REQUESTS: &[Message] = &[
     groups::DELETE_GROUPS,
     configs::INCREMENTAL_ALTER_CONFIGS,
     offsets::OFFSET_DELETE,
+    configs::DESCRIBE_CLIENT_QUOTAS,
     raft::VOTE,
     raft::BEGIN_QUORUM_EPOCH,
     raft::END_QUORUM_EPOCH,
