@@ -43,6 +43,7 @@ use kafka_protocol::messages::{
     MetadataRequest, MetadataResponse, RequestKind, ResponseKind,
 };
 use std::collections::{BTreeMap, HashMap};
+use std::error::Error;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
@@ -52,7 +53,7 @@ use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 const HOST: &str = "127.0.0.1";
 const NODE_ID: i32 = 1;
@@ -142,14 +143,17 @@ impl Log {
         let mut storage = Storage { batches: BTreeMap::new(), disk: disk.clone(), file };
         let partition = TopicPartition::new(topic, partition);
         let mut state = PartitionLog::new(partition, ProducerConfig::default());
+        let corrupt = |error: &dyn Error| format!("{} is corrupt: {error}", storage.file);
         while !matches!(RecordBatch::read_first(&rest), Err(RecordBatchError::Incomplete { .. })) {
-            let (batch, after) = RecordBatch::read_first(&rest)?;
-            state.replay(&batch, now)?;
+            let (batch, after) = RecordBatch::read_first(&rest).map_err(|it| corrupt(&it))?;
+            state.replay(&batch, now).map_err(|it| corrupt(&it))?;
             storage.batches.insert(batch.header().last_offset(), rest.slice_ref(batch.bytes()));
             rest = rest.slice_ref(after);
         }
         if !rest.is_empty() {
-            eprintln!("{}: {} bytes of a torn write are removed", storage.file, rest.len());
+            // A corrupt length looks the same, so the bytes are kept.
+            eprintln!("{}: {} bytes of a torn write are moved to `torn`", storage.file, rest.len());
+            disk.append("torn", &rest)?;
             storage.rewrite_file()?;
         }
         state.advance_high_watermark(state.end_offset());
