@@ -58,7 +58,7 @@ fn metadata_for_all_topics_omits_the_denied_ones_without_an_event() {
 fn auto_creation_needs_create_on_the_topic_or_on_the_cluster() {
     let image = cluster();
     let request = metadata_request(Some(&["__consumer_offsets", "a", "new", "new-secret", "x y"]));
-    let serve = |view: ClusterView<'_>, request| {
+    let serve = |view: ClusterView<'_>, request: &MetadataRequest| {
         let (response, topics_to_create) = view.metadata(request, 12);
         let topics = response.topics.iter();
         let topics =
@@ -90,7 +90,7 @@ fn auto_creation_needs_create_on_the_topic_or_on_the_cluster() {
     assert_eq!(topics, unchecked);
     assert_eq!(created, ["__consumer_offsets".into(), "new".into()]);
 
-    let without_creation = request.clone().with_allow_auto_topic_creation(false);
+    let without_creation = request.with_allow_auto_topic_creation(false);
     assert_eq!(serve(view(&image, &client), &without_creation), (unchecked.into(), Vec::new()));
 }
 
