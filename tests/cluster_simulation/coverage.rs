@@ -44,6 +44,7 @@ rare_states! {
     IdlePartitionSkipped,
     ConsumerReadFromFollower,
     ConsumerOutOfRange,
+    LogChangedDuringRead,
     FirstBatchAboveLimit,
     RecordsOfSeveralPartitions,
     RecordsWithEndpoint,

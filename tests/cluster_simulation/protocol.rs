@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
     ApiKey, FetchResponse, RequestHeader, RequestKind, ResponseHeader, ResponseKind, TopicName,
 };
 use kafka_protocol::protocol::{self, Decodable as _, StrBytes};
+use std::cmp::Reverse;
 use std::{fmt, iter};
 
 /// The first version of `Produce` and of `Fetch` that has topic ids instead of names.
@@ -126,8 +127,14 @@ pub(crate) fn check_fetch_response(
     limits: FetchLimits,
     cx: &mut Context,
 ) {
+    let mut partitions: Vec<_> = response.responses.iter().flat_map(|it| &it.partitions).collect();
+    if cx.scenario.has_slow_reads {
+        // The first batch is that of the read that ends first. If it exceeds a limit, no other
+        // partition has as many bytes.
+        partitions.sort_by_key(|data| Reverse(records(data).len()));
+    }
     let mut total_bytes = 0;
-    for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
+    for data in partitions {
         let size = records(data).len() as i32;
         if size == 0 {
             continue;

@@ -165,6 +165,8 @@ pub(crate) struct ScenarioConfig {
     pub(crate) replica_fetch_version: i16,
     pub(crate) replica_list_offsets_version: i16,
     pub(crate) fetch_session_slots: u32,
+    /// Whether storage is asynchronous, so that a log may change during a read.
+    pub(crate) has_slow_reads: bool,
 }
 
 impl ScenarioConfig {
@@ -196,6 +198,7 @@ impl ScenarioConfig {
             replica_fetch_version: rng.between(15, 18) as i16,
             replica_list_offsets_version: rng.between(4, 10) as i16,
             fetch_session_slots: rng.pick(&[1, 100, 100, 100]),
+            has_slow_reads: rng.percent(30),
         }
     }
 }

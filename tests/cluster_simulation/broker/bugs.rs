@@ -4,6 +4,7 @@
 //! The crate has no switches for them. A broker with a bug alters the inputs or outputs of the
 //! `broker` layer, so that it behaves as if the crate had that bug.
 
+use super::fetch::{DelayedFetch, partition_id};
 use super::{Broker, InFlightRequest};
 use crate::checker::Invariant::{self, *};
 use crate::coverage::RareState;
@@ -14,7 +15,7 @@ use kafka_coordination::broker::{FetchOrigin, ReplicaChange};
 use kafka_coordination::fetch::FetchParams;
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, RemovalReason};
 use kafka_coordination::producer::RecordBatch;
-use kafka_coordination::wire::dispatch::{FetchCall, FetchExchange};
+use kafka_coordination::wire::dispatch::FetchCall;
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, TopicIdPartition};
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
@@ -276,17 +277,17 @@ impl Broker {
     /// fetch do not call this.
     pub(super) fn read_with_bugs(
         &mut self,
-        exchange: &mut FetchExchange,
+        fetch: &mut DelayedFetch,
         call: &FetchCall,
         follower: (i32, i64),
         cx: &mut Context,
     ) -> bool {
-        let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
+        let id = partition_id(call);
         let params = *call.params();
         let replica = self.replica(id).filter(|it| it.is_leader());
         let Some(replica) = replica.filter(|it| params.leader_epoch == Some(it.leader_epoch()))
         else {
-            return self.read(exchange, call, cx);
+            return self.read(fetch, call, cx);
         };
         let log = replica.log().clone();
         let (current, earlier) = log.epochs().entries().split_last().unwrap();
@@ -296,7 +297,7 @@ impl Broker {
                 if current.start_offset == log.end_offset()
                     && params.last_fetched_epoch > earlier.last().map(|it| it.epoch) =>
             {
-                exchange.fail(call, ErrorCode::OffsetOutOfRange);
+                fetch.exchange.fail(call, ErrorCode::OffsetOutOfRange);
                 return false;
             }
             Some(Bug::FollowerJoinsIsrBelowEpochStart)
@@ -315,7 +316,7 @@ impl Broker {
             }
             _ => {}
         }
-        let has_records = self.read(exchange, call, cx);
+        let has_records = self.read(fetch, call, cx);
         if matches!(diverging, Ok(Some(_))) && cx.has_bug(Bug::DivergingFetchIsRecorded) {
             let fetch_offset = params.fetch_offset.min(log.end_offset());
             self.record_follower_fetch(id, follower, FetchParams { fetch_offset, ..params }, cx);

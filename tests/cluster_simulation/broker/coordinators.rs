@@ -383,7 +383,7 @@ impl Broker {
     /// responds, so the request times out.
     fn leader_of(&self, id: TopicIdPartition) -> Node {
         let partition = self.loader.image().partition(id.topic_id, id.partition);
-        partition.unwrap().leader().map_or(Node::FaultInjector, Node::Broker)
+        partition.and_then(PartitionRegistration::leader).map_or(Node::FaultInjector, Node::Broker)
     }
 
     pub(super) fn handle_marker_response(

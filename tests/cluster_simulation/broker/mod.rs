@@ -3,6 +3,7 @@
 
 mod bugs;
 mod coordinators;
+mod fetch;
 mod follower;
 mod message_bugs;
 mod requests;
@@ -15,6 +16,7 @@ use crate::network::{Context, Event, Node, OffsetCommit, Reply, ReplyTo, Request
 use crate::scenario::{LISTENER, REPLICA_LAG_MAX_MS, WRITE_TIMEOUT_MS, endpoint};
 use crate::storage::{BatchId, Storage};
 use coordinators::Coordinators;
+use fetch::DelayedFetch;
 use kafka_coordination::broker::{
     Admission, Appended, MetadataStep, PartitionChange, PartitionLog, ReplicaChange, ReplicaFetch,
     ReplicaListOffsets, Replication, ReplicationEffect,
@@ -36,7 +38,7 @@ use kafka_coordination::wire::dispatch::{AdmissionCall, FetchSessions};
 use kafka_coordination::{
     ErrorCode, LogDirectoryId, Monotonic, RequestId, TopicIdPartition, TopicPartition,
 };
-use requests::{DelayedFetch, ProduceCallId, Produces};
+use requests::{ProduceCallId, Produces};
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -520,7 +522,7 @@ impl Broker {
                 self.execute_lifecycle_effect(effect, cx);
             } else if let Some(effect) = self.replication.poll_effect() {
                 self.execute_replication_effect(effect, cx);
-            } else if !self.resume_request(cx) {
+            } else if !self.resume_fetch(cx) && !self.send_verification(cx) {
                 break;
             }
         }
@@ -528,7 +530,8 @@ impl Broker {
         self.check_local_replicas(cx);
         let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
         let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
-        let next = deadlines.chain(self.request_deadlines()).min();
+        let next =
+            deadlines.chain(self.fetch_deadlines()).chain(self.verification_deadlines()).min();
         if let Some(at) = next.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
             self.timer = next;
             cx.schedule(at, self.node(), Event::Timer);

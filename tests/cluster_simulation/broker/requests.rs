@@ -1,31 +1,25 @@
-//! Serves `Produce`, `Fetch` and `ListOffsets` with `wire::dispatch`: runs their calls, and keeps
-//! the requests that wait.
+//! Decodes requests, and serves `Produce` and `ListOffsets` with `wire::dispatch`.
 
-use super::{Broker, Bug, InFlightRequest, Waiter, message_bugs};
-use crate::checker::Invariant;
+use super::{Broker, InFlightRequest, Waiter};
 use crate::coverage::RareState;
 use crate::network::{Context, Reply, ReplyTo};
 use crate::protocol::{EncodedRequest, EncodedResponse};
 use crate::scenario::{LISTENER, SEGMENT_BYTES, TRANSACTION_PARTITIONS};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{AdmissionOutcome, LogValidator};
-use kafka_coordination::fetch::ContextKind;
-use kafka_coordination::metadata::{BrokerRegistration, MetadataLoader};
+use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::wire::dispatch::{
-    self, AdmissionCall, AppendCall, Call, CallId, Exchange, FetchCall, FetchExchange,
-    ProduceExchange, ProduceOutcome,
+    self, AdmissionCall, AppendCall, Call, CallId, Exchange, ProduceExchange, ProduceOutcome,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicIdPartition};
-use kafka_protocol::messages::{
-    FetchRequest, ListOffsetsRequest, RequestHeader, RequestKind, ResponseKind,
-};
+use kafka_protocol::messages::{ListOffsetsRequest, RequestHeader, RequestKind, ResponseKind};
 use std::collections::BTreeMap;
 
 /// The sender and the header of a request.
-struct Origin {
+pub(super) struct Origin {
     reply_to: ReplyTo,
-    preamble: Preamble,
+    pub(super) preamble: Preamble,
     header: RequestHeader,
 }
 
@@ -38,20 +32,11 @@ pub(super) struct ProduceCallId(RequestId, CallId);
 pub(super) struct Produces {
     exchanges: BTreeMap<RequestId, (Origin, ProduceExchange)>,
     /// The verifications that wait for their backoff.
-    retries: Vec<(Monotonic, ProduceCallId, AdmissionCall)>,
-}
-
-/// A fetch that is being served or waits in the purgatory.
-pub(super) struct DelayedFetch {
-    origin: Origin,
-    exchange: FetchExchange,
-    min_bytes: i32,
-    /// The follower's id and broker epoch, until the first pass has ended.
-    follower: Option<(i32, i64)>,
+    verifications: Vec<(Monotonic, ProduceCallId, AdmissionCall)>,
 }
 
 impl Origin {
-    fn context<'a>(&'a self, loader: &'a MetadataLoader) -> dispatch::Context<'a> {
+    pub(super) fn context<'a>(&'a self, loader: &'a MetadataLoader) -> dispatch::Context<'a> {
         let (address, image) = ([10, 0, 0, 1].into(), loader.image());
         dispatch::Context::new(&self.header, address, image, 1, TRANSACTION_PARTITIONS)
             .with_leader_hints(image, LISTENER)
@@ -88,32 +73,22 @@ impl Broker {
         }
     }
 
-    fn respond_encoded(&self, origin: &Origin, bytes: Bytes, cx: &mut Context) {
+    pub(super) fn respond_encoded(&self, origin: &Origin, bytes: Bytes, cx: &mut Context) {
         let response = EncodedResponse { request: origin.preamble, bytes };
         self.respond(origin.reply_to, Ok(Reply::Encoded(response)), cx);
     }
 
-    /// When a request next has to be [resumed](Self::resume_request).
-    pub(super) fn request_deadlines(&self) -> impl Iterator<Item = Monotonic> {
-        let fetches = self.delayed_fetches.values().map(|it| it.exchange.deadline());
-        fetches.chain(self.produces.retries.iter().map(|it| it.0))
+    pub(super) fn verification_deadlines(&self) -> impl Iterator<Item = Monotonic> {
+        self.produces.verifications.iter().map(|it| it.0)
     }
 
-    /// Resumes one request that was woken, or whose time has come. Returns whether there was one.
-    pub(super) fn resume_request(&mut self, cx: &mut Context) -> bool {
-        let is_due = |it: &(&RequestId, &DelayedFetch)| it.1.exchange.deadline() <= cx.now;
-        if let Some(id) = self.fetch_sessions.poll_woken() {
-            if !cx.has_bug(Bug::DelayedFetchIsNotWoken) {
-                self.resume_fetch(id, true, cx);
-            }
-        } else if let Some((&id, _)) = self.delayed_fetches.iter().find(is_due) {
-            self.resume_fetch(id, false, cx);
-        } else if let Some(index) = self.produces.retries.iter().position(|it| it.0 <= cx.now) {
-            let (_, id, call) = self.produces.retries.remove(index);
-            self.verify(id, call, cx);
-        } else {
-            return false;
-        }
+    /// Sends one verification whose backoff has ended. Returns whether there was one.
+    pub(super) fn send_verification(&mut self, cx: &mut Context) -> bool {
+        let verifications = &mut self.produces.verifications;
+        let Some(index) = verifications.iter().position(|it| it.0 <= cx.now) else { return false };
+        let (_, id, call) = verifications.remove(index);
+        let (to, request) = self.verification_request(call.transactional_id(), call.admissions());
+        self.send(to, request, InFlightRequest::ProduceVerification(id, call), cx);
         true
     }
 
@@ -129,7 +104,7 @@ impl Broker {
                 Call::Admission(call) => {
                     cx.coverage.reach_if(call.backoff_ms() > 0, RareState::VerificationRetried);
                     let at = cx.now.saturating_add(call.backoff_ms().into());
-                    self.produces.retries.push((at, call_id, call));
+                    self.produces.verifications.push((at, call_id, call));
                 }
                 other => panic!("{other:?}"),
             }
@@ -188,11 +163,6 @@ impl Broker {
         self.run_produce(id.0, cx);
     }
 
-    fn verify(&mut self, id: ProduceCallId, call: AdmissionCall, cx: &mut Context) {
-        let (to, request) = self.verification_request(call.transactional_id(), call.admissions());
-        self.send(to, request, InFlightRequest::ProduceVerification(id, call), cx);
-    }
-
     pub(super) fn complete_verification(
         &mut self,
         id: ProduceCallId,
@@ -225,97 +195,5 @@ impl Broker {
         }
         let response = exchange.into_response(&context);
         self.respond_encoded(origin, encode(origin.preamble, response), cx);
-    }
-
-    fn serve_fetch(&mut self, origin: Origin, request: &FetchRequest, cx: &mut Context) {
-        let context = origin.context(&self.loader);
-        let exchange = FetchExchange::new(request, 0, &context, &mut self.fetch_sessions, cx.now);
-        let state = &request.replica_state;
-        let follower =
-            exchange.is_from_follower().then_some((state.replica_id.0, state.replica_epoch));
-        if let Some((broker, epoch)) = follower {
-            let registered = self.loader.image().broker(broker).map(BrokerRegistration::epoch);
-            cx.coverage.reach_if(registered > Some(epoch), RareState::FetchOfEarlierIncarnation);
-        }
-        let mut fetch = DelayedFetch { origin, exchange, min_bytes: request.min_bytes, follower };
-        let (calls, _) = self.run_pass(&mut fetch, cx);
-        let is_idle = calls == 0 && !fetch.exchange.is_ready(cx.now);
-        cx.coverage.reach_if(is_idle && follower.is_some(), RareState::IdlePartitionSkipped);
-        self.finish_or_delay(RequestId(cx.unique_id()), fetch, cx);
-    }
-
-    fn resume_fetch(&mut self, id: RequestId, is_woken: bool, cx: &mut Context) {
-        let mut fetch = self.delayed_fetches.remove(&id).expect("only a waiting fetch is woken");
-        fetch.exchange.read_again(&fetch.origin.context(&self.loader), &mut self.fetch_sessions);
-        let (_, has_records) = self.run_pass(&mut fetch, cx);
-        if has_records && !is_woken && fetch.min_bytes == 1 {
-            let detail = format!("broker {} has not woken {:?}", self.id, fetch.exchange);
-            cx.checker.fail(Invariant::FetchWaitsUntilRecordsArrive, detail);
-        }
-        self.finish_or_delay(id, fetch, cx);
-    }
-
-    /// Reads the partitions of a fetch once. Returns their count, and whether any has records.
-    fn run_pass(&mut self, fetch: &mut DelayedFetch, cx: &mut Context) -> (usize, bool) {
-        let (mut calls, mut has_records) = (0, false);
-        let follower = fetch.follower.take().filter(|_| cx.bug.is_some());
-        while let Some(call) = fetch.exchange.next_call() {
-            calls += 1;
-            has_records |= match follower {
-                Some(follower) => self.read_with_bugs(&mut fetch.exchange, &call, follower, cx),
-                None => self.read(&mut fetch.exchange, &call, cx),
-            };
-        }
-        fetch.exchange.end_pass_replicated(&mut self.replication, cx.now);
-        (calls, has_records)
-    }
-
-    /// Reads one partition. Returns whether it has records for the fetch.
-    pub(super) fn read(
-        &mut self,
-        exchange: &mut FetchExchange,
-        call: &FetchCall,
-        cx: &mut Context,
-    ) -> bool {
-        let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
-        let Some(log) = self.logs.get_mut(&id) else {
-            exchange.fail(call, ErrorCode::NotLeaderOrFollower);
-            return false;
-        };
-        let Some(read) = exchange.start_replicated(call, &mut self.replication, log, cx.now) else {
-            return false;
-        };
-        cx.coverage.reach_if(log.leader_epoch().is_none(), RareState::ConsumerReadFromFollower);
-        // A host may apply the limits itself, or leave them all to the crate.
-        let storage = &self.disk.logs[&id];
-        if cx.rng.percent(50) {
-            exchange.complete(call, log, [storage.read(read.offsets, read.max_bytes)]);
-        } else {
-            let batches = storage.batches_from(read.offsets.start).iter();
-            exchange.complete(call, log, batches.map(|it| it.1.clone()));
-        }
-        true
-    }
-
-    fn finish_or_delay(&mut self, id: RequestId, fetch: DelayedFetch, cx: &mut Context) {
-        if !fetch.exchange.is_ready(cx.now) {
-            self.fetch_sessions.watch(id, &fetch.exchange);
-            self.delayed_fetches.insert(id, fetch);
-            return;
-        }
-        self.fetch_sessions.unwatch(id);
-        let DelayedFetch { origin, exchange, .. } = fetch;
-        let (context, is_from_follower) =
-            (origin.context(&self.loader), exchange.is_from_follower());
-        let outcome = exchange.finish(&context, &mut self.fetch_sessions, &mut cx.rng.0, 0, cx.now);
-        cx.coverage.reach_if(outcome.kind() == ContextKind::Error, RareState::FetchSessionError);
-        cx.coverage.reach_if(
-            outcome.kind() == ContextKind::Full && outcome.without_records().session_id == 0,
-            RareState::FetchWithoutSession,
-        );
-        let bytes = outcome.encode().unwrap().concat().into();
-        let response = EncodedResponse { request: origin.preamble, bytes };
-        let bytes = message_bugs::fetch_response(response, is_from_follower, &self.disk, cx);
-        self.respond_encoded(&origin, bytes, cx);
     }
 }

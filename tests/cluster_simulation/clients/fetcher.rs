@@ -113,7 +113,10 @@ impl Fetcher {
         check_fetch_response(&response, self.limits, cx);
         let has_records = partitions(&response).any(|data| !records(data).is_empty());
         let has_error = partitions(&response).any(|data| data.error_code != 0);
-        if !has_records && !has_error && cx.now.millis_since(sent_at) < MAX_WAIT_MS.into() {
+        // A broker drops the batches that it has read while their log has changed.
+        let may_be_empty =
+            has_records || response.throttle_time_ms > 0 || cx.scenario.has_slow_reads;
+        if !may_be_empty && !has_error && cx.now.millis_since(sent_at) < MAX_WAIT_MS.into() {
             cx.checker.fail(Invariant::FetchWaitsUntilRecordsArrive, format!("{response:?}"));
         }
 
@@ -127,7 +130,7 @@ impl Fetcher {
                 if data.error_code == 0 {
                     let invariant = Invariant::ConsumerReadsCommittedLog;
                     cx.checker.check_log(invariant, id, is_by_name, |log| {
-                        self.check_partition(log, offset, &data, has_records)
+                        self.check_partition(log, offset, &data, may_be_empty)
                     });
                 } else {
                     let hint = (data.current_leader.leader_id.0, data.current_leader.leader_epoch);
@@ -140,17 +143,17 @@ impl Fetcher {
     }
 
     /// Checks that the batches continue the committed log from `offset` on, as far as the consumer
-    /// may read, and that the response is not empty while there is something to read.
+    /// may read, and that there is a batch if there is one to read, unless it `may_be_empty`.
     fn check_partition(
         &self,
         log: &CommittedLog,
         mut offset: i64,
         data: &PartitionData,
-        has_records: bool,
+        may_be_empty: bool,
     ) -> Result<(), String> {
         let end =
             if self.is_read_committed { data.last_stable_offset } else { data.high_watermark };
-        if end > log.readable_end(self.is_read_committed) || offset < end && !has_records {
+        if end > log.readable_end(self.is_read_committed) || offset < end && !may_be_empty {
             return Err(format!("no batch or a wrong end, from {offset}: {data:?}"));
         }
         for batch in batches(data) {
