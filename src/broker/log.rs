@@ -355,6 +355,10 @@ impl PartitionLog {
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`. `UNKNOWN_SERVER_ERROR` if that offset is beyond the range.
+    #[doc(hidden)]
+    #[deprecated(
+        note = "use `wire::dispatch::FetchExchange` or `fetch_batches`, which check reads"
+    )]
     pub fn fetch<R>(
         &self,
         offset: i64,

@@ -196,6 +196,7 @@ fn a_follower_appends_fetched_batches_in_order_and_rejects_produce() {
     assert!(replica.log.replay(&fetched, NOW).is_err());
     replica.log.advance_high_watermark(9);
     assert_eq!((replica.log.end_offset(), replica.log.high_watermark()), (1, 1));
-    let out_of_range = replica.log.fetch(2, IsolationLevel::ReadCommitted, |_| ((), 2));
+    let out_of_range =
+        replica.log.fetch_batches(2, IsolationLevel::ReadCommitted, |_| <_>::default());
     assert_eq!(out_of_range, Err(ErrorCode::OffsetOutOfRange));
 }

@@ -92,10 +92,9 @@ impl Replica {
     pub(crate) fn consume(&self, isolation: IsolationLevel) -> Vec<i64> {
         let mut values = Vec::new();
         for (offset, batch) in self.disk.read().map(|it| (it.header().base_offset, it)) {
-            let fetched = self.log.fetch(offset, isolation, |visible| {
-                (visible.contains(&offset), visible.end.min(offset + 1))
-            });
-            let Some(fetched) = fetched.ok().filter(|fetched| fetched.records) else { continue };
+            let fetched =
+                self.log.fetch_batches(offset, isolation, |_| batch.bytes().to_vec().into());
+            let Some(fetched) = fetched.ok().filter(|it| !it.records.is_empty()) else { continue };
             let producer_id = batch.header().producer_id;
             let mut aborted = fetched.aborted_transactions.iter().flatten();
             if !batch.header().is_control && !aborted.any(|it| it.producer_id == producer_id) {

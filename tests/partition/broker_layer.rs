@@ -4,7 +4,7 @@ use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, 
 use allocation_counter::measure;
 use kafka_coordination::broker::{
     Checkpoint, FetchOrigin, FetchedRecords, IsolationLevel, LogStorage, LogValidator,
-    MetadataStep, PartitionLog, ReadRecords, ReplicationEffect, TransactionShard,
+    MetadataStep, PartitionLog, ReplicationEffect, TransactionShard,
 };
 use kafka_coordination::fetch::{AnsweredTopic, PartitionRequest, ResponseHead};
 use kafka_coordination::metadata::CoordinatorType;
@@ -323,20 +323,6 @@ fn a_leader_appends_no_batch_larger_than_a_segment() {
         broker.replication.sync(log, NOW);
     }
     assert_eq!(broker.logs[0].end_offset(), 2);
-}
-
-#[test]
-fn a_read_completes_its_fetch_only_if_a_limit_keeps_a_batch_out() {
-    let mut broker = Broker::new("orders", 1, 1);
-    (0..3).for_each(|_| produce(&mut broker, &non_idempotent_batch()));
-    let origin = FetchOrigin::follower(18, 2, BROKER_EPOCH);
-    for (next_batch, is_complete) in [(None, false), (Some(2..4), false), (Some(2..3), true)] {
-        let pending = broker.replication.read(&mut broker.logs[0], &origin, &fetch_params(0), NOW);
-        let find_batch = |offset| if offset == 0 { Some(0..1) } else { next_batch.clone() };
-        let read = |_, _| ReadRecords { records: (), size_bytes: 70, end_offset: 1 };
-        let result = broker.logs[0].read_batches(pending, 100, find_batch, read);
-        assert_eq!(result.completes_fetch(), is_complete, "{next_batch:?}");
-    }
 }
 
 #[test]

@@ -137,12 +137,12 @@ impl Broker {
         for requested in self.cache.visit(&context) {
             let log = &mut self.logs[requested.partition.unsigned_abs() as usize];
             let read = self.replication.read(log, &origin, &requested.params, NOW);
-            let result = log.read_batches(
-                read,
-                usize::MAX,
-                |it| Some(it..it + 1),
-                |offsets, _| ReadRecords { records: (), size_bytes: 1, end_offset: offsets.end },
-            );
+            #[allow(deprecated, reason = "the only read that builds without the feature `wire`")]
+            let result = log.read(read, |offsets| ReadRecords {
+                records: (),
+                size_bytes: 1,
+                end_offset: offsets.end,
+            });
             self.reads.push(result.session_read(requested.slot));
         }
         self.replication.finish_read(&mut origin, NOW);

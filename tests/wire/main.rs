@@ -14,7 +14,6 @@ mod dispatch;
 #[path = "../support/events.rs"]
 mod events;
 mod fetch_dispatch;
-mod fetch_encoding;
 mod fetch_requests;
 mod fetch_responses;
 mod fetch_sessions;

@@ -10,9 +10,9 @@
 //! | metadata update | `apply`, then each `MetadataStep`: delete stray logs, `remove`, recover a log and `open` it, `update`, resign and elect coordinators |
 //! | `Produce`, a marker | the calls of `wire::dispatch`, or `begin_append`, the log's `append` or `append_marker`, `appended`. With `acks=all`, respond at the effect `ProduceResponse` |
 //! | a coordinator was called | poll its shard, then `sync`. Repeat while that returns `true` |
-//! | `Fetch` | (`fetch_origin`). For each visited partition `read` and the log's `read_batches` (`partition_data`). After each pass `finish_read`. Respond at once if a result `completes_fetch`. `wire::fetch::encode_response_vectored` encodes the response without copying records |
+//! | `Fetch` | `wire::dispatch::FetchExchange`: `start_replicated` and `complete` for each partition, `end_pass_replicated` after each pass |
 //! | `ListOffsets`, `OffsetForLeaderEpoch`, `DeleteRecords`, retention | `list_offsets`, `offset_for_leader_epoch`, `delete_records`, `advance_log_start_offset` |
-//! | effect `Changed` | `mark` it in the `FetchCache`, poll the partition's coordinator, and store the leader epochs and the log start offset if they changed |
+//! | effect `Changed` | pass it to `FetchSessions::partition_changed`, poll the partition's coordinator, and store the leader epochs and the log start offset if they changed |
 //! | effect `Fetch` | (`replica_fetch_request`), send, (`replica_fetch_response`). For each of the (`fetched_partitions`) `handle_fetched`, the log's `update`, `log_updated`. Then `finish_fetch`, or `fail_fetch` if there is no response |
 //! | effect `ListOffsets` | (`list_offsets_request`), send, `handle_list_offsets_response`, the log's `update`, `log_updated` |
 //! | effect `UpdateLog` | the log's `update`, `log_updated`. The partition is not fetched until then |
@@ -74,7 +74,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// | a metadata update | [`apply`](Self::apply), then execute each [`MetadataStep`] |
 /// | `Produce`, or a transaction marker | [`begin_append`](Self::begin_append), [`PartitionLog::append`] or [`PartitionLog::append_marker`], [`appended`](Self::appended) |
 /// | a coordinator shard was polled | [`sync`](Self::sync) |
-/// | `Fetch` | for each partition [`read`](Self::read) and [`PartitionLog::read_batches`], then [`finish_read`](Self::finish_read) |
+/// | `Fetch` | `wire::dispatch::FetchExchange` calls [`read`](Self::read) for each partition, then [`finish_read`](Self::finish_read) |
 /// | other requests | [`list_offsets`](Self::list_offsets), [`offset_for_leader_epoch`](Self::offset_for_leader_epoch), [`delete_records`](Self::delete_records) |
 /// | retention | [`advance_log_start_offset`](Self::advance_log_start_offset) |
 /// | fetching from a leader | [`begin_fetch`](Self::begin_fetch), [`handle_fetch_response`](Self::handle_fetch_response), for each partition [`handle_fetched`](Self::handle_fetched), [`PartitionLog::update`] and [`log_updated`](Self::log_updated), then [`finish_fetch`](Self::finish_fetch) |

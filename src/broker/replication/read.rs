@@ -19,8 +19,6 @@ use foldhash::fast::FixedState;
 const FOLLOWER_READS_VERSION: i16 = 11;
 /// The first version of `Fetch` whose error responses include the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
-/// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
-const SEGMENT_OFFSETS: i64 = 1 << 31;
 
 /// The sender of one `Fetch` request, and the request-level parameters that apply to all its
 /// partitions.
@@ -68,16 +66,13 @@ impl FetchOrigin {
     }
 }
 
-/// The offsets that a fetch may read from one partition, or the partition's error. Keep the log
-/// locked until this value is passed to [`PartitionLog::read_batches`].
+/// The offsets that a fetch may read from one partition, or the partition's error.
+/// `wire::dispatch::FetchExchange` turns it into a part of the response.
 #[derive(Debug)]
-#[must_use = "pass it to `PartitionLog::read_batches`"]
+#[must_use = "the fetch has no result for the partition without it"]
 pub struct PendingRead {
     pub(crate) result: Result<FetchRead, ErrorCode>,
     is_read_committed: bool,
-    is_follower: bool,
-    /// The request's `partition_max_bytes`.
-    max_bytes: usize,
     pub(crate) current_leader: Option<(i32, i32)>,
 }
 
@@ -121,8 +116,6 @@ pub struct FetchResult<R> {
     pub current_leader: Option<(i32, i32)>,
     /// Whether the fetch session's next request must read the partition even if it has not changed.
     revisit: bool,
-    /// Whether a limit keeps a batch out of the response, or would keep out the next one.
-    is_full: bool,
 }
 
 impl<R> FetchResult<R> {
@@ -142,24 +135,7 @@ impl<R> FetchResult<R> {
             preferred_read_replica: None,
             current_leader: None,
             revisit: false,
-            is_full: false,
         }
-    }
-
-    /// Whether the fetch completes immediately, regardless of `min_bytes`.
-    ///
-    /// It does if the partition has an error, a diverging epoch or a preferred read replica, or if
-    /// the read has reached one of its [limits](PartitionLog::read_batches). Whole batches seldom
-    /// add up to a limit, so a host that only compares their size with `min_bytes` delays each
-    /// fetch of a backlog by `max_wait_ms`.
-    ///
-    /// Deviation: Kafka counts a partition that has reached its limit as `partition_max_bytes`, and
-    /// waits if the sum is below `min_bytes`, unless the fetch offset is in an older segment.
-    pub fn completes_fetch(&self) -> bool {
-        self.is_full
-            || self.error != ErrorCode::None
-            || self.diverging_epoch.is_some()
-            || self.preferred_read_replica.is_some()
     }
 
     /// Converts this result for [`FetchCache::finish`](crate::fetch::FetchCache::finish).
@@ -203,6 +179,8 @@ impl Replication {
     /// Returns the offsets that a fetch may read from one partition. The first read of a follower's
     /// request acknowledges the records below its fetch offset. O(replicas + delayed operations
     /// that complete), without allocation unless the ISR changes.
+    ///
+    /// `wire::dispatch::FetchExchange` makes this call, and [`finish_read`](Self::finish_read).
     pub fn read(
         &mut self,
         log: &mut PartitionLog,
@@ -217,9 +195,7 @@ impl Replication {
             && matches!(result, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
         let partition = self.partition(log).filter(|_| includes_leader);
         let current_leader = partition.map(|it| (it.leader_id().unwrap_or(-1), it.leader_epoch()));
-        let is_follower = matches!(origin.sender, Requester::Follower { .. });
-        let max_bytes = usize::try_from(params.max_bytes).unwrap_or(0);
-        PendingRead { result, is_read_committed, is_follower, max_bytes, current_leader }
+        PendingRead { result, is_read_committed, current_leader }
     }
 
     /// Ends one pass over the partitions of a fetch. Call it even if the pass read no partition.
@@ -325,71 +301,20 @@ impl PartitionLog {
         self.replica.map(|replica| replica.segment_bytes as usize)
     }
 
-    /// Completes a [read](Replication::read). O(1), plus the aborted transactions that are listed.
+    /// Completes a [read](Replication::read), under the same lock of the log. `read` is called with
+    /// a range of offsets, unless there is nothing to read. It returns whole batches, starting with
+    /// the batch that contains the first offset. No batch may end beyond the range.
     ///
-    /// - `max_bytes` is the room that is left in the response, under the request's `max_bytes` and
-    ///   the host's own limits.
-    /// - `find_batch` returns the offsets of the batch that contains an offset, or of the next batch
-    ///   if the offset is in a gap; `None` if there is no such batch. It is called at most twice.
-    /// - `read` is called with a range of offsets and a size, unless there is nothing to read. It
-    ///   returns whole batches within that size, starting with the batch that `find_batch` returns
-    ///   for the first offset. No batch may end beyond the range. Only the first batch of a
-    ///   response may exceed the size, and it must be returned even if it does (KIP-74).
-    ///
-    /// The size is at most the request's `partition_max_bytes`. Kafka's follower appends all
-    /// batches of a partition to one segment, and stops fetching if they do not fit. So for a
-    /// follower the size is also at most the topic's `segment.bytes`, and the range ends at most
-    /// 2<sup>31</sup> offsets after the first batch's base offset.
-    #[allow(clippy::needless_pass_by_value, reason = "a decision is valid for one read")]
-    pub fn read_batches<R>(
-        &self,
-        pending: PendingRead,
-        max_bytes: usize,
-        mut find_batch: impl FnMut(i64) -> Option<Range<i64>>,
-        read: impl FnOnce(Range<i64>, usize) -> ReadRecords<R>,
-    ) -> FetchResult<R> {
-        let (mut max_bytes, mut is_full) = (max_bytes.min(pending.max_bytes), false);
-        let result = self.fetch_result(&pending, |offsets| {
-            let mut end = offsets.end;
-            if let Some(segment_bytes) = self.segment_bytes().filter(|_| pending.is_follower) {
-                max_bytes = max_bytes.min(segment_bytes);
-                if let Some(first) = find_batch(offsets.start) {
-                    end = end.min(first.start.saturating_add(SEGMENT_OFFSETS));
-                }
-            }
-            let batches = read(offsets.start..end, max_bytes);
-            debug_assert!(batches.end_offset <= end, "no batch ends beyond the range");
-            // The range may end in a gap, so unread offsets do not show that a batch was left out.
-            is_full = batches.size_bytes as usize >= max_bytes.max(1)
-                || batches.end_offset < offsets.end
-                    && find_batch(batches.end_offset).is_some_and(|next| next.end <= offsets.end);
-            batches
-        });
-        FetchResult { is_full, ..result }
-    }
-
-    /// Like [`read_batches`](Self::read_batches), but the host applies all limits, also those for
-    /// a follower. They count from the first batch, which may lie anywhere after a gap.
+    /// The host applies all byte limits, also [those for a follower](FetchData::Records).
     #[doc(hidden)]
-    #[deprecated(
-        note = "use `read_batches`, which returns no more than Kafka's followers can append"
-    )]
-    #[allow(clippy::needless_pass_by_value, reason = "a decision is valid for one read")]
+    #[deprecated(note = "use `wire::dispatch::FetchExchange`, which checks and limits each read")]
     pub fn read<R>(
         &self,
         pending: PendingRead,
         read: impl FnOnce(Range<i64>) -> ReadRecords<R>,
     ) -> FetchResult<R> {
-        self.fetch_result(&pending, read)
-    }
-
-    fn fetch_result<R>(
-        &self,
-        pending: &PendingRead,
-        read: impl FnOnce(Range<i64>) -> ReadRecords<R>,
-    ) -> FetchResult<R> {
-        let &PendingRead { ref result, is_read_committed, current_leader, .. } = pending;
-        let FetchRead { high_watermark, log_start_offset, data, revisit } = match result.clone() {
+        let PendingRead { result, is_read_committed, current_leader } = pending;
+        let FetchRead { high_watermark, log_start_offset, data, revisit } = match result {
             Ok(fetch_read) => fetch_read,
             Err(error) => return FetchResult { current_leader, ..FetchResult::failed(error) },
         };

@@ -5,9 +5,11 @@
 //! | request | [`decode_request`](super::decode_request), then [`with_request`] | [`RequestBuilder`], then [`encode_request`](super::encode_request) |
 //! | response | [`ResponseBuilder`], then [`encode_response`](super::encode_response) | [`decode_fetch_response`](super::decode_fetch_response), then [`response_head`] and [`answered_topics`] |
 //!
+//! A host on the `broker` layer needs none of this on the broker's side:
+//! [`FetchExchange`](super::dispatch::FetchExchange) serves the whole request.
+//!
 //! [`partition_result`] converts the result of a read on the `broker` layer. [`error_response`]
-//! builds the response to a request that fails as a whole. [`encode_response_vectored`] encodes a
-//! response without copying its records.
+//! builds the response to a request that fails as a whole.
 //!
 //! # Example: serving an encoded fetch request
 //!
@@ -104,8 +106,7 @@ pub(super) use response::aborted_transactions;
 pub use response::{
     ResponseBuilder, answered_topics, error_response, partition_result, response_head,
 };
-pub(super) use vectored::encode_buffers;
-pub use vectored::encode_response_vectored;
+pub(super) use vectored::encode_response_vectored;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]

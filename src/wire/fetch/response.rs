@@ -137,7 +137,7 @@ pub fn error_response(
     response.finish()
 }
 
-/// Converts the result of [`PartitionLog::fetch`](broker::PartitionLog::fetch) for a partition of
+/// Converts the result of [`fetch_batches`](broker::PartitionLog::fetch_batches) for a partition of
 /// the fetch cache into the inputs of [`FetchCache::finish`](crate::fetch::FetchCache::finish) and
 /// [`ResponseBuilder::push`].
 pub fn partition_result(

@@ -24,15 +24,7 @@ use kafka_protocol::protocol::Encodable as _;
 /// As [`encode_response`](crate::wire::encode_response). [`WireError::Malformed`] also if `request`
 /// is not a `Fetch`, or if the number of entries is not the number of partitions. A response beyond
 /// Kafka's limits gets the error of [`decode_fetch_response`](crate::wire::decode_fetch_response).
-pub fn encode_response_vectored(
-    request: Preamble,
-    response: &FetchResponse,
-    records: &[impl AsRef<[Bytes]>],
-) -> Result<Vec<Bytes>, WireError> {
-    encode_buffers(request, response, records.iter().map(AsRef::as_ref))
-}
-
-pub(in crate::wire) fn encode_buffers<'a>(
+pub(in crate::wire) fn encode_response_vectored<'a>(
     request: Preamble,
     response: &FetchResponse,
     records: impl ExactSizeIterator<Item = &'a [Bytes]>,
@@ -73,3 +65,6 @@ pub(in crate::wire) fn encode_buffers<'a>(
     buffers.push(encoded.slice(position..));
     Ok(buffers)
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,14 +2,15 @@
 //! or missing.
 
 use super::host::{
-    Host, LEADER_EPOCH, ORDERS, SECRET, abort, aborted, batch, errors, from, hosts, offsets, only,
-    partitions, request, transactional, waiting,
+    Host, LEADER_EPOCH, ORDERS, SECRET, TIME, abort, aborted, batch, errors, from, hosts, offsets,
+    only, partitions, request, transactional, waiting,
 };
 use super::{NO_BATCHES, VERSIONS};
 use crate::events::events;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::broker::{IsolationLevel, PartitionLog};
+use kafka_coordination::broker::{Checkpoint, IsolationLevel, LogStorage, PartitionLog};
+use kafka_coordination::producer::RecordBatch;
 use kafka_protocol::messages::FetchResponse;
 
 fn logged_errors(run: impl FnOnce()) -> usize {
@@ -185,10 +186,45 @@ fn failed_and_missing_reads_get_an_error_that_the_client_retries() {
     }
 }
 
+/// Storage with three batches outside any transaction.
+struct Replaced;
+
+impl LogStorage for Replaced {
+    fn append(&mut self, _: &RecordBatch<'_>, _: &PartitionLog) -> Result<(), ErrorCode> {
+        Err(ErrorCode::KafkaStorageError)
+    }
+
+    fn truncate(&mut self, _: i64) -> Result<(), ErrorCode> {
+        Err(ErrorCode::KafkaStorageError)
+    }
+
+    fn truncate_fully(&mut self, _: i64) -> Result<(), ErrorCode> {
+        Err(ErrorCode::KafkaStorageError)
+    }
+
+    fn checkpoint(&mut self, _: i64) -> Option<Checkpoint> {
+        None
+    }
+
+    fn read_from(
+        &mut self,
+        offset: i64,
+        visit: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> Result<(), ErrorCode> {
+        (offset..3).for_each(|it| visit(&RecordBatch::read(&batch(it, 200)).unwrap()));
+        Ok(())
+    }
+}
+
 #[test]
 fn batches_are_dropped_if_the_log_has_changed_under_the_read() {
-    let changes: [fn(&mut PartitionLog); 4] = [
+    let changes: [fn(&mut PartitionLog); 5] = [
         |log| log.retain_aborted(|_| false),
+        // As after a truncation, the log has other batches at the same offsets.
+        |log| {
+            log.recover(&mut Replaced, 0, 3, TIME).unwrap();
+            log.set_leader_epoch(Some(LEADER_EPOCH));
+        },
         |log| log.advance_start_offset(2),
         |log| log.set_leader_epoch(None),
         |log| {

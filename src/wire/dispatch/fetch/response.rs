@@ -14,7 +14,7 @@ use crate::error_code::ErrorCode;
 use crate::fetch::{ContextKind, PartitionRead};
 use crate::random::Random;
 use crate::time::Monotonic;
-use crate::wire::fetch::{ResponseBuilder, aborted_transactions, encode_buffers};
+use crate::wire::fetch::{ResponseBuilder, aborted_transactions, encode_response_vectored};
 use crate::wire::{Preamble, WireError};
 
 /// An upper bound on the size of the fixed fields of a response, or of a partition with its topic.
@@ -158,7 +158,7 @@ impl FetchOutcome {
     pub fn encode(&self) -> Result<Vec<Bytes>, WireError> {
         let records =
             self.records.iter().map(|it| self.buffers.get(it.clone()).unwrap_or_default());
-        encode_buffers(self.request, &self.response, records)
+        encode_response_vectored(self.request, &self.response, records)
     }
 
     /// Returns the response with its records, for a host that encodes all responses in one way.

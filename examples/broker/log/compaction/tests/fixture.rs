@@ -384,9 +384,8 @@ impl Fixture {
 
 /// The offset, key and value of each record that a `read_committed` consumer reads.
 pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
-    let found = log.state.fetch(log.start(), IsolationLevel::ReadCommitted, |offsets| {
-        let slice = log.read(offsets, usize::MAX, true);
-        (slice.chunks, slice.end)
+    let found = log.state.fetch_batches(log.start(), IsolationLevel::ReadCommitted, |offsets| {
+        log.read(offsets, usize::MAX, true).chunks.concat().into()
     });
     let found = found.unwrap();
     let mut aborted = found.aborted_transactions.unwrap();
@@ -394,7 +393,7 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
     let mut aborted = aborted.into_iter().peekable();
     let (mut aborted_producers, mut records) = (HashSet::new(), Vec::new());
     let mut end = log.start();
-    for batch in found.records.iter().flat_map(parse) {
+    for batch in parse(&found.records) {
         batch.check_checksum().unwrap();
         let header = batch.header();
         assert!(header.base_offset >= end || end == log.start());

@@ -1,10 +1,11 @@
 //! The encoding of a `Fetch` response without copies, against the encoding of `kafka-protocol`.
 
-use crate::seed;
+use super::encode_response_vectored;
+use crate::wire::{Preamble, WireError, decode_fetch_response};
 use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
-use kafka_coordination::wire::fetch::encode_response_vectored;
-use kafka_coordination::wire::{Preamble, WireError, decode_fetch_response};
 use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData, SnapshotId,
@@ -127,13 +128,14 @@ fn response_and_records() -> impl Strategy<Value = (i16, FetchResponse, Vec<Vec<
 }
 
 proptest! {
-    #![proptest_config(seed::cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
     fn the_vectored_encoding_equals_the_regular_encoding(
         (version, mut response, records) in response_and_records()
     ) {
-        let buffers = encode_response_vectored(preamble(1, version), &response, &records).unwrap();
+        let entries = records.iter().map(Vec::as_slice);
+        let buffers = encode_response_vectored(preamble(1, version), &response, entries).unwrap();
         for shared in records.iter().flatten().filter(|it| !it.is_empty()) {
             prop_assert!(buffers.iter().any(|buffer| buffer.as_ptr() == shared.as_ptr()));
         }
@@ -163,7 +165,11 @@ fn records_that_do_not_match_the_response_are_rejected() {
     let response = FetchResponse::default().with_responses(vec![topic]);
     let (small, huge) = (vec![Bytes::from_static(b"a")], vec![Bytes::from(vec![0; 1 << 20]); 2048]);
     let encode = |api_key, records: &[&Vec<Bytes>]| {
-        encode_response_vectored(preamble(api_key, 12), &response, records)
+        encode_response_vectored(
+            preamble(api_key, 12),
+            &response,
+            records.iter().map(|it| it.as_slice()),
+        )
     };
     encode(1, &[&small]).unwrap();
     for result in
