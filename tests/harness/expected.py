@@ -137,7 +137,6 @@ RAISED_LOG_START = [
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
 PROVOKED_IN_CLUSTER = {
-    "operations": [r"configs are ignored, for they have no effect here: follower\.replication\.throttled"],
     "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
     "recreation": STOPPED_CONTROLLERS,
     "memory": [r"the replica large-0 does not fit"],

@@ -23,11 +23,11 @@ pub(crate) const CORDONED_LOG_DIRS: ConfigDefinition =
         .with_documentation("The log directories that get no new replicas; '*' is all of them.");
 
 /// The configs that `kafka-reassign-partitions.sh` sets for a throttle.
-const THROTTLE_RATES: &[&str] = &[
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
+const THROTTLE_RATES: &[&str] =
+    &["follower.replication.throttled.rate", "leader.replication.throttled.rate", LOG_DIR_THROTTLE];
+
+/// It has no effect, since no log moves between directories.
+const LOG_DIR_THROTTLE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The configs among [`definitions`] that Kafka updates dynamically, other than topic defaults.
 const OTHER_DYNAMIC_CONFIGS: &[&str] = &[
@@ -191,9 +191,13 @@ pub(crate) fn newly_ignored<'a>(
     for resource in [String::new(), broker_id.to_string()] {
         for (name, value) in image.configs(ConfigResourceType::BROKER, &resource) {
             let topic_config = DEFINITIONS.iter().find(|it| it.broker_synonym == Some(name));
+            let is_replication_throttle = THROTTLE_RATES.contains(&name)
+                && name != LOG_DIR_THROTTLE
+                && known_type(name).is_some_and(|it| it.check(name, value).is_ok());
             let has_effect = topic_config.is_some_and(|it| {
                 !is_ignored_topic_config(it.name) && it.kind.check(name, value).is_ok()
-            }) || (name == CORDONED && !resource.is_empty());
+            }) || (name == CORDONED && !resource.is_empty())
+                || is_replication_throttle;
             let has_changed =
                 before.config(ConfigResourceType::BROKER, &resource, name) != Some(value);
             if has_changed && !has_effect && !names.contains(&name) {
@@ -222,7 +226,9 @@ mod tests {
             ("", "unclean.leader.election.enable", "true", false),
             ("", "cordoned.log.dirs", "*", true),
             ("7", "cordoned.log.dirs", "*", false),
-            ("7", "leader.replication.throttled.rate", "1", true),
+            ("7", "leader.replication.throttled.rate", "1", false),
+            ("", "follower.replication.throttled.rate", "fast", true),
+            ("7", LOG_DIR_THROTTLE, "1", true),
             ("8", "num.io.threads", "4", false),
         ] {
             let (resource_name, value) = (resource.into(), Secret(Some(value.into())));

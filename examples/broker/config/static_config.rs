@@ -123,9 +123,10 @@ const SUPPORTED_TOPIC_CONFIGS: &[&str] = &[
 
 /// Whether this is a topic config that has no effect on this broker.
 pub(crate) fn is_ignored_topic_config(name: &str) -> bool {
-    // The controller applies `unclean.leader.election.enable`.
+    // The controller applies `unclean.leader.election.enable`, and `Replication` the throttles.
     !SUPPORTED_TOPIC_CONFIGS.contains(&name)
         && name != "unclean.leader.election.enable"
+        && !name.ends_with(".replication.throttled.replicas")
         && find(DEFINITIONS, name).is_some()
 }
 

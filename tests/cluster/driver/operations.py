@@ -76,8 +76,8 @@ def rollback(report: Report, cluster: Cluster) -> None:
     saved = re.search(r"^\{.*\}$", execute(plan, after, "--throttle", 100_000), re.M)[0]
     described = cluster.tool("configs", "--describe", *entity(first))
     report.check("a throttle is described", "leader.replication.throttled.rate=100000 " in described, described)
-    warning = re.compile(r"dynamic broker configs are ignored.*leader.replication.throttled.rate")
-    report.check("the broker warns that it ignores it", wait("it warns", lambda: warning.search(first.logged())))
+    applied = re.compile(r"replication throttle changed.*leader.replication.throttled.rate.*100000")
+    report.check("the broker applies it", wait("it logs it", lambda: applied.search(first.logged())))
     cluster.tool("reassign-partitions", "--verify", "--reassignment-json-file", cluster.json_file(plan))
 
     output = execute(json.loads(saved), before)

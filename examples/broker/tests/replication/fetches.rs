@@ -1,7 +1,7 @@
 //! What a leader's `Fetch` response contains, and when it is sent. Kafka's follower appends the
 //! records of a partition to one segment, and stops fetching if they do not fit.
 
-use super::cluster::{Cluster, Node, log_bytes, orders_topic, topic_records};
+use super::cluster::{Cluster, Node, log_bytes, orders_topic, partition_change, topic_records};
 use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, record, send};
 use crate::records::batch_fields;
 use crate::self_test::client::{TestTopic, batch};
@@ -304,4 +304,20 @@ async fn compaction_fails_at_a_batch_that_it_compresses_to_more_than_a_segment()
     let (result, stored) = compacted(batch).await;
     assert_eq!(stored.len(), produced_size);
     assert!(result.unwrap_err().to_string().contains("segment.bytes"));
+}
+
+#[tokio::test]
+async fn a_throttle_holds_back_only_a_follower_outside_the_isr() {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(BOTH_REPLICAS, &[("leader.replication.throttled.replicas", "0:0")]);
+    import(&cluster.nodes[0], &[0..1, 1..2]);
+    let (rate, request) = ("leader.replication.throttled.rate", follower_request(&topic, 0));
+    cluster.commit_metadata(&[config((4, "0"), rate, "1")]);
+    for _ in 0..2 {
+        assert_eq!(fetch(&cluster.nodes[0], &request).await, [0, 1]);
+    }
+    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    assert_eq!(fetch(&cluster.nodes[0], &request).await, [0; 0]);
+    cluster.commit_metadata(&[config((4, "0"), rate, "1000000")]);
+    assert_eq!(fetch(&cluster.nodes[0], &request).await, [0, 1]);
 }
