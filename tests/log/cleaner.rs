@@ -226,6 +226,22 @@ fn a_host_that_skips_repeats_or_adds_a_batch_gets_an_error() {
 }
 
 #[test]
+fn without_segments_the_group_has_no_batch_that_the_map_has_not_seen() {
+    let batches = [0, 1, 2].map(|offset| single(offset, &offset.to_string(), Some("value")));
+    let plan = CleaningPlan::without_segments(OFFSETS, None, &config(), at(NOW)).unwrap();
+    // A host whose reads end early would replace the unread batches with nothing.
+    let group = |count| map(plan.clone(), &batches[..count], None).unwrap().group();
+    assert_eq!([0, 1, 3].map(group), [None, Some(0..1), Some(0..3)]);
+
+    let mut cleaner = map(plan.with_map_keys_max(1), &batches, None).unwrap();
+    assert_eq!(cleaner.group(), Some(0..2), "up to the batch at which the map was full");
+    for batch in &batches[..2] {
+        cleaner.clean(&read(batch), None).unwrap();
+    }
+    assert_eq!((cleaner.finish_group().unwrap().offsets, cleaner.end_offset()), (0..2, 1));
+}
+
+#[test]
 fn records_whose_offsets_do_not_ascend_within_their_batch_fail_the_round() {
     let header = header_for(&[record(5, "", None), record(6, "", None)]);
     for (first, second) in [(5, 5), (6, 5), (5, 9), (5, 4)] {

@@ -35,9 +35,9 @@ pub struct Cleaner {
     /// The current group and the later ones.
     groups: VecDeque<Group>,
     progress: Progress,
-    /// What the first pass has counted, and whether that was everything. For a host without
-    /// segments it is the only measure of the second pass.
-    mapped_bytes: (u64, bool),
+    /// What the first pass has counted. For a host without segments it is the only measure of the
+    /// second pass.
+    mapped_bytes: u64,
     is_changed: bool,
     has_failed: bool,
     selection: Selection,
@@ -80,13 +80,12 @@ enum Retain {
 }
 
 impl Cleaner {
-    pub(super) fn new(map: OffsetMap, mapped_bytes: u64, is_complete: bool) -> Self {
-        let groups = map.plan.groups(map.end_offset);
+    pub(super) fn new(map: OffsetMap, groups: VecDeque<Group>, mapped_bytes: u64) -> Self {
         Self {
             progress: begin(&map.plan, groups.front()),
             map,
             groups,
-            mapped_bytes: (mapped_bytes, is_complete),
+            mapped_bytes,
             is_changed: false,
             has_failed: false,
             selection: Selection::default(),
@@ -131,12 +130,12 @@ impl Cleaner {
         let plan = &self.map.plan;
         let group = self.groups.front().filter(|_| !self.has_failed).ok_or(CleanerError::Ended)?;
         let segments = segments_of(plan, group);
-        let (expected, is_exact) = if plan.is_segmented {
-            (self.progress.expected_bytes(segments), true)
+        let expected = if plan.is_segmented {
+            self.progress.expected_bytes(segments)
         } else {
             self.mapped_bytes
         };
-        self.progress.check(expected, is_exact).inspect_err(|_| self.has_failed = true)?;
+        self.progress.check(expected, true).inspect_err(|_| self.has_failed = true)?;
         let cleaned = CleanedGroup {
             offsets: group.offsets.clone(),
             modified: segments.last().map_or(plan.now, |segment| segment.modified),

@@ -6,7 +6,7 @@ use core::ops::{ControlFlow, Range};
 use super::CleanerError;
 use super::filter::Cleaner;
 use super::keys::KeyOffsets;
-use super::plan::CleaningPlan;
+use super::plan::{CleaningPlan, Group};
 use super::progress::{Progress, RecordOffsets};
 use super::transactions::{LastRecord, Transactions};
 use crate::codec::RecordBatch;
@@ -119,7 +119,8 @@ impl OffsetMap {
     /// Ends the first pass, after the last batch or once the map is full. O(segments).
     ///
     /// # Errors
-    /// [`CleanerError::Incomplete`] if batches were left out, and [`CleanerError::Ended`].
+    /// [`CleanerError::Incomplete`] if batches of a segment were left out, and
+    /// [`CleanerError::Ended`].
     pub fn finish(mut self) -> Result<Cleaner, CleanerError> {
         if self.has_failed {
             return Err(CleanerError::Ended);
@@ -130,11 +131,16 @@ impl OffsetMap {
         } else {
             self.end_offset = self.plan.limit;
         }
-        if self.plan.is_segmented {
+        let groups = if self.plan.is_segmented {
             self.progress.check(self.progress.expected_bytes(mapped), !self.is_full)?;
-        }
-        let (mapped_bytes, is_complete) = (self.progress.counted_bytes, !self.is_full);
-        Ok(Cleaner::new(self, mapped_bytes, is_complete))
+            self.plan.groups(self.end_offset)
+        } else {
+            // Nothing tells whether the host has passed all batches, so it replaces only these.
+            let end = self.progress.remaining.start.min(self.plan.limit);
+            (end > 0).then_some(Group { offsets: 0..end, segments: 0..0 }).into_iter().collect()
+        };
+        let mapped_bytes = self.progress.counted_bytes;
+        Ok(Cleaner::new(self, groups, mapped_bytes))
     }
 }
 

@@ -91,12 +91,13 @@ impl CleaningPlan {
         Some(plan)
     }
 
-    /// Plans a round for a host that has no segments: one group, with all batches that start below
-    /// the last stable offset. Returns `None` if the policy lacks `compact`. O(1).
+    /// Plans a round for a host that has no segments. It maps the batches that start below the last
+    /// stable offset, and those that it has mapped are its only group. Returns `None` if the policy
+    /// lacks `compact`. O(1).
     ///
     /// The plan knows no sizes and no timestamps. It ignores the dirty ratio and the compaction
     /// lags, and is due if anything is dirty. Without a checkpoint each round maps the keys from the
-    /// log start on, so all must fit into the map.
+    /// log start on, so all must fit into the map. Nor does it notice a batch that both passes skip.
     pub fn without_segments(
         offsets: LogOffsets,
         checkpoint: Option<i64>,
@@ -203,10 +204,6 @@ impl CleaningPlan {
 
     /// Groups the segments that start below `end_offset`. Kafka: `groupSegmentsBySize`.
     pub(super) fn groups(&self, end_offset: i64) -> VecDeque<Group> {
-        if !self.is_segmented {
-            let group = Group { offsets: 0..self.limit, segments: 0..0 };
-            return (self.limit > 0).then_some(group).into_iter().collect();
-        }
         let max_index_bytes = u64::from(self.config.segment_index_bytes);
         let max_sizes = [self.config.segment_bytes, max_index_bytes, max_index_bytes];
         let mut groups = VecDeque::<Group>::new();
