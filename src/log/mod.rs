@@ -75,6 +75,9 @@
 //!
 //! Before a group is replaced, delete the producer snapshots below its end. One of them may list a
 //! transaction whose marker is removed, and recovery from it would never end that transaction.
+//!
+//! Also flush the new segment, and the log from the first dirty offset to the high watermark. It has
+//! the records that supersede the removed ones, and the markers that commit them.
 
 mod batch;
 mod cleaner;

@@ -50,6 +50,8 @@ enum CompactionTrigger {
 struct PassInput {
     /// The offsets and the batches of each segment that is still to be rewritten.
     segments: VecDeque<(Range<i64>, Vec<Bytes>)>,
+    /// The base offsets of all segments, also of the uncleanable ones.
+    bases: Vec<i64>,
     first_uncleanable_offset: i64,
     config: LogConfig,
     files: Option<Files>,
@@ -110,8 +112,8 @@ impl PassInput {
     /// Finds the latest offset of each key in the dirty segments.
     fn map(&self, mut map: OffsetMap) -> io::Result<Cleaner> {
         let offsets = map.offsets();
-        let dirty = || self.segments.iter().filter(|(it, _)| offsets.contains(&it.start));
-        for batch in dirty().flat_map(|(_, chunks)| chunks).flat_map(parse) {
+        let dirty = self.segments.iter().filter(|(it, _)| offsets.contains(&it.start));
+        for batch in dirty.flat_map(|(_, chunks)| chunks).flat_map(parse) {
             let added = map.add(&batch, Some(&self.codec(&batch)));
             if added.map_err(|error| failed_at(&batch, &error))?.is_break() {
                 break;
@@ -119,8 +121,9 @@ impl PassInput {
         }
         let cleaner = map.finish().map_err(invalid)?;
         if let Some(files) = &self.files {
-            // A record must survive a power failure before those that it supersedes are removed.
-            files.sync_segments(dirty().map(|(it, _)| it.start))?;
+            // A record must survive a power failure before those that it supersedes are removed. So
+            // must its commit marker, which may be in any later segment.
+            files.sync_segments(self.bases.iter().copied().filter(|it| *it >= offsets.start))?;
         }
         Ok(cleaner)
     }
@@ -250,6 +253,7 @@ impl Log {
             |(base, end)| (base..end, local.batches.read(base, end, usize::MAX, false).chunks);
         let input = PassInput {
             segments: cleanable.map(read).collect(),
+            bases: bases().collect(),
             first_uncleanable_offset: until,
             config,
             files: local.files.clone(),

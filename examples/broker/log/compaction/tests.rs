@@ -240,6 +240,17 @@ fn a_log_is_compacted_only_when_it_is_due() {
 /// A power failure keeps only what was fsynced. That includes the first value of each key.
 #[test]
 fn a_power_failure_during_or_after_compaction_loses_no_flushed_key() {
+    assert_power_failures_lose_no_key(2);
+}
+
+/// The commit marker is in the active segment. Without it the new values could still be aborted.
+#[test]
+fn a_power_failure_loses_no_flushed_key_that_a_transaction_has_superseded() {
+    assert_power_failures_lose_no_key(0);
+}
+
+/// `producer` writes new values, which are not flushed.
+fn assert_power_failures_lose_no_key(producer: i64) {
     let mut context = config(false);
     context.resources = Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
     for operations in 0.. {
@@ -247,7 +258,8 @@ fn a_power_failure_during_or_after_compaction_loses_no_flushed_key() {
         let mut fixture = Fixture::new(context.clone(), true, "producer");
         (0..KEY_COUNT).for_each(|key| write(&mut fixture, 2, &[(key, Some(0))]));
         lock(&fixture.log).flush().unwrap();
-        (0..KEY_COUNT).for_each(|key| write(&mut fixture, 2, &[(key / 2, Some(1))]));
+        (0..KEY_COUNT).for_each(|key| write(&mut fixture, producer, &[(key / 2, Some(1))]));
+        fixture.step(Step::EndTransaction { producer, commits: true });
         injection::crash_after(operations);
         let is_complete = compact(&fixture.log, fixture.time()).is_ok() && !injection::is_failing();
         injection::clear();
