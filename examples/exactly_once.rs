@@ -9,7 +9,6 @@
 //! subscriptions and offset lookups by timestamp, each of which needs a library or an index. Add a
 //! `tracing` subscriber to your copy: the crate logs the mistakes of its host.
 
-#![allow(deprecated, reason = "it passes the coordinator's error code to `admit`")]
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 use kafka_coordination::broker::{

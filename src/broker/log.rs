@@ -133,9 +133,12 @@ pub struct PartitionLog {
     /// The end of the batches that this log has recovered or replicated.
     pub(super) replayed_end_offset: i64,
     pub(super) logged: LoggedMistakes,
-    /// Changes when the log is truncated, or compaction removes aborted transactions. Batches that
-    /// were read in an earlier generation may not match the transaction index.
+    /// Changes when compaction removes aborted transactions. Batches that were read in an earlier
+    /// generation may not match the transaction index.
     pub(crate) generation: u64,
+    /// Its address tells this log from one that replaces it.
+    #[cfg(feature = "wire")]
+    pub(crate) identity: alloc::sync::Arc<()>,
     /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
@@ -163,6 +166,8 @@ impl PartitionLog {
             replayed_end_offset: 0,
             logged: LoggedMistakes::default(),
             generation: 0,
+            #[cfg(feature = "wire")]
+            identity: alloc::sync::Arc::new(()),
             #[cfg(feature = "cluster")]
             replica: None,
         }

@@ -236,7 +236,7 @@ impl PartitionLog {
 
     /// Replaces the log's contents. It stays open, and the reads that have begun become stale.
     fn replace_with(&mut self, mut log: Self) {
-        (log.replica, log.generation) = (self.replica, self.generation.wrapping_add(1));
+        log.replica = self.replica;
         *self = log;
     }
 

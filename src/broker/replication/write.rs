@@ -23,8 +23,14 @@ impl Replication {
         self.manager.begin_append(log.partition_key()?, acks, None)
     }
 
-    /// Brings `log` up to date, and begins an append to the topic with this id. The topic of a
-    /// waiting request may have been replaced by another of the same name.
+    /// Whether `log` is open for a topic with another id. A request's image may be older or newer
+    /// than the logs, and its topic may have been replaced by another of the same name.
+    #[cfg(feature = "wire")]
+    pub(crate) fn has_other_topic(&self, log: &PartitionLog, id: crate::topic::TopicId) -> bool {
+        self.partition(log).is_some_and(|it| it.id().topic_id != id)
+    }
+
+    /// Brings `log` up to date, and begins an append to the topic with this id.
     #[cfg(feature = "wire")]
     pub(crate) fn begin_produce(
         &self,
@@ -33,7 +39,7 @@ impl Replication {
         acks: Acks,
     ) -> Result<PendingAppend, crate::error_code::ErrorCode> {
         self.copy_state_to(log);
-        if self.partition(log).is_some_and(|it| it.id().topic_id != topic_id) {
+        if self.has_other_topic(log, topic_id) {
             return Err(crate::error_code::ErrorCode::NotLeaderOrFollower);
         }
         self.begin_append(log, acks).map_err(PartitionError::code)

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 use tracing::error;
 
-use super::call::{ReplyKind, check_log};
+use super::call::{LogEpoch, ReplyKind, check_log};
 use super::{CallId, Reply};
 use crate::broker::{
     Admission, AdmissionOutcome, Appended, Decompress, DetachedBatch, LogBatch, LogError,
@@ -92,7 +92,8 @@ impl AppendCall {
         &self.partition
     }
 
-    /// The id of the partition's topic.
+    /// The id of the partition's topic. A host that deletes topics finds the log by it, since only
+    /// a `Replication` knows a log's topic id.
     pub const fn topic_id(&self) -> TopicId {
         self.topic_id
     }
@@ -179,7 +180,7 @@ pub struct PreparedAppend {
 
 #[derive(Debug)]
 enum Progress {
-    Appended(Appended),
+    Appended(Appended, LogEpoch),
     Unverified(Admission),
 }
 
@@ -204,21 +205,27 @@ impl PreparedAppend {
             self.progress = Some(self.try_append(log, now, store));
         }
         match &self.progress {
-            Some(Ok(Progress::Appended(appended))) => Some(appended.clone()),
+            Some(Ok(Progress::Appended(appended, _))) => Some(appended.clone()),
             _ => None,
         }
     }
 
     /// Builds the reply. With `acks=all` a [`CommitCall`] follows, unless the log's high watermark
     /// has passed the batch. So a host whose `store` is synchronous advances it first. O(1).
+    ///
+    /// If the log has been replaced or has another leader epoch since the append, the partition
+    /// gets `NOT_LEADER_OR_FOLLOWER`.
     pub fn finish(self, log: &PartitionLog) -> Reply {
         if let Err(code) = check_log(log, self.partition(), false) {
             return code.into();
         }
+        if matches!(&self.progress, Some(Ok(Progress::Appended(_, it))) if !it.is_current(log)) {
+            return ErrorCode::NotLeaderOrFollower.into();
+        }
         let wait = self.uncommitted(log).map(|(end_offset, timeout_ms)| {
             let (id, partition) = (self.call.id.next_step(), self.partition().clone());
-            let leader_epoch = log.leader_epoch();
-            let call = CommitCall { id, partition, leader_epoch, end_offset, timeout_ms };
+            let call =
+                CommitCall { id, partition, epoch: LogEpoch::of(log), end_offset, timeout_ms };
             Wait::HighWatermark(Box::new(call))
         });
         self.into_reply(log, wait)
@@ -265,12 +272,13 @@ impl PreparedAppend {
             return Ok(Progress::Unverified(admission));
         }
         let appended = leader_check.and_then(|()| log.append(&batch, admitted, now, store));
-        appended.map(Progress::Appended).map_err(|error| call.reject(error, log))
+        let appended = appended.map_err(|error| call.reject(error, log))?;
+        Ok(Progress::Appended(appended, LogEpoch::of(log)))
     }
 
     /// The batch's end offset and the timeout, if the response has to wait for the high watermark.
     fn uncommitted(&self, log: &PartitionLog) -> Option<(i64, i32)> {
-        let Some(Ok(Progress::Appended(appended))) = &self.progress else { return None };
+        let Some(Ok(Progress::Appended(appended, _))) = &self.progress else { return None };
         Some(appended.offsets.end).filter(|it| *it > log.high_watermark()).zip(self.call.timeout_ms)
     }
 
@@ -278,7 +286,7 @@ impl PreparedAppend {
         let Self { mut call, batch, progress, .. } = self;
         let id = call.id;
         let result = match progress {
-            Some(Ok(Progress::Appended(appended))) => {
+            Some(Ok(Progress::Appended(appended, _))) => {
                 let has_append_time = batch.is_ok_and(|it| it.has_append_time());
                 let timestamp = appended.max_timestamp.as_millis();
                 AppendResult::Appended {
@@ -335,7 +343,7 @@ impl PreparedAppend {
         if let Err(code) = check_log(log, self.partition(), true) {
             return (code.into(), false);
         }
-        if let Some(Ok(Progress::Appended(appended))) = &self.progress {
+        if let Some(Ok(Progress::Appended(appended, _))) = &self.progress {
             let pending = self.pending.take().and_then(Result::ok);
             // This fails if the partition was closed while the batch was stored.
             if pending.is_none_or(|it| replication.appended(it, log, appended, now).is_err()) {
@@ -351,14 +359,14 @@ impl PreparedAppend {
 /// `Replication`.
 ///
 /// [Poll](Self::poll) it at once, and whenever the log's high watermark or leader epoch has
-/// changed. After the [timeout](Self::timeout_ms), reply with `REQUEST_TIMED_OUT`. If the log is
-/// recovered because its storage has lost a queued batch, reply with `KAFKA_STORAGE_ERROR`.
+/// changed, or the log has been recovered. After the [timeout](Self::timeout_ms), reply with
+/// `REQUEST_TIMED_OUT`.
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 pub struct CommitCall {
     pub(super) id: CallId,
     partition: TopicPartition,
-    leader_epoch: Option<i32>,
+    epoch: LogEpoch,
     end_offset: i64,
     timeout_ms: i32,
 }
@@ -374,12 +382,13 @@ impl CommitCall {
         self.timeout_ms
     }
 
-    /// Returns the reply, if the batch is committed or the leader epoch has ended. O(1).
+    /// Returns the reply, if the batch is committed. If the leader epoch has ended, or another log
+    /// has replaced the batch's, the reply is `NOT_LEADER_OR_FOLLOWER`. O(1).
     pub fn poll(&self, log: &PartitionLog) -> Option<Reply> {
         if let Err(code) = check_log(log, &self.partition, false) {
             return Some(code.into());
         }
-        if log.leader_epoch() != self.leader_epoch {
+        if !self.epoch.is_current(log) {
             return Some(ErrorCode::NotLeaderOrFollower.into());
         }
         (log.high_watermark() >= self.end_offset).then_some(Reply(ReplyKind::Committed(self.id)))

@@ -2,6 +2,7 @@
 //! results.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
@@ -252,6 +253,26 @@ impl Reply {
             }
             other => Err(other.into_error_code()),
         }
+    }
+}
+
+/// A log in one leader epoch. While it is current, an offset stays the same record's.
+///
+/// The epoch alone does not tell: a log that is truncated or recovered, or whose topic is created
+/// again, is replaced by one that may have the same epoch.
+#[derive(Clone, Debug)]
+pub(super) struct LogEpoch {
+    identity: Arc<()>,
+    leader_epoch: Option<i32>,
+}
+
+impl LogEpoch {
+    pub(super) fn of(log: &PartitionLog) -> Self {
+        Self { identity: Arc::clone(&log.identity), leader_epoch: log.leader_epoch() }
+    }
+
+    pub(super) fn is_current(&self, log: &PartitionLog) -> bool {
+        Arc::ptr_eq(&self.identity, &log.identity) && self.leader_epoch == log.leader_epoch()
     }
 }
 

@@ -111,6 +111,9 @@ impl ListOffsetsCall {
         log: &mut PartitionLog,
         found: Option<(Timestamp, OffsetAndEpoch)>,
     ) -> Reply {
+        if replication.has_other_topic(log, self.topic_id) {
+            return ErrorCode::NotLeaderOrFollower.into();
+        }
         let found = self.search().and(found);
         let spec = match self.timestamp {
             LATEST_TIMESTAMP => OffsetSpec::Latest,

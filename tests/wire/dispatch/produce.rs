@@ -15,6 +15,7 @@ use kafka_coordination::ErrorCode::{
     TransactionalIdAuthorizationFailed, UnknownServerError, UnknownTopicId,
     UnknownTopicOrPartition,
 };
+use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::producer::{BatchHeader, TimestampType};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{
@@ -277,6 +278,44 @@ fn only_the_high_watermark_of_its_leader_epoch_acknowledges_a_batch() {
     host.orders(0).advance_high_watermark(6);
     exchange.complete(id, call.poll(host.orders(0)).unwrap());
     assert_eq!(results(host.finish(exchange)), [(NotLeaderOrFollower, 4)]);
+}
+
+/// Replaces the log of `orders-0` in its leader epoch, as after its storage has lost a queued
+/// batch, and commits other records at the same offsets.
+fn lose_the_batch(host: &mut DataHost) {
+    let leader_epoch = host.orders(0).leader_epoch();
+    *host.orders(0) = PartitionLog::new(TopicPartition::new("orders", 0), <_>::default());
+    host.orders(0).set_leader_epoch(leader_epoch);
+    assert_eq!(results(host.produce(9, request([("orders", 0, batch(2))]))), [(OK, 0)]);
+}
+
+#[test]
+fn the_high_watermark_of_a_recovered_log_acknowledges_no_earlier_batch() {
+    let mut host = DataHost::new();
+    let (mut exchange, id, call) = uncommitted(&mut host);
+    lose_the_batch(&mut host);
+    exchange.complete(id, call.poll(host.orders(0)).unwrap());
+    assert_eq!(results(host.finish(exchange)), [(NotLeaderOrFollower, 0)]);
+}
+
+#[test]
+fn a_log_that_changes_between_append_and_finish_acknowledges_nothing() {
+    let changes: [fn(&mut DataHost); 3] = [
+        lose_the_batch,
+        |host| host.orders(0).set_leader_epoch(None),
+        |host| host.orders(0).set_leader_epoch(Some(9)),
+    ];
+    for change in changes {
+        let mut host = DataHost::new();
+        let mut exchange = host.begin(9, request([("orders", 0, batch(2))]));
+        let (id, call) = next_append(&mut exchange);
+        let mut append = call.validate(&host.validator, NOW, &mut |_, _| None);
+        assert!(append.append(host.orders(0), NOW, |_| Ok(())).is_some());
+        change(&mut host);
+        host.orders(0).advance_high_watermark(2);
+        exchange.complete(id, append.finish(host.orders(0)));
+        assert_eq!(results(host.finish(exchange)), [(NotLeaderOrFollower, -1)]);
+    }
 }
 
 #[test]

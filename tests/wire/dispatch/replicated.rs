@@ -271,6 +271,21 @@ fn a_batch_does_not_reach_a_new_topic_of_the_same_name() {
 }
 
 #[test]
+fn no_offset_is_listed_from_a_new_topic_of_the_same_name() {
+    let mut broker = Broker::new();
+    let request = list(&[("orders", 0, 5)]).with_replica_id(2.into());
+    let mut exchange = broker.with_context(7, |it| Exchange::list_offsets(request, &it));
+    let Some((id, Call::ListOffsets(call))) = exchange.next_call() else { panic!() };
+    let found = search(&call, 3);
+    broker.apply(vec![RemoveTopicRecord { topic_id: ORDERS }.into()]);
+    broker.apply(topic_records(TopicId::from_u128(2)));
+    drop(broker.produce(write(batch(3)), true));
+    exchange.complete(id, call.finish_replicated(&broker.replication, &mut broker.log, found));
+    let response = broker.with_context(7, |context| exchange.into_response(&context));
+    assert_eq!(listed(&response), [failed(NotLeaderOrFollower)]);
+}
+
+#[test]
 fn a_step_that_bypasses_the_replication_fails() {
     for begins in [false, true] {
         let mut broker = Broker::new();

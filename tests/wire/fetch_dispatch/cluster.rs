@@ -5,8 +5,10 @@ use super::host::{
     of_follower, offsets, only, partitions, request, transactional, waiting,
 };
 use super::{NO_BATCHES, VERSIONS};
+use kafka_coordination::TopicId;
 use kafka_coordination::broker::ReplicationEffect;
 use kafka_coordination::fetch::FetchParams;
+use kafka_coordination::metadata::record::RemoveTopicRecord;
 use kafka_protocol::messages::FetchResponse;
 
 fn follow(host: &mut Host, version: i16, offset: i64) -> FetchResponse {
@@ -47,6 +49,26 @@ fn a_follower_gets_no_more_than_one_of_its_segments_holds() {
     assert_eq!(offsets(&follow(&mut host, 18, LAST + 2)), [[LAST + 2, LAST + 3]]);
     assert_eq!(offsets(&follow(&mut host, 18, LAST + 5)), [NO_BATCHES]);
     assert_eq!(offsets(&host.serve(18, request(18, &[from(LED, 0, 0)])))[0].len(), 7);
+}
+
+#[test]
+fn a_fetch_neither_reads_nor_acknowledges_a_new_topic_of_the_same_name() {
+    for (version, error) in [(12, 6), (18, 103)] {
+        let mut host = Host::cluster();
+        host.fill(LED, 0, 1, 200);
+        let wanted = of_follower(version, request(version, &[from(LED, 0, 1)]));
+        let mut fetch = host.begin(version, wanted);
+        host.apply(vec![RemoveTopicRecord { topic_id: LED.0 }.into()]);
+        let new = (TopicId::from_u128(5), LED.1);
+        host.create(new, &[&[1, 2]]);
+        host.fill(new, 0, 2, 200);
+        host.pass(&mut fetch);
+        let response = host.finish(fetch);
+        let high_watermark =
+            only(&host.serve(version, request(version, &[from(new, 0, 0)]))).high_watermark;
+        let result = (errors(&response), offsets(&response), high_watermark);
+        assert_eq!(result, (vec![error], vec![NO_BATCHES], 0));
+    }
 }
 
 #[test]

@@ -249,6 +249,24 @@ fn batches_are_dropped_if_the_log_has_changed_under_the_read() {
 }
 
 #[test]
+fn batches_are_dropped_if_a_log_with_the_same_offsets_has_replaced_theirs() {
+    let [host, _] = hosts();
+    let mut host = with_transactions(host);
+    let mut fetch = host.begin(18, request(18, &[from(ORDERS, 0, 0)]).with_isolation_level(1));
+    let call = fetch.next_call().unwrap();
+    assert!(host.start(&mut fetch, &call).is_some());
+    let read: Vec<_> = host.log(ORDERS, 0).batches.values().cloned().collect();
+    // The new log does not know that the first of these batches is aborted.
+    let mut log = PartitionLog::new(call.partition().clone(), <_>::default());
+    log.set_leader_epoch(Some(LEADER_EPOCH));
+    host.log(ORDERS, 0).state = log;
+    host.fill(ORDERS, 0, 3, 200);
+    fetch.complete(&call, &host.log(ORDERS, 0).state, read);
+    let response = host.finish(fetch);
+    assert_eq!((errors(&response), offsets(&response)), (vec![0], vec![NO_BATCHES]));
+}
+
+#[test]
 fn a_transaction_that_ends_during_a_read_does_not_extend_it() {
     for host in hosts() {
         let mut host = with_transactions(host);

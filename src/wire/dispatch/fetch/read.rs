@@ -18,6 +18,7 @@ use crate::partition::FetchData;
 #[cfg(feature = "cluster")]
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName, TopicPartition};
+use crate::wire::dispatch::call::LogEpoch;
 
 /// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
 const SEGMENT_OFFSETS: i64 = 1 << 31;
@@ -47,7 +48,8 @@ impl FetchCall {
         &self.partition
     }
 
-    /// The id of the topic in the image, also at versions without topic ids.
+    /// The id of the topic in the image, also at versions without topic ids. A host that deletes
+    /// topics finds the log by it, since only a `Replication` knows a log's topic id.
     pub const fn topic_id(&self) -> TopicId {
         self.topic_id
     }
@@ -107,8 +109,9 @@ pub(super) struct Reading {
     offsets: Range<i64>,
     /// The result without records.
     read: PartitionRead,
-    /// The log's leader epoch and generation at the start of the read.
-    log_state: (Option<i32>, u64),
+    /// The log and its generation at the start of the read.
+    epoch: LogEpoch,
+    generation: u64,
 }
 
 impl PartitionState {
@@ -185,6 +188,16 @@ impl FetchExchange {
         now: Monotonic,
     ) -> Option<BatchRead> {
         let slot = self.begin_call(call, log)?;
+        if replication.has_other_topic(log, call.topic_id) {
+            let is_by_name = self.partitions.get(call.index)?.topic_id.is_zero();
+            let error = if is_by_name {
+                ErrorCode::NotLeaderOrFollower
+            } else {
+                ErrorCode::InconsistentTopicId
+            };
+            self.fail(call, error);
+            return None;
+        }
         let pending = replication.read(log, &self.origin, &call.params, now);
         let state = self.partitions.get_mut(call.index)?;
         state.current_leader = pending.current_leader;
@@ -248,9 +261,9 @@ impl FetchExchange {
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
     ///
-    /// Checksums are left to the fetcher. If the log has been truncated or has lost aborted
-    /// transactions since the start, or has another leader epoch, the batches are dropped and the
-    /// fetch is ready: the client asks again.
+    /// Checksums are left to the fetcher. If the log has been truncated or replaced or has lost
+    /// aborted transactions since the start, or has another leader epoch, the batches are dropped
+    /// and the fetch is ready: the client asks again.
     pub fn complete(
         &mut self,
         call: &FetchCall,
@@ -262,7 +275,8 @@ impl FetchExchange {
         if !self.check_log(call, log) {
             return;
         }
-        let is_current = reading.log_state == (log.leader_epoch(), log.generation)
+        let is_current = reading.epoch.is_current(log)
+            && reading.generation == log.generation
             && log.start_offset() <= reading.offsets.start
             && reading.offsets.end <= log.end_offset();
         if !is_current {
@@ -363,8 +377,8 @@ impl FetchExchange {
         read: PartitionRead,
     ) -> Option<BatchRead> {
         let ReadLimits { max_bytes, min_one_batch, .. } = self.limits(call, log, &offsets);
-        let log_state = (log.leader_epoch(), log.generation);
-        let reading = Reading { offsets: offsets.clone(), read, log_state };
+        let (epoch, generation) = (LogEpoch::of(log), log.generation);
+        let reading = Reading { offsets: offsets.clone(), read, epoch, generation };
         let state = self.partitions.get_mut(call.index)?;
         state.last_stable_offset = log.latest_offset(IsolationLevel::ReadCommitted);
         if offsets.is_empty() || max_bytes == 0 && !min_one_batch {
