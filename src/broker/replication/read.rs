@@ -138,6 +138,13 @@ impl<R> FetchResult<R> {
         }
     }
 
+    /// Whether the fetch completes immediately, regardless of `min_bytes`.
+    pub fn completes_fetch(&self) -> bool {
+        self.error != ErrorCode::None
+            || self.diverging_epoch.is_some()
+            || self.preferred_read_replica.is_some()
+    }
+
     /// Converts this result for [`FetchCache::finish`](crate::fetch::FetchCache::finish).
     pub fn session_read(&self, slot: Slot) -> PartitionRead {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start_offset)
