@@ -116,6 +116,11 @@ public final class Load {
         return new ProducerRecord<>(topic, "key-" + number % KEYS, Long.toString(number));
     }
 
+    /**
+     * The first records, which reach every partition that is written, are sent one at a time. Kafka accepts any sequence
+     * from an unknown producer. So if a change of the leader drops a first batch while the second is in flight, Kafka's
+     * brokers and the example's store the second, and refuse the first forever (KAFKA-15591).
+     */
     private static void send(Task task, KafkaProducer<String, String> producer,
         LongFunction<ProducerRecord<String, String>> records) throws InterruptedException {
         for (long number = 0; task.running; number++) {
@@ -127,6 +132,9 @@ public final class Load {
                 }
             });
             task.add("sent", 1);
+            if (number < KEYS) {
+                producer.flush();
+            }
             Thread.sleep(10);
         }
     }
