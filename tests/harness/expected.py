@@ -53,6 +53,9 @@ METADATA_CHANGES = [
     r"The coordinator failed to write an epoch fence transition",
     r"coordinator fenced transactional_id=",
     RETRIED + r"(NotCoordinator|CoordinatorLoadInProgress|CoordinatorNotAvailable)Exception",
+    # A partition refuses the marker of a transaction coordinator whose successor has already written one.
+    r"(the log has refused a write|marker refused).*(TRANSACTION_COORDINATOR_FENCED|TransactionCoordinatorFenced)",
+    r"^(WARN|ERROR) [^\n]*\n\S+\.TransactionCoordinatorFencedException",
     # A former leader applies a change while its coordinator loads.
     r"Attempted to load transaction metadata from \S+, but found no log",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
