@@ -8,6 +8,7 @@
 mod broker;
 mod classic_group;
 mod consumer_group;
+#[cfg(feature = "wire")]
 mod fetch;
 mod group;
 #[path = "../support/replica.rs"]
