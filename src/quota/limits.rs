@@ -125,6 +125,16 @@ impl Key<Box<str>> {
         Key { quota_type: *quota_type, level: *level, user, client_id }
     }
 
+    /// Empty names are not passed to `memcmp`: with AVX-512 it takes some 100 ns for their dangling
+    /// pointers.
+    pub(super) fn is(&self, key: Key<&str>) -> bool {
+        let is_equal =
+            |own: &str, other: &str| own.len() == other.len() && (own.is_empty() || own == other);
+        (self.quota_type, self.level) == (key.quota_type, key.level)
+            && is_equal(&self.user, key.user)
+            && is_equal(&self.client_id, key.client_id)
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         self.user.len() + self.client_id.len()
     }
@@ -171,7 +181,7 @@ impl Limits {
             return;
         };
         let hash = hasher.hash_one(key);
-        if let Ok(previous) = table.find_entry(hash, |(other, _)| other.borrowed() == key) {
+        if let Ok(previous) = table.find_entry(hash, |(other, _)| other.is(key)) {
             previous.remove();
             *count -= 1;
         }
@@ -214,7 +224,7 @@ impl Limits {
         counts.iter().zip(&LEVELS).filter(|(count, _)| **count > 0).find_map(|(_, &level)| {
             let key = Key::new(quota_type, level, client);
             let hash = self.hasher.hash_one(key);
-            let &(_, limit) = self.table.find(hash, |(other, _)| other.borrowed() == key)?;
+            let &(_, limit) = self.table.find(hash, |(other, _)| other.is(key))?;
             let rate = Key::new(quota_type, (level.0.of_rate(), level.1.of_rate()), client);
             Some(Quota { limit, rate })
         })

@@ -71,7 +71,7 @@ impl Rates {
     ) -> Option<&mut Samples> {
         let Self { slab, index, hasher, .. } = self;
         let hash = hasher.hash_one(key);
-        let has_key = |&slot: &u32| slab.get(slot).is_some_and(|it| it.key.borrowed() == key);
+        let has_key = |&slot: &u32| slab.get(slot).is_some_and(|it| it.key.is(key));
         let slot = if let Some(&slot) = index.find(hash, has_key) {
             self.unlink(slot);
             slot
