@@ -138,6 +138,10 @@ RAISED_LOG_START = [
     r"Failed atomic move of \S+/trimmed-0/\S+index to[^\n]*\njava\.nio\.file\.NoSuchFileException",
 ]
 
+# A transaction coordinator of Kafka's serves until it has applied the change that moves it. If the copy loop has begun
+# its next transaction at the successor, the former one takes that `EndTxn` for a fenced producer's. The loop restarts.
+MOVED_KAFKA_COORDINATOR = [r"exception in a client\n\S+\.ProducerFencedException"]
+
 # What a scenario of `tests/cluster` provokes, and checks itself.
 PROVOKED_IN_CLUSTER = {
     "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
@@ -151,7 +155,8 @@ PROVOKED_IN_CLUSTER = {
         r"shutting down: (the cluster has ACLs|broker 30 was unregistered)",
         r"the next start will fail: broker 12 has the listener EXTERNAL",
     ],
-    "migration": RAISED_LOG_START,
+    "coordinators": MOVED_KAFKA_COORDINATOR,
+    "migration": [*RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR],
 }
 
 
