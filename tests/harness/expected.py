@@ -139,8 +139,11 @@ RAISED_LOG_START = [
 ]
 
 # A transaction coordinator of Kafka's serves until it has applied the change that moves it. If the copy loop has begun
-# its next transaction at the successor, the former one takes that `EndTxn` for a fenced producer's. The loop restarts.
-MOVED_KAFKA_COORDINATOR = [r"exception in a client\n\S+\.ProducerFencedException"]
+# its next transaction at the successor, the former one refuses that `EndTxn` from its old state. The loop restarts.
+MOVED_KAFKA_COORDINATOR = [
+    r"exception in a client\n\S+\.(ProducerFenced|InvalidTxnState)Exception",
+    r"TransactionalId: copier's state is \w+, but received transaction marker result to send",
+]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
 PROVOKED_IN_CLUSTER = {
@@ -148,7 +151,7 @@ PROVOKED_IN_CLUSTER = {
     "recreation": STOPPED_CONTROLLERS,
     "memory": [r"the replica large-0 does not fit"],
     "checker": DAMAGED_LOGS,
-    "faults": [*STOPPED_CONTROLLERS, *DAMAGED_LOGS, *STALE_BROKERS],
+    "faults": [*STOPPED_CONTROLLERS, *DAMAGED_LOGS, *STALE_BROKERS, *MOVED_KAFKA_COORDINATOR],
     "refusals": [
         r"the registration timed out",
         r"cannot fetch the metadata log from \S+: (Connection refused|this is not the listener of a controller)",
