@@ -200,7 +200,7 @@ impl ClientQuotas {
     }
 
     /// Records an amount if the client has a quota, and returns the throttle time. The amount is
-    /// taken back unless `is_counted` accepts that time.
+    /// unrecorded unless `is_counted` accepts that time.
     fn record(
         &mut self,
         quota_type: QuotaType,

@@ -83,7 +83,7 @@ impl Samples {
         })
     }
 
-    /// Takes back what the last call of [`record`](Self::record) has returned.
+    /// Subtracts what the last call of [`record`](Self::record) has returned.
     pub(super) fn unrecord(&mut self, recorded: i64) {
         if let Some(sample) = self.ring.get_mut(self.current) {
             sample.sum -= recorded;

@@ -214,9 +214,9 @@ fn denied_requests_get_the_responses_of_kafka() {
             left_to_the_host.insert(api.to_owned());
             continue;
         }
-        let is_nobody = vector["principal"] == "nobody";
+        let has_no_acls = vector["principal"] == "nobody";
         let hook = |_: Operation, resource: Resource<'_>| {
-            !is_nobody && matches!(resource, Resource::Group(_) | Resource::TransactionalId(_))
+            !has_no_acls && matches!(resource, Resource::Group(_) | Resource::TransactionalId(_))
         };
         let frame = hex(vector["request"].as_str().unwrap());
         host.calls = 0;
@@ -233,7 +233,7 @@ fn denied_requests_get_the_responses_of_kafka() {
         differences.extend(difference.map(|it| format!("{vector}\n  actual: {it}")));
         // Only a listing reaches the coordinators, and it is filtered afterwards.
         let is_listing = ["ListGroups", "ListTransactions"].contains(&api);
-        assert!(!is_nobody || is_listing || host.calls == 0, "{vector}");
+        assert!(!has_no_acls || is_listing || host.calls == 0, "{vector}");
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(left_to_the_host.iter().eq(APIS_OF_THE_HOST), "{left_to_the_host:?}");
