@@ -173,7 +173,8 @@ CONTROLLERS = [
     *KAFKA_NODES,
     *STOPPED_CONTROLLERS,
     # The Admin client asks a controller of Kafka's that has not loaded any metadata yet. Both log the error.
-    r"(apiKey=DESCRIBE_CLUSTER|AdminMetadataManager).*\n\S+Exception: There is no finalized MetadataVersion",
+    r"(apiKey=DESCRIBE_CLUSTER|AdminMetadataManager).*\n"
+    r"\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
     # The example controller has no metadata image, so as a leader it does not serve registrations.
     r"UnsupportedVersionException: The node does not support CONTROLLER_REGISTRATION",
 ]
