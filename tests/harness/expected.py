@@ -3,6 +3,8 @@
 Each is a regular expression that is searched for in an entry, its stack trace included, and has its reason above it.
 """
 
+from logs import IN_SHUTDOWN
+
 # How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
 LOST_IN_JAVA = r"[^\n]*\njava\.(io\.IOException: Connection to |net\.SocketTimeoutException)"
 LOST_IN_RUST = r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response)"
@@ -24,6 +26,9 @@ KAFKA_NODES = [
     r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
     r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
+    # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
+    r"\njava\.[\w.]+\.(NullPointer|IllegalState|Interrupted|RejectedExecution|ClosedSelector|Cancellation)Exception"
+    rf"(?s:.*)\n{IN_SHUTDOWN}$",
 ]
 
 # The brokers of a cluster apply each change of the metadata at slightly different times.
@@ -104,8 +109,6 @@ STOPPED_CONTROLLERS = [
     r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
-    # A controller of Kafka's drops its features before it has handled the last requests.
-    r"apiKey=API_VERSIONS.*\n.*NullPointerException: .*ControllerServer\.featuresPublisher\(\)\" is null",
     # A leader that shuts down waits for a successor, which a quorum without a majority does not elect.
     r"Graceful shutdown timed out|Graceful shutdown of RaftClient failed",
 ]

@@ -1,6 +1,7 @@
 """The check that no process has logged a warning, an error or an exception without a known reason."""
 
 import re
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -20,6 +21,10 @@ EXCEPTION = re.compile(r"\n(\w+\.)+[\w$]+(Exception|Error)\b|\n\tat ")
 # By log file: how many of its bytes have been checked, and whether a broker or a controller writes it.
 _checked: dict[Path, int] = {}
 _servers: set[Path] = set()
+# By log file: the bytes that were written between a SIGTERM and the next start.
+_shutdowns: dict[Path, list[range]] = {}
+# The last line of an entry from those bytes.
+IN_SHUTDOWN = "logged after SIGTERM"
 
 
 def watch(log: Path, is_server: bool) -> None:
@@ -27,23 +32,34 @@ def watch(log: Path, is_server: bool) -> None:
     _checked.setdefault(log, 0)
     if is_server:
         _servers.add(log)
+    size = log.stat().st_size
+    _shutdowns[log] = [range(it.start, min(it.stop, size)) for it in _shutdowns.get(log, [])]
 
 
-def problems(text: str, is_server: bool) -> Iterator[str]:
-    """The entries that need a reason, without their time and with their stack trace.
+def mark_shutdown(log: Path) -> None:
+    """Notes that the process of this file is about to get SIGTERM."""
+    _shutdowns.setdefault(log, []).append(range(log.stat().st_size, sys.maxsize))
+
+
+def problems(log: Path, start: int, content: bytes) -> Iterator[str]:
+    """The entries of these bytes of a file that need a reason, without their time and with their stack trace.
 
     A client logs every error code that it retries, so only its exceptions count.
     """
-    entries: list[tuple[str, list[str]]] = []
-    for line in text.splitlines():
+    entries: list[tuple[int, str, list[str]]] = []
+    for raw in content.splitlines(keepends=True):
+        line = raw.decode(errors="replace").rstrip("\r\n")
         if header := HEADER.match(line):
             level = header["java"] or header["rust"]
-            entries.append((level, [line[header.end() :]]) if level else ("UNCAUGHT", [line]))
+            entries.append((start, level, [line[header.end() :]]) if level else (start, "UNCAUGHT", [line]))
         elif entries:
-            entries[-1][1].append(line)
-    for level, lines in entries:
+            entries[-1][2].append(line)
+        start += len(raw)
+    for position, level, lines in entries:
+        if any(position in it for it in _shutdowns[log]):
+            lines.append(IN_SHUTDOWN)
         entry = "\n".join(lines)
-        if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (is_server or EXCEPTION.search(entry))):
+        if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (log in _servers or EXCEPTION.search(entry))):
             yield f"{level} {entry}"
 
 
@@ -59,7 +75,7 @@ def check_logs(report: Report, expected: Iterable[str]) -> None:
                 file.seek(start)
                 content = b"".join(file.read().rpartition(b"\n")[:2])
             ends[log] = start + len(content)
-            for entry in problems(content.decode(errors="replace"), log in _servers):
+            for entry in problems(log, start, content):
                 if not any(pattern.search(entry) for pattern in patterns):
                     # Entries that differ only in numbers are listed once.
                     summary = re.sub(r"\d+", "N", " | ".join(entry.splitlines()[:2])[:400])
@@ -80,3 +96,4 @@ def forget_logs() -> None:
     """Ends the checks of all files, whose processes have exited."""
     _checked.clear()
     _servers.clear()
+    _shutdowns.clear()

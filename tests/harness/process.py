@@ -3,12 +3,13 @@
 import atexit
 import os
 import queue
+import signal
 import subprocess
 import threading
 import time
 from pathlib import Path
 
-from logs import watch
+from logs import mark_shutdown, watch
 
 _processes = []
 
@@ -62,6 +63,8 @@ class Process:
             raise Died(f"{self.name} is gone: {error}; {self.last_output()}") from error
 
     def signal(self, number):
+        if number == signal.SIGTERM:
+            mark_shutdown(self._log)
         self._child.send_signal(number)
 
     def until(self, deadline):

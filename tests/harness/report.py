@@ -4,6 +4,7 @@
 class Report:
     def __init__(self):
         self.passed = self.failed = self.skipped = 0
+        self.failures: list[str] = []
 
     def check(self, what, holds, detail=""):
         if holds:
@@ -17,12 +18,16 @@ class Report:
         self.failed += 1
         if isinstance(detail, dict):
             detail = ", ".join(f"{name} {count}" for name, count in detail.items() if isinstance(count, int))
-        print(f"FAIL {what}: {detail}", flush=True)
+        self.failures.append(f"FAIL {what}: {detail}")
+        print(self.failures[-1], flush=True)
 
     def skip(self, what, why):
         self.skipped += 1
         print(f"skip {what}: {why}", flush=True)
 
     def close(self):
+        """Prints the totals. Repeats the failures, so that the end of a long output has them."""
+        for failure in self.failures:
+            print(f"\n{failure}")
         skipped = f", {self.skipped} skipped" if self.skipped else ""
         print(f"\n{self.passed} passed, {self.failed} failed{skipped}", flush=True)

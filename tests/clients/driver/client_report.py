@@ -59,6 +59,7 @@ class ClientReport(Report):
         """Adds the results of other scenarios."""
         self.passed += other.passed
         self.failed += other.failed
+        self.failures += other.failures
         self.skipped += other.skipped
         self._outcomes |= other._outcomes
         for software, total in other._seen.items():
