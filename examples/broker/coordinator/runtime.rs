@@ -293,6 +293,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
     /// high watermark has reached the replayed records.
     fn finish_load(self: &Arc<Self>, elapsed: Duration) {
         let outputs = self.poll_with(Priority::Cleanup, |state| {
+            self.partition.with_log(|_| {});
             let (topic, partition) = (C::Shard::TOPIC, self.partition_index);
             info!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
             state.is_replayed = true;
@@ -335,9 +336,13 @@ impl<C: Coordinator> CoordinatorContext<C> {
         priority: Priority,
         call: impl FnOnce(&mut C),
     ) -> Vec<Output<C>> {
-        self.poll_with(priority, |state| call(&mut state.coordinator))
+        self.poll_with(priority, |state| {
+            call(&mut state.coordinator);
+            self.partition.with_log(|_| {});
+        })
     }
 
+    /// `call` must bring the log up to date with [`Partition::with_log`].
     fn poll_with(
         &self,
         priority: Priority,

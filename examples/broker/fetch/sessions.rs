@@ -21,7 +21,7 @@ pub(crate) struct Sessions {
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(crate) struct State {
     pub(super) fetches: FetchSessions,
     /// Generates session ids.
     pub(super) random: SystemRandom,
@@ -86,7 +86,7 @@ impl Sessions {
     }
 
     /// Runs `call`, and notifies the fetches that it has woken.
-    pub(super) fn update<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
+    pub(crate) fn update<T>(&self, call: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.state);
         let result = call(&mut state);
         while let Some(id) = state.fetches.poll_woken() {

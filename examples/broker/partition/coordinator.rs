@@ -25,14 +25,13 @@ static COMPACTION_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new()
 impl Partition {
     /// Polls a coordinator's shard, and appends its writes with this priority. Polls again while
     /// those appends advance the high watermark, so with a single replica the writes complete
-    /// within the call.
+    /// within the call. It sees the high watermark of the last [`with_log`](Self::with_log).
     pub(crate) fn poll<T>(
         &self,
         priority: Priority,
         mut poll: impl FnMut(&mut PartitionLog, StoreBatch<'_>) -> Option<T>,
     ) -> Option<T> {
         let mut log = self.log_with_capacity(Some(priority));
-        self.replicas.sync_replication(self.id, &mut log.state);
         loop {
             let end_offset = log.state.end_offset();
             let output = log.write(priority, self.replicas.timestamp(), &mut poll);

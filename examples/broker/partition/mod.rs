@@ -1,7 +1,7 @@
 //! This broker's replicas. A [`Partition`] is the handle of one replica. It holds the replica's log
 //! in a mutex, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
-//! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
+//! Locks are taken in this order: a coordinator's shard, a log, the replicas or the fetch sessions.
 //! Those of a shard and a log are held during I/O, as is that of the disk reserve.
 //!
 //! | file | contains |

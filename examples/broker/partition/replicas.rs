@@ -16,8 +16,9 @@ use kafka_coordination::wire::dispatch::{PreparedAppend, Reply};
 use kafka_coordination::{
     Clock, ErrorCode, Monotonic, RequestId, SystemClock, Timestamp, TopicIdPartition,
 };
+use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -46,10 +47,23 @@ struct State {
     internal_partitions: HashMap<TopicIdPartition, Weak<Partition>>,
     /// The deadline for which the timer is armed.
     timer_deadline: Option<Monotonic>,
+    #[cfg(test)]
+    lock_count: usize,
 }
 
 /// The result of a delayed request: its error code, and for `DeleteRecords` the low watermark.
 type Outcome = (ErrorCode, i64);
+
+/// What a call has to tell others once the state is unlocked.
+enum Notification {
+    Changed(PartitionChange),
+    Completed(oneshot::Sender<Outcome>, Outcome),
+}
+
+thread_local! {
+    /// An empty buffer, kept so that a call does not allocate.
+    static NOTIFICATIONS: Cell<Vec<Notification>> = const { Cell::new(Vec::new()) };
+}
 
 /// A handle to wait until an append or a `DeleteRecords` is replicated. It may be complete already.
 #[derive(Debug)]
@@ -88,14 +102,12 @@ impl State {
         ReplicationWait(Some(receiver))
     }
 
-    fn complete(&mut self, request: RequestId, outcome: Outcome) {
-        // A write that was committed at once has no entry. Sending fails if the client has
-        // disconnected.
-        if !self.waiting.is_empty()
-            && let Some(sender) = self.waiting.remove(&request)
-        {
-            let _ = sender.send(outcome);
+    fn complete(&mut self, request: RequestId, outcome: Outcome) -> Option<Notification> {
+        // A write that was committed at once has no entry.
+        if self.waiting.is_empty() {
+            return None;
         }
+        self.waiting.remove(&request).map(|sender| Notification::Completed(sender, outcome))
     }
 }
 
@@ -112,6 +124,8 @@ impl Replicas {
             requests: VecDeque::new(),
             internal_partitions: HashMap::new(),
             timer_deadline: None,
+            #[cfg(test)]
+            lock_count: 0,
         });
         Arc::new(Self { state, sessions, has_requests: Notify::new(), timer: Notify::new(), clock })
     }
@@ -150,7 +164,7 @@ impl Replicas {
 
     /// Runs a read-only `call` on the replication state.
     pub(crate) fn inspect<T>(&self, call: impl FnOnce(&Replication) -> T) -> T {
-        call(&lock(&self.state).replication)
+        call(&self.lock().replication)
     }
 
     /// Runs `call` on the replication state, and executes the resulting effects.
@@ -170,7 +184,7 @@ impl Replicas {
         append: &mut PreparedAppend,
         log: &mut PartitionLog,
     ) -> RequestId {
-        let mut state = lock(&self.state);
+        let mut state = self.lock();
         let request = state.new_request_id();
         append.begin_replicated(&state.replication, log, request);
         request
@@ -195,7 +209,7 @@ impl Replicas {
         log: &PartitionLog,
         timeout_ms: i32,
     ) -> Result<(PendingAppend, RequestId), ErrorCode> {
-        let mut state = lock(&self.state);
+        let mut state = self.lock();
         let request = state.new_request_id();
         let pending = state.replication.begin_append(log, Acks::All { request, timeout_ms });
         Ok((pending.map_err(PartitionError::code)?, request))
@@ -236,23 +250,23 @@ impl Replicas {
     /// Tracks a partition of an internal topic, so that its changes wake its coordinator.
     pub(super) fn register(&self, partition: &Arc<Partition>) {
         if is_internal(&partition.topic) {
-            lock(&self.state).internal_partitions.insert(partition.id, Arc::downgrade(partition));
+            self.lock().internal_partitions.insert(partition.id, Arc::downgrade(partition));
         }
     }
 
     pub(super) fn unregister(&self, partition: &Partition) {
-        lock(&self.state).internal_partitions.remove(&partition.id);
+        self.lock().internal_partitions.remove(&partition.id);
     }
 
     pub(super) fn internal_partitions(&self) -> Vec<Arc<Partition>> {
-        lock(&self.state).internal_partitions.values().filter_map(Weak::upgrade).collect()
+        self.lock().internal_partitions.values().filter_map(Weak::upgrade).collect()
     }
 
     /// Waits for the next request to another broker or to the controller. Only one task may wait at
     /// a time.
     pub(crate) async fn next_request(&self) -> ReplicationEffect {
         loop {
-            if let Some(request) = lock(&self.state).requests.pop_front() {
+            if let Some(request) = self.lock().requests.pop_front() {
                 return request;
             }
             self.has_requests.notified().await;
@@ -273,29 +287,38 @@ impl Replicas {
         }
     }
 
+    #[cfg(not(test))]
+    fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
     /// Runs `call`, and executes the resulting effects. The coordinator of the partition `polled`
     /// is not woken, since the caller polls it.
+    ///
+    /// The fetch sessions are marked after the state is unlocked, so a large fetch that holds them
+    /// does not stall the other partitions.
     fn call<T>(
         &self,
         polled: Option<TopicIdPartition>,
         call: impl FnOnce(&mut State, Monotonic) -> T,
     ) -> T {
         let now = self.now();
-        let mut state = lock(&self.state);
+        let mut state = self.lock();
         let result = call(&mut state, now);
+        let mut notifications = NOTIFICATIONS.take();
         while let Some(effect) = state.replication.poll_effect() {
             match effect {
                 ReplicationEffect::Changed(change) => {
-                    self.sessions.partition_changed(&change);
                     if polled != Some(change.id) {
                         wake_coordinator(&state, &change);
                     }
+                    notifications.push(Notification::Changed(change));
                 }
                 ReplicationEffect::ProduceResponse { request, error, .. } => {
-                    state.complete(request, (error, -1));
+                    notifications.extend(state.complete(request, (error, -1)));
                 }
                 ReplicationEffect::DeleteRecordsResponse { request, error, low_watermark } => {
-                    state.complete(request, (error, low_watermark));
+                    notifications.extend(state.complete(request, (error, low_watermark)));
                 }
                 request => {
                     state.requests.push_back(request);
@@ -310,7 +333,30 @@ impl Replicas {
             state.timer_deadline = deadline;
             self.timer.notify_one();
         }
+        drop(state);
+        for notification in notifications.drain(..) {
+            match notification {
+                Notification::Changed(change) => self.sessions.partition_changed(&change),
+                // Sending fails if the client has disconnected.
+                Notification::Completed(sender, outcome) => _ = sender.send(outcome),
+            }
+        }
+        NOTIFICATIONS.set(notifications);
         result
+    }
+}
+
+#[cfg(test)]
+impl Replicas {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        state.lock_count += 1;
+        state
+    }
+
+    /// How often the state has been locked.
+    pub(crate) fn lock_count(&self) -> usize {
+        lock(&self.state).lock_count
     }
 }
 

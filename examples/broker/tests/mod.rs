@@ -7,6 +7,7 @@ pub(crate) mod crash;
 mod error_codes;
 pub(crate) mod fake_controller;
 mod groups;
+mod locks;
 mod malformed;
 mod malformed_configs;
 mod malformed_transactions;
