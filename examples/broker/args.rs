@@ -1,14 +1,22 @@
 //! The command line. The doc comments of the fields are the `--help` output.
 
+mod file;
+
 use crate::api::Probability;
+use crate::config::file::ConfigFile;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::metadata::MISSING_FEATURES;
+use crate::net::Listeners;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, CommandFactory, Parser, value_parser};
-use std::path::{PathBuf, absolute};
+use clap::{Arg, ArgAction, ArgGroup, CommandFactory, FromArgMatches, Parser, value_parser};
+use kafka_coordination::access::AuthorizerConfig;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf, absolute};
+use std::sync::Arc;
+use std::{fs, io};
 
 const PROGRAM_NAME: &str = "kafka-coordination-broker";
 
@@ -45,10 +53,14 @@ type SizeLimit = Option<usize>;
 #[derive(Clone, Debug, Parser)]
 #[command(name = PROGRAM_NAME, bin_name = PROGRAM_NAME, version, after_help = AFTER_HELP)]
 #[command(verbatim_doc_comment, next_line_help = true, args_override_self = true)]
-#[command(mut_args = allow_negative_numbers)]
+#[command(mut_args = allow_negative_numbers, groups = option_or_file_groups())]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
+    /// Kafka's server.properties, with the node id, log directories,
+    /// controllers, listeners, TLS, SASL and ACLs. Options override it
+    #[arg(long, verbatim_doc_comment, value_name = "FILE", allow_hyphen_values = true)]
+    pub(crate) config_file: Option<PathBuf>,
     /// A Kafka broker config, such as log.retention.hours=24; may be
     /// repeated, and overrides the equivalent option. Configs that have
     /// no effect are logged at startup
@@ -158,6 +170,16 @@ pub(crate) struct Args {
     /// Run a scripted client against a broker on a free port, then exit
     #[arg(long, help_heading = TESTING_HEADING)]
     pub(crate) self_test: bool,
+
+    /// The entries of `log.dirs` after the first, which is `data_dir`.
+    #[arg(skip)]
+    pub(crate) more_log_dirs: Vec<PathBuf>,
+    /// The listeners of the config file.
+    #[arg(skip)]
+    pub(crate) listeners: Option<Arc<Listeners>>,
+    /// What is logged at startup about the config file.
+    #[arg(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 // The options of a broker in a cluster. A doc comment here would replace the command's help text.
@@ -166,43 +188,105 @@ pub(crate) struct Args {
 pub(crate) struct ClusterArgs {
     /// Join the cluster of these Kafka controllers; list all of them
     #[arg(long, help_heading = CLUSTER_HEADING, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    #[arg(value_parser = parse_controller, requires_all = ["cluster_id", "id", "data_dir"])]
+    #[arg(value_parser = parse_controller, requires_all = ["has_cluster_id", "has_id", "has_data_dir"])]
     #[arg(conflicts_with_all = ["topics", "self_test"])]
     pub(crate) controllers: Vec<Endpoint>,
     /// The cluster's id, as `kafka-cluster.sh cluster-id` prints it
-    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "ID", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "ID", requires = "has_controllers")]
     #[arg(value_parser = parse_cluster_id, allow_hyphen_values = true)]
     pub(crate) cluster_id: Option<String>,
     /// This broker's node id, unique among brokers and controllers
-    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "N", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "N", requires = "has_controllers")]
     #[arg(value_parser = value_parser!(i32).range(0..))]
     pub(crate) id: Option<i32>,
     /// This broker's rack
-    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "RACK", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "RACK", requires = "has_controllers")]
     #[arg(value_parser = NonEmptyStringValueParser::new().map(|rack| rack.trim().to_owned()))]
     pub(crate) rack: Option<String>,
     /// Listener name for clients and other brokers
-    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "has_controllers")]
     #[arg(default_value = "PLAINTEXT", value_parser = parse_listener_name)]
     pub(crate) listener: String,
     /// Name of the controllers' listener
-    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "has_controllers")]
     #[arg(default_value = "CONTROLLER", value_parser = parse_listener_name)]
     pub(crate) controller_listener: String,
     /// Join although the cluster has ACLs, which this broker does not enforce
-    #[arg(long, help_heading = CLUSTER_HEADING, requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, requires = "has_controllers")]
     pub(crate) ignore_acls: bool,
     /// Join although other brokers have more listeners; their clients
     /// cannot use the partitions that this broker leads
-    #[arg(long, help_heading = CLUSTER_HEADING, verbatim_doc_comment, requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, verbatim_doc_comment, requires = "has_controllers")]
     pub(crate) ignore_listeners: bool,
     /// Claim support for a missing feature
     #[arg(long = "ignore-feature", help_heading = CLUSTER_HEADING, value_name = "NAME")]
-    #[arg(requires = "controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
+    #[arg(requires = "has_controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
     pub(crate) ignored_features: Vec<String>,
+
+    /// Set if the config file has `authorizer.class.name`.
+    #[arg(skip)]
+    pub(crate) authorizer: Option<AuthorizerConfig>,
+}
+
+/// Where an option requires another, the config file may stand in for that one.
+fn option_or_file_groups() -> [ArgGroup; 4] {
+    [
+        ("has_controllers", "controllers"),
+        ("has_cluster_id", "cluster_id"),
+        ("has_id", "id"),
+        ("has_data_dir", "data_dir"),
+    ]
+    .map(|(name, option)| ArgGroup::new(name).args([option, "config_file"]).multiple(true))
 }
 
 impl Args {
+    /// Parses a command line, merges it with its config file, and checks the result.
+    pub(crate) fn load(
+        arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        Self::load_with(arguments, |path| fs::read(path))
+    }
+
+    fn load_with(
+        arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+        read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
+    ) -> Result<Self, clap::Error> {
+        let matches = Self::command().try_get_matches_from(arguments)?;
+        let mut args = Self::from_arg_matches(&matches)?;
+        if let Some(path) = args.config_file.clone() {
+            let invalid = |message| clap::Error::raw(ErrorKind::ValueValidation, message);
+            let unreadable =
+                |error| invalid(format!("--config-file {}: {error}\n", path.display()));
+            let bytes = read(&path).map_err(unreadable)?;
+            let file = ConfigFile::parse(&bytes).map_err(io::Error::other).map_err(unreadable)?;
+            args.merge(file, &matches).map_err(|error| invalid(format!("{error}\n")))?;
+        }
+        let args = args.with_configs();
+        args.check().map(|()| args)
+    }
+
+    /// Loads a config file with this content, and these options.
+    #[cfg(test)]
+    pub(crate) fn with_properties(
+        content: impl AsRef<[u8]>,
+        options: &str,
+    ) -> Result<Self, clap::Error> {
+        let arguments = [PROGRAM_NAME, "--config-file", "server.properties"].into_iter();
+        Self::load_with(arguments.chain(options.split_whitespace()), |_| {
+            Ok(content.as_ref().into())
+        })
+    }
+
+    /// The log directories, as absolute paths. Without any, the logs are in memory.
+    pub(crate) fn log_dirs(&self) -> Vec<PathBuf> {
+        let dirs = self.data_dir.iter().chain(&self.more_log_dirs);
+        dirs.map(|dir| absolute(dir).unwrap_or_else(|_| dir.clone())).collect()
+    }
+
+    pub(crate) fn listeners(&self) -> Arc<Listeners> {
+        self.listeners.clone().unwrap_or_else(|| Arc::new(Listeners::from_options(self)))
+    }
+
     /// Whether the broker joins a cluster instead of running as a single node.
     pub(crate) const fn is_clustered(&self) -> bool {
         !self.cluster.controllers.is_empty()
@@ -323,19 +407,25 @@ fn parse_controller(argument: &str) -> Result<Endpoint, &'static str> {
 
 fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     const FORMAT_ERROR: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
-    let (host, port) = without_scheme(argument)?.rsplit_once(':').ok_or(FORMAT_ERROR)?;
-    let port = port.parse().ok().filter(|port| *port > 0).ok_or(FORMAT_ERROR)?;
+    let endpoint = split_address(without_scheme(argument)?);
+    let endpoint = endpoint.filter(|it| !it.host.is_empty() && it.port > 0).ok_or(FORMAT_ERROR)?;
+    if matches!(endpoint.host.as_str(), "0.0.0.0" | "::") {
+        return Err("the wildcard address cannot be connected to");
+    }
+    Ok(endpoint)
+}
+
+/// Splits `HOST:PORT`. The host may be empty, and the port 0.
+pub(crate) fn split_address(address: &str) -> Option<Endpoint> {
+    let (host, port) = address.rsplit_once(':')?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
     let host = match bracketed {
         Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => address,
-        None if (1..=255).contains(&host.len()) && host.chars().all(is_legal) => host,
-        _ => return Err(FORMAT_ERROR),
+        None if host.len() <= 255 && host.chars().all(is_legal) => host,
+        _ => return None,
     };
-    if matches!(host, "0.0.0.0" | "::") {
-        return Err("the wildcard address cannot be connected to");
-    }
-    Ok(Endpoint { host: host.to_owned(), port })
+    Some(Endpoint { host: host.to_owned(), port: port.parse().ok()? })
 }
 
 fn parse_cluster_id(argument: &str) -> Result<String, &'static str> {
@@ -346,7 +436,7 @@ fn parse_cluster_id(argument: &str) -> Result<String, &'static str> {
 }
 
 /// Parses a listener name into upper case, as Kafka normalizes it.
-fn parse_listener_name(argument: &str) -> Result<String, &'static str> {
+pub(crate) fn parse_listener_name(argument: &str) -> Result<String, &'static str> {
     let argument = argument.trim();
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
     let is_legal = (1..=255).contains(&argument.len()) && argument.bytes().all(is_legal);

@@ -103,9 +103,9 @@ impl Broker {
         })
     }
 
-    /// Runs the background tasks, and serves clients.
+    /// Runs the background tasks, and serves clients on the first listener.
     pub(crate) async fn run(self: Arc<Self>, listener: TcpListener) {
-        tokio::join!(Arc::clone(&self).serve(listener), self.run_tasks());
+        tokio::join!(Arc::clone(&self).serve(vec![listener]), self.run_tasks());
     }
 
     /// Runs the replication timer and the background tasks.
@@ -113,12 +113,14 @@ impl Broker {
         tokio::join!(self.replicas.run_timer(), self.tasks.run());
     }
 
-    /// Serves clients. The port is closed before a shutdown flushes the logs, which may take long.
-    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
+    /// Serves clients, with a socket for each listener. The ports are closed before a shutdown
+    /// flushes the logs, which may take long.
+    pub(crate) async fn serve(self: Arc<Self>, sockets: Vec<TcpListener>) {
+        let sockets: Vec<_> = self.cache.node.listeners.all.iter().cloned().zip(sockets).collect();
         let (network, stats) = (Arc::clone(&self.network), Arc::clone(&self.stats));
         let server = Server { handler: Arc::clone(&self), network, stats };
         tokio::select! {
-            () = server.run(listener, self.limits.connections) => {}
+            () = server.run(sockets, self.limits.connections) => {}
             () = self.metadata_source.shutting_down() => {}
         }
     }

@@ -65,9 +65,8 @@ mod tests;
 mod topics;
 mod torn_write;
 
-use args::{Args, Endpoint};
+use args::Args;
 use broker::Broker;
-use clap::Parser;
 use kafka_coordination::{ErrorCode, TopicName};
 use metadata::member::{self, Shutdown};
 use metadata::{LocalController, MetadataSource, Quorum};
@@ -85,10 +84,7 @@ use tracing::{info, warn};
 
 fn main() -> ExitCode {
     panics::abort_on_panic();
-    let args = Args::parse().with_configs();
-    if let Err(error) = args.check() {
-        error.exit();
-    }
+    let args = Args::load(std::env::args_os()).unwrap_or_else(|error| error.exit());
     memory::configure_allocator(&args);
     let result = run(args);
     if let Err(error) = &result {
@@ -108,6 +104,9 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     for name in args.static_config().ignored() {
         warn!("--config {name} is ignored: it has no effect on this broker");
     }
+    for warning in &args.warnings {
+        warn!("{warning}");
+    }
     if let Some(path) = args.data_dir.as_ref().filter(|path| path.exists() && !path.is_dir()) {
         return Err(format!("--data-dir {} is not a directory", path.display()).into());
     }
@@ -120,7 +119,10 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
             .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
     // Bind before the logs are loaded, to report a port that is in use at once.
-    let socket = BoundSocket::bind("--listen", &args.listen).await?;
+    let mut sockets = Vec::new();
+    for listener in &args.listeners().all {
+        sockets.push(BoundSocket::bind(listener.source, &listener.address).await?);
+    }
     let metrics_socket = match &args.metrics {
         Some(address) => Some(BoundSocket::bind("--metrics", address).await?),
         None => None,
@@ -142,15 +144,18 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
     );
     tokio::spawn(Arc::clone(&broker).run_tasks());
-    let address = socket.address;
+    let addresses: Vec<_> = sockets.iter().map(|socket| socket.address).collect();
     let serve = || {
-        tokio::spawn(Arc::clone(&broker).serve(socket.listen()?));
+        let sockets = sockets.into_iter().map(BoundSocket::listen).collect::<Result<_, _>>()?;
+        tokio::spawn(Arc::clone(&broker).serve(sockets));
         log_start(&broker);
-        console::print_async(format_args!("listening on {address}"));
+        for address in &addresses {
+            console::print_async(format_args!("listening on {address}"));
+        }
         Ok::<_, String>(())
     };
     if let MetadataSource::Quorum(quorum) = &broker.metadata_source {
-        run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
+        run_in_cluster(&broker, quorum, &addresses, &mut signals, serve).await?;
     } else {
         serve()?;
         print_stats_until_shutdown(&broker, &mut signals).await;
@@ -173,19 +178,11 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
 async fn run_in_cluster(
     broker: &Broker,
     quorum: &Arc<Quorum>,
-    address: SocketAddr,
+    addresses: &[SocketAddr],
     signals: &mut Signals,
     serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let advertised = match &broker.args.advertised {
-        Some(endpoint) => endpoint.clone(),
-        None if address.ip().is_unspecified() => {
-            return Err(
-                format!("other brokers cannot connect to {address}: pass --advertised").into()
-            );
-        }
-        None => Endpoint { host: address.ip().to_string(), port: address.port() },
-    };
+    let advertised = broker.cache.node.listeners.advertised(addresses)?;
     tokio::spawn(quorum.replicator().run());
     let stop = watch::Sender::new(Shutdown::NotRequested);
     let mut lifecycle = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));

@@ -4,6 +4,7 @@
 //! and sees no later changes, so that all its decisions are based on one image.
 
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::net::Listeners;
 use crate::partition::Partition;
 use crate::sync::lock;
 use kafka_coordination::metadata::{
@@ -76,8 +77,9 @@ pub(crate) struct Topics {
 pub(crate) struct Node {
     pub(crate) id: i32,
     pub(crate) cluster_id: String,
-    /// The name of the only listener, for clients and for other brokers.
+    /// The name of the inter-broker listener.
     pub(crate) listener: String,
+    pub(crate) listeners: Arc<Listeners>,
     pub(crate) features: Vec<SupportedFeature>,
 }
 

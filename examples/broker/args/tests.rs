@@ -1,5 +1,7 @@
 //! Tests which command lines are accepted, and the errors for the others.
 
+mod file;
+
 use super::{Args, Endpoint, PROGRAM_NAME};
 use clap::Parser;
 

@@ -7,7 +7,9 @@
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;
+pub(crate) mod file;
 pub(crate) mod group;
+mod properties;
 pub(crate) mod resource;
 pub(crate) mod static_config;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Kafka's static broker configs, from `--config KEY=VALUE`.
+//! Kafka's static broker configs, from `--config KEY=VALUE` and `--config-file`.
 //!
 //! A config that this broker supports is validated. Any other config is ignored with a warning, so
 //! that the lines of a `server.properties` can be passed unchanged.
@@ -143,7 +143,16 @@ fn config_type(name: &str) -> Option<ConfigType> {
 pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let pair = argument.split_once('=').filter(|(name, _)| !name.trim().is_empty());
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
-    let name = name.trim();
+    validate(name.trim(), value)
+}
+
+/// Whether the config has an effect.
+pub(crate) fn is_supported(name: &str) -> bool {
+    config_type(name).is_some()
+}
+
+/// Validates a config, and returns it with its canonical value.
+pub(crate) fn validate(name: &str, value: &str) -> Result<(String, String), String> {
     // The value of an ignored config is discarded, since it may be a password.
     let Some(kind) = config_type(name) else { return Ok((name.to_owned(), String::new())) };
     // For a broker, unlike for a topic, Kafka takes any negative retention as no limit.

@@ -18,7 +18,6 @@ use super::membership_error::{
     MembershipError, check_acls, check_cluster, check_disk, check_missing_listeners,
 };
 use super::{Quorum, observer, requests};
-use crate::args::Endpoint;
 use crate::console::RateLimitedWarning;
 use crate::random::SystemRandom;
 use crate::storage::disk;
@@ -28,9 +27,7 @@ use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,
 };
-use kafka_coordination::metadata::{
-    BrokerRegistration, ConfigResourceType, ImageUpdate, SecurityProtocol,
-};
+use kafka_coordination::metadata::{BrokerRegistration, ConfigResourceType, ImageUpdate};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::convert::Infallible;
 use std::future::pending;
@@ -72,7 +69,7 @@ struct LifecycleManager {
 /// Runs the broker's lifecycle. `serve` is called when the broker is unfenced.
 pub(crate) async fn run(
     quorum: &Arc<Quorum>,
-    advertised: &Endpoint,
+    advertised: &[AdvertisedListener],
     stop: &watch::Sender<Shutdown>,
     serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), MembershipError> {
@@ -118,12 +115,10 @@ pub(crate) async fn run(
     lock(&manager.fatal).take().map_or(closed, Err)
 }
 
-fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
-    let (node, Endpoint { host, port }) = (quorum.node(), advertised);
+fn lifecycle_config(quorum: &Quorum, advertised: &[AdvertisedListener]) -> LifecycleConfig {
+    let node = quorum.node();
     let mut registration = Registration::new(node.id, &node.cluster_id, &mut SystemRandom::new());
-    let listener =
-        AdvertisedListener::new(&node.listener, host, *port, SecurityProtocol::Plaintext);
-    registration.listeners.push(listener);
+    registration.listeners.extend_from_slice(advertised);
     registration.features.clone_from(&node.features);
     registration.rack.clone_from(&quorum.args.rack);
     registration.directories.push(quorum.identity.directory_id);
@@ -295,9 +290,10 @@ impl LifecycleManager {
             self.fail(fatal, Shutdown::Controlled);
         }
         // Unlike an ACL, a new listener is no reason to leave: that would also hurt the clients of
-        // the listener that this broker has.
+        // the listeners that this broker has.
         if update.brokers().next().is_some()
-            && let Err(error) = check_missing_listeners(&self.quorum.args, id, update.image())
+            && let Err(error) =
+                check_missing_listeners(&self.quorum.args, &self.registration, update.image())
         {
             LISTENER_WARNING.warn(format_args!("the next start will fail: {error}"));
         }

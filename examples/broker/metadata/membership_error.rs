@@ -2,10 +2,11 @@
 //! the remedy.
 
 use super::ClusterArgs;
+use crate::net::protocol_name;
 use crate::storage::disk;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::Registration;
-use kafka_coordination::metadata::{BrokerRegistration, ClusterImage, SecurityProtocol};
+use kafka_coordination::metadata::{BrokerRegistration, ClusterImage};
 use std::fmt::Display;
 use std::io;
 use thiserror::Error;
@@ -60,15 +61,15 @@ pub(crate) enum MembershipError {
     )]
     FeatureLevel { name: String, level: i16, address: String },
     #[error(
-        "broker {id} has no plaintext listener named {name}, only {others}. Brokers reach each other \
-         by one name: pass it with --listener, or add such a listener to that broker. If it is gone \
-         for good, `kafka-cluster.sh unregister` removes it"
+        "broker {id} has no {protocol} listener named {name}, only {others}. Brokers reach each other \
+         by one name: pass it with --listener or inter.broker.listener.name, or add such a listener \
+         to that broker. If it is gone for good, `kafka-cluster.sh unregister` removes it"
     )]
-    Listener { id: i32, name: String, others: String },
+    Listener { id: i32, name: String, protocol: &'static str, others: String },
     #[error(
         "broker {id} has the listener {name}, and this broker has only {own}. Clients of {name} would \
-         find no leader for the partitions and coordinators on this broker. Remove that listener from \
-         the other brokers, or accept that with --ignore-listeners"
+         find no leader for the partitions and coordinators on this broker. Add it to listeners and \
+         advertised.listeners in --config-file, or accept that with --ignore-listeners"
     )]
     MissingListener { id: i32, name: String, own: String },
     #[error("{0}")]
@@ -117,7 +118,7 @@ pub(super) fn check_cluster(
         );
     }
     check_acls(args, image)?;
-    check_listener(args, own_id, image)
+    check_listener(args, registration, image)
 }
 
 /// The other unfenced brokers, or the fenced brokers if none is unfenced.
@@ -130,39 +131,42 @@ fn other_brokers(
     others().filter(move |(_, it)| are_all_fenced || !it.is_fenced())
 }
 
-/// Checks that the other brokers have this broker's listener, and no other.
+/// Checks that the other brokers have this broker's inter-broker listener, and none that it lacks.
 fn check_listener(
     args: &ClusterArgs,
-    own_id: i32,
+    registration: &Registration,
     image: &ClusterImage,
 ) -> Result<(), MembershipError> {
-    let plaintext = SecurityProtocol::Plaintext.id();
-    let without_listener = other_brokers(own_id, image).find(|(_, broker)| {
-        broker.listener(&args.listener).is_none_or(|it| it.security_protocol != plaintext)
+    let own = registration.listeners.iter().find(|it| it.name == args.listener);
+    let protocol = own.map_or(-1, |it| it.security_protocol.id());
+    let without_listener = other_brokers(registration.broker_id, image).find(|(_, broker)| {
+        broker.listener(&args.listener).is_none_or(|it| it.security_protocol != protocol)
     });
     without_listener.map_or(Ok(()), |(id, broker)| {
-        let listeners = broker.listeners().iter().map(|it| {
-            let kind = if it.security_protocol == plaintext { "" } else { " (TLS or SASL)" };
-            format!("{}{kind}", it.name)
-        });
+        let listeners = broker
+            .listeners()
+            .iter()
+            .map(|it| format!("{}:{}", it.name, protocol_name(it.security_protocol)));
         let others = listeners.collect::<Vec<_>>().join(", ");
-        Err(MembershipError::Listener { id, name: args.listener.clone(), others })
+        let (name, protocol) = (args.listener.clone(), protocol_name(protocol));
+        Err(MembershipError::Listener { id, name, protocol, others })
     })?;
-    check_missing_listeners(args, own_id, image)
+    check_missing_listeners(args, registration, image)
 }
 
 /// Checks that no other broker has a listener that this broker lacks. The controller places replicas
 /// without regard to listeners.
 pub(super) fn check_missing_listeners(
     args: &ClusterArgs,
-    own_id: i32,
+    registration: &Registration,
     image: &ClusterImage,
 ) -> Result<(), MembershipError> {
-    let missing = other_brokers(own_id, image).find_map(|(id, broker)| {
-        Some((id, broker.listeners().iter().find(|it| *it.name != *args.listener)?))
+    let own: Vec<_> = registration.listeners.iter().map(|it| it.name.as_str()).collect();
+    let missing = other_brokers(registration.broker_id, image).find_map(|(id, broker)| {
+        Some((id, broker.listeners().iter().find(|it| !own.contains(&&*it.name))?))
     });
     missing.filter(|_| !args.ignore_listeners).map_or(Ok(()), |(id, listener)| {
-        let (name, own) = (listener.name.to_string(), args.listener.clone());
+        let (name, own) = (listener.name.to_string(), own.join(", "));
         Err(MembershipError::MissingListener { id, name, own })
     })
 }
@@ -182,8 +186,18 @@ pub(super) fn check_disk() -> Result<(), MembershipError> {
 mod tests {
     use super::*;
     use crate::args::Args;
-    use kafka_coordination::metadata::MetadataLoader;
+    use crate::random::SystemRandom;
+    use kafka_coordination::lifecycle::AdvertisedListener;
     use kafka_coordination::metadata::record::{EndpointEntry, RegisterBrokerRecord};
+    use kafka_coordination::metadata::{MetadataLoader, SecurityProtocol};
+
+    fn own(id: i32, names: &[&str]) -> Registration {
+        let mut registration = Registration::new(id, "c", &mut SystemRandom::new());
+        let listener =
+            |name: &&str| AdvertisedListener::new(name, "h", 1, SecurityProtocol::Plaintext);
+        registration.listeners.extend(names.iter().map(listener));
+        registration
+    }
 
     #[test]
     fn listeners_of_fenced_brokers_are_checked_only_if_all_are_fenced() {
@@ -202,8 +216,11 @@ mod tests {
                     RegisterBrokerRecord { broker_id, end_points, fenced, ..Default::default() };
                 assert!(loader.load_records(0, [record.into()]).is_empty());
             }
-            let checked =
-                check_listener(&Args::default().cluster, 0, loader.publish().unwrap().image());
+            let checked = check_listener(
+                &Args::default().cluster,
+                &own(0, &["PLAINTEXT"]),
+                loader.publish().unwrap().image(),
+            );
             assert_eq!(checked.is_ok(), is_accepted, "{others:?}");
         }
     }
@@ -216,11 +233,19 @@ mod tests {
         let record = RegisterBrokerRecord { broker_id: 11, end_points, ..Default::default() };
         assert!(loader.load_records(0, [record.into()]).is_empty());
         let (update, args) = (loader.publish().unwrap(), Args::default().cluster);
-        let message = check_listener(&args, 0, update.image()).unwrap_err().to_string();
+        let message =
+            check_listener(&args, &own(0, &["PLAINTEXT"]), update.image()).unwrap_err().to_string();
         for part in ["broker 11", "listener EXTERNAL", "--ignore-listeners"] {
             assert!(message.contains(part), "{message}");
         }
-        check_listener(&args, 11, update.image()).expect("its own earlier registration");
-        check_listener(&ClusterArgs { ignore_listeners: true, ..args }, 0, update.image()).unwrap();
+        check_listener(&args, &own(0, &["EXTERNAL", "PLAINTEXT"]), update.image()).unwrap();
+        check_listener(&args, &own(11, &["PLAINTEXT"]), update.image())
+            .expect("its own earlier registration");
+        check_listener(
+            &ClusterArgs { ignore_listeners: true, ..args },
+            &own(0, &["PLAINTEXT"]),
+            update.image(),
+        )
+        .unwrap();
     }
 }

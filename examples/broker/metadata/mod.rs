@@ -82,15 +82,20 @@ impl StoredMetadata {
             let journal = Journal::open(store, &new_id)?;
             let cluster_id =
                 journal.lock_metadata().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
-            return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id)));
+            return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id, args.listeners())));
         };
         let identity = Identity::open(root, cluster_id, id, &mut random)?;
         let mut features = kafka_features();
         features.retain(|SupportedFeature { name, .. }| {
             !MISSING_FEATURES.contains(&&**name) || ignored_features.iter().any(|it| **it == **name)
         });
-        let node =
-            Node { id, cluster_id: cluster_id.clone(), listener: listener.clone(), features };
+        let node = Node {
+            id,
+            cluster_id: cluster_id.clone(),
+            listener: listener.clone(),
+            listeners: args.listeners(),
+            features,
+        };
         Ok((Self::Clustered(identity), node))
     }
 
@@ -116,7 +121,7 @@ impl StoredMetadata {
                 MetadataSource::Local(Arc::new(local))
             }
             Self::Clustered(identity) => MetadataSource::Quorum(Arc::new(Quorum {
-                controller: Arc::new(Controller::new(publisher.cache.node.id)),
+                controller: Arc::new(Controller::new(&publisher.cache.node)),
                 producer_ids,
                 publisher,
                 args: args.cluster.clone(),

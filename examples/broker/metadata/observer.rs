@@ -85,7 +85,7 @@ impl<'a> Observer<'a> {
         Ok(Self {
             quorum,
             replica,
-            connection: QuorumConnection::new(quorum.node().id),
+            connection: QuorumConnection::new(quorum.node()),
             random,
             state: QuorumState::default(),
             described_voters: None,

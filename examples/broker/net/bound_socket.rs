@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 
 const BACKLOG: u32 = 1_024;
@@ -18,15 +18,23 @@ const NEEDS_REUSE: bool = cfg!(not(windows));
 pub(crate) struct BoundSocket {
     socket: TcpSocket,
     pub(crate) address: SocketAddr,
-    /// The command-line option that has the address.
+    /// The command-line option or the config that has the address.
     option: &'static str,
 }
 
 impl BoundSocket {
-    /// Binds to the first address of `HOST:PORT` that is available.
+    /// Binds to the first address of `HOST:PORT` that is available. An empty host is every
+    /// interface, of both IP versions if the machine has IPv6.
     pub(crate) async fn bind(option: &'static str, name: &str) -> Result<Self, String> {
         let mut error = io::ErrorKind::AddrNotAvailable.into();
-        for address in lookup_host(name).await.map_err(|it| message(option, name, &it))? {
+        let addresses: Vec<SocketAddr> = match name.strip_prefix(':').map(str::parse::<u16>) {
+            Some(Ok(port)) if cfg!(windows) => vec![(Ipv4Addr::UNSPECIFIED, port).into()],
+            Some(Ok(port)) => {
+                vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()]
+            }
+            _ => lookup_host(name).await.map_err(|it| message(option, name, &it))?.collect(),
+        };
+        for address in addresses {
             let socket = bind(address, false).or_else(|_| bind(address, NEEDS_REUSE));
             match socket.and_then(|socket| Ok((socket.local_addr()?, socket))) {
                 Ok((address, socket)) => return Ok(Self { socket, address, option }),
@@ -55,7 +63,8 @@ fn bind(address: SocketAddr, reuses_address: bool) -> io::Result<TcpSocket> {
 }
 
 fn message(option: &str, address: impl Display, error: &io::Error) -> String {
-    format!("cannot listen on {address}: {error}; {option} takes a free PORT or HOST:PORT")
+    let expected = if option.starts_with("--") { "PORT or HOST:PORT" } else { "port" };
+    format!("cannot listen on {address}: {error}; {option} takes a free {expected}")
 }
 
 #[cfg(all(test, target_os = "linux"))]

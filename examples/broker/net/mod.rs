@@ -5,7 +5,9 @@
 
 mod bound_socket;
 mod connections;
+mod credentials;
 pub(crate) mod frame;
+mod listeners;
 pub(crate) mod memory_pool;
 pub(crate) mod server;
 
@@ -13,7 +15,9 @@ use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
 pub(crate) use bound_socket::BoundSocket;
 use bytes::{Buf, Bytes};
+pub(crate) use credentials::Credentials;
 use frame::{IncomingFrame, MAX_REQUEST_BYTES};
+pub(crate) use listeners::{Connector, Listener, Listeners, protocol_name};
 use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

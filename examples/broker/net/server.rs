@@ -2,28 +2,41 @@
 
 use super::connections::{Connection, Connections};
 use super::memory_pool::Reservation;
-use super::{Frame, Network, write};
+use super::{Frame, Listener, Network, write};
 use crate::console::RateLimitedWarning;
 use crate::stats::{ClientStats, Stats};
 use bytes::{Buf, Bytes};
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How often a connection with unread requests is checked for a disconnect while a fetch waits.
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The principal of a client that has not authenticated.
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(0);
 static ACCEPT_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The state of a connection, and of the client at its other end.
 #[derive(Debug)]
 pub(crate) struct ConnectionState {
+    /// Unique in this process.
+    pub(crate) id: u64,
+    /// The client, such as `User:alice`. It does not change once requests are served.
+    pub(crate) principal: Arc<str>,
+    /// The listener on which the connection arrived.
+    pub(crate) listener: Arc<Listener>,
     /// The local address of the connection, at which the client is known to reach the broker.
     pub(crate) local_address: SocketAddr,
     /// The client's address.
@@ -34,9 +47,18 @@ pub(crate) struct ConnectionState {
     pub(crate) response_memory: Option<Reservation>,
     /// The working memory of the current request, and how many of its bytes are not for records.
     pub(crate) working_memory: Option<(Reservation, usize)>,
+    muted_until: Option<Instant>,
 }
 
 impl ConnectionState {
+    /// Reads no further request until a throttle time has passed. The response is not delayed
+    /// (KIP-219).
+    pub(crate) fn mute(&mut self, time: Duration) {
+        if !time.is_zero() {
+            self.muted_until = self.muted_until.max(Instant::now().checked_add(time));
+        }
+    }
+
     /// Frees the memory for the records of a `Produce` request, once they are in their logs.
     pub(crate) fn release_records_memory(&mut self) {
         if let Some((reservation, without_records)) = &mut self.working_memory {
@@ -68,6 +90,9 @@ pub(crate) trait Handler: Send + Sync + 'static {
         frame: Bytes,
         request_reservation: Reservation,
     ) -> impl Future<Output = RequestOutcome> + Send;
+
+    /// Called once when a connection has ended, after its last request.
+    fn disconnected(&self, _connection_id: u64) {}
 }
 
 /// Passes the requests of all connections to a handler. Kafka: `SocketServer`.
@@ -79,11 +104,31 @@ pub(crate) struct Server<H> {
 }
 
 impl<H: Handler> Server<H> {
-    /// Accepts connections forever, up to `max_connections` at a time.
-    pub(crate) async fn run(self, listener: TcpListener, max_connections: usize) {
+    /// Accepts connections forever, up to `max_connections` at a time on all listeners together.
+    pub(crate) async fn run(
+        self,
+        sockets: impl IntoIterator<Item = (Arc<Listener>, TcpListener)>,
+        max_connections: usize,
+    ) {
         let (server, connections) = (Arc::new(self), Connections::new(max_connections));
-        for id in 0.. {
-            let (stream, client) = match listener.accept().await {
+        let accept = |(listener, socket)| Box::pin(server.accept(&connections, listener, socket));
+        let mut acceptors: Vec<_> = sockets.into_iter().map(accept).collect();
+        // They are no tasks, so that dropping this future closes the ports at once.
+        poll_fn(|context| {
+            let has_ended = acceptors.iter_mut().any(|it| it.as_mut().poll(context).is_ready());
+            if has_ended { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    async fn accept(
+        self: &Arc<Self>,
+        connections: &Arc<Connections>,
+        listener: Arc<Listener>,
+        socket: TcpListener,
+    ) {
+        loop {
+            let (stream, client) = match socket.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     ACCEPT_FAILED_WARNING.warn(format_args!("no connection is accepted: {error}"));
@@ -91,33 +136,51 @@ impl<H: Handler> Server<H> {
                     continue;
                 }
             };
+            let id = NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
             let Some(connection) = connections.admit(id).await else { return };
-            let server = Arc::clone(&server);
+            let (server, listener) = (Arc::clone(self), Arc::clone(&listener));
             tokio::spawn(async move {
-                if let Err(error) = server.serve(&connection, stream).await {
+                if let Err(error) = server.serve(id, listener, &connection, stream).await {
                     // The other errors are disconnects, or were logged with their request.
                     if let Some(reason) = error.get_ref() {
                         tracing::warn!(%client, "connection closed: {reason}");
                     }
                     server.stats.broken_connections.add(1);
                 }
+                server.handler.disconnected(id);
             });
         }
     }
 
     /// Serves one connection until the peer disconnects or sends a request that has no valid
     /// response.
-    async fn serve(&self, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve(
+        &self,
+        id: u64,
+        listener: Arc<Listener>,
+        connection: &Connection,
+        mut stream: TcpStream,
+    ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut peer = ConnectionState {
-            local_address: stream.local_addr()?,
-            remote_address: stream.peer_addr()?,
+            id,
+            principal: ANONYMOUS.into(),
+            listener,
+            local_address: canonical(stream.local_addr()?),
+            remote_address: canonical(stream.peer_addr()?),
             client: self.stats.client("", ""),
             response_memory: None,
             working_memory: None,
+            muted_until: None,
         };
         loop {
-            let request = self.network.read(&mut stream);
+            let muted_until = peer.muted_until.take();
+            let request = async {
+                if let Some(deadline) = muted_until {
+                    sleep_until(deadline).await;
+                }
+                self.network.read(&mut stream).await
+            };
             let Some((request, request_reservation)) =
                 connection.next_request(request).await.transpose()?.flatten()
             else {
@@ -149,6 +212,11 @@ impl<H: Handler> Server<H> {
             }
         }
     }
+}
+
+/// A socket for both IP versions reports an IPv4 address as mapped into IPv6.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// Completes when the peer has closed the connection. It reads nothing: pipelined requests stay in

@@ -1,6 +1,7 @@
 //! A connection to another broker or to a controller.
 
-use crate::net::frame;
+use crate::net::{Connector, frame};
+use crate::topics::Node;
 use bytes::{Buf, Bytes};
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::cluster::{Call, ControllerConnection};
@@ -9,6 +10,7 @@ use kafka_protocol::messages::RequestKind;
 use kafka_protocol::protocol::Request;
 use std::io;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -22,6 +24,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     client_id: String,
+    connector: Arc<Connector>,
     open: Option<OpenConnection>,
 }
 
@@ -36,8 +39,13 @@ pub(super) struct OpenConnection {
 }
 
 impl PeerConnection {
-    pub(crate) fn new(client_id: &str) -> Self {
-        Self { client_id: client_id.to_owned(), open: None }
+    pub(crate) fn new(client_id: &str, connector: &Arc<Connector>) -> Self {
+        Self { client_id: client_id.to_owned(), connector: Arc::clone(connector), open: None }
+    }
+
+    /// A connection to the inter-broker listener of other brokers. `purpose` ends the client id.
+    pub(crate) fn to_brokers(node: &Node, purpose: &str) -> Self {
+        Self::new(&format!("broker-{}-{purpose}", node.id), &node.listeners.inter_broker)
     }
 
     /// Picks the highest version in `versions` that the peer supports, and sends the request that

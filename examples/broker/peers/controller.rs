@@ -63,8 +63,9 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(broker_id: i32) -> Self {
-        let channel = || Channel::new(PeerConnection::new(&broker_id.to_string()));
+    pub(crate) fn new(node: &crate::topics::Node) -> Self {
+        let channel =
+            || Channel::new(PeerConnection::new(&node.id.to_string(), &node.listeners.controller));
         Self {
             quorum: watch::Sender::default(),
             versions: Mutex::default(),

@@ -22,9 +22,10 @@ pub(crate) struct QuorumConnection {
 }
 
 impl QuorumConnection {
-    pub(crate) fn new(broker_id: i32) -> Self {
-        let client_id = format!("raft-client-{broker_id}");
-        Self { connection: PeerConnection::new(&client_id), client_id, correlation_id: 0 }
+    pub(crate) fn new(node: &crate::topics::Node) -> Self {
+        let client_id = format!("raft-client-{}", node.id);
+        let connection = PeerConnection::new(&client_id, &node.listeners.controller);
+        Self { connection, client_id, correlation_id: 0 }
     }
 
     /// Asks the leader for its epoch and the ids of the voters. `None` if the request fails.

@@ -130,7 +130,7 @@ impl LeaderTasks {
             replicas: Arc::clone(replicas),
             cache: Arc::clone(cache),
             id,
-            connection: PeerConnection::new(&format!("broker-{}-fetcher-0", cache.node.id)),
+            connection: PeerConnection::to_brokers(&cache.node, "fetcher-0"),
         };
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
         tasks.spawn(new_connection().fetch(Arc::clone(&can_fetch)));

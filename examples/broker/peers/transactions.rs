@@ -139,7 +139,7 @@ impl<S: MarkerSource> TransactionChannels<S> {
 
 impl<S: MarkerSource> Channel<S> {
     async fn send_markers(&self) {
-        let mut connection = PeerConnection::new(&format!("broker-{}-markers", self.cache.node.id));
+        let mut connection = PeerConnection::to_brokers(&self.cache.node, "markers");
         loop {
             let batch = self.markers.take().await;
             let response = self.call(&mut connection, 1..=2, batch.request()).await;
@@ -152,8 +152,7 @@ impl<S: MarkerSource> Channel<S> {
     }
 
     async fn send_verifications(&self) {
-        let mut connection =
-            PeerConnection::new(&format!("broker-{}-admissions", self.cache.node.id));
+        let mut connection = PeerConnection::to_brokers(&self.cache.node, "admissions");
         loop {
             let batch = self.admissions.take().await;
             let response = self.call(&mut connection, 4..=5, batch.request()).await;

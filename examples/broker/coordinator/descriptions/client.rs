@@ -103,9 +103,8 @@ async fn send_requests(context: Context, cache: Arc<MetadataCache>) -> Option<In
             let _ = timeout(time_until(deadline, clock), wakeup.changed()).await;
             continue;
         };
-        let connection = connection.get_or_insert_with(|| {
-            PeerConnection::new(&format!("broker-{}-descriptions", cache.node.id))
-        });
+        let connection = connection
+            .get_or_insert_with(|| PeerConnection::to_brokers(&cache.node, "descriptions"));
         let response = tokio::select! {
             response = send(connection, &cache, &request) => response,
             _ = wakeup.wait_for(|it| *it != Some(request.partition)) => {

@@ -10,6 +10,7 @@ use super::{Journal, Publisher};
 use crate::api_error::ApiError;
 use crate::config::{self, BrokerDefaults, ConfigOverrides, TopicConfig, overrides_in};
 use crate::internal::is_internal;
+use crate::net::Listeners;
 use crate::random::SystemRandom;
 use crate::storage::StoredTopic;
 use crate::sync::lock;
@@ -28,7 +29,6 @@ use tracing::info;
 /// The broker id of a single node.
 const NODE_ID: i32 = 1;
 const REPLICAS: &[i32] = &[NODE_ID];
-const LISTENER: &str = "PLAINTEXT";
 /// The finalized features that clients check, with their levels.
 const FEATURES: &[(&str, i16)] =
     &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
@@ -56,11 +56,17 @@ struct State {
 }
 
 /// The identity of a single node.
-pub(super) fn node(cluster_id: String) -> Node {
+pub(super) fn node(cluster_id: String, listeners: Arc<Listeners>) -> Node {
     let feature =
         |&(name, max): &(&str, i16)| SupportedFeature { name: name.into(), levels: 0..=max };
     let features = FEATURES.iter().map(feature).collect();
-    Node { id: NODE_ID, cluster_id, listener: LISTENER.to_owned(), features }
+    Node {
+        id: NODE_ID,
+        cluster_id,
+        listener: listeners.inter_broker.listener.clone(),
+        listeners,
+        features,
+    }
 }
 
 impl LocalController {
@@ -73,8 +79,10 @@ impl LocalController {
     ) -> io::Result<Self> {
         let mut state = State::default();
         // Port 0 is a placeholder. Responses replace it with an address that the client can reach.
-        let listeners = [EndpointEntry { name: LISTENER.into(), ..EndpointEntry::default() }];
-        let end_points = (&listeners).into();
+        let names = publisher.cache.node.listeners.all.iter().map(|it| it.name.as_str().into());
+        let listeners: Vec<_> =
+            names.map(|name| EndpointEntry { name, ..EndpointEntry::default() }).collect();
+        let end_points = listeners.as_slice().into();
         let broker = RegisterBrokerRecord { broker_id: NODE_ID, end_points, ..Default::default() };
         let features = FEATURES.iter().map(|&(name, feature_level)| {
             MetadataRecord::from(FeatureLevelRecord { name: name.into(), feature_level })

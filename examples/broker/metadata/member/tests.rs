@@ -12,8 +12,12 @@ use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::metadata::record::{ConfigRecord, FeatureLevelRecord, Secret};
 use kafka_protocol::messages::ApiVersionsRequest;
 
+fn advertised() -> Vec<AdvertisedListener> {
+    Args::default().listeners().advertised(&[([127, 0, 0, 1], 9092).into()]).unwrap()
+}
+
 fn start(quorum: &Arc<Quorum>) -> (Arc<LifecycleManager>, impl Future + use<>) {
-    let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
+    let config = lifecycle_config(quorum, &advertised());
     let stop = watch::Sender::new(Shutdown::NotRequested);
     LifecycleManager::start(Arc::clone(quorum), config, stop).unwrap()
 }
@@ -24,7 +28,7 @@ async fn catch_up_times_out_when_no_metadata_arrives() {
     let (quorum, _directory) = member_of(&FakeController::start(&[1]), "catching-up", options);
     // No observer runs, so no metadata arrives.
     quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
-    let config = lifecycle_config(&quorum, &quorum.args.controllers[0]);
+    let config = lifecycle_config(&quorum, &advertised());
     let result = timeout(Duration::from_secs(60), catch_up(&quorum, &config)).await;
     assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
 }

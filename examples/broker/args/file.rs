@@ -1,0 +1,240 @@
+//! `--config-file`: Kafka's `server.properties`, merged with the command line. An option overrides
+//! the file, and `--config` overrides both.
+
+use super::{Args, parse_controller, parse_listener_name};
+use crate::config::file::{ConfigError, ConfigFile, Setting};
+use crate::config::static_config;
+use crate::net::Listeners;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use kafka_coordination::access::AuthorizerConfig;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The keys that each option overrides, by the name of its field.
+const OVERRIDDEN_KEYS: &[(&str, &[&str])] = &[
+    ("auto_create", &["auto.create.topics.enable"]),
+    ("compaction_check_ms", &["log.cleaner.backoff.ms"]),
+    ("connections", &["max.connections"]),
+    ("controller_listener", &["controller.listener.names"]),
+    ("controllers", &[BOOTSTRAP_SERVERS, VOTERS]),
+    ("data_dir", &["log.dirs", "log.dir"]),
+    ("heartbeat_ms", &["group.consumer.heartbeat.interval.ms"]),
+    ("id", &["node.id", "broker.id"]),
+    ("listener", &["inter.broker.listener.name", "security.inter.broker.protocol"]),
+    ("partitions", &["num.partitions"]),
+    ("rack", &["broker.rack"]),
+    ("rebalance_delay_ms", &["group.initial.rebalance.delay.ms"]),
+    ("retention_bytes", &["log.retention.bytes"]),
+    ("retention_check_ms", &["log.retention.check.interval.ms"]),
+    ("segment_bytes", &["log.segment.bytes"]),
+    ("sessions", &["max.incremental.fetch.session.cache.slots"]),
+];
+
+const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+const VOTERS: &str = "controller.quorum.voters";
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const DEFAULT_PRINCIPAL_BUILDER: &str =
+    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+const KAFKA_LOG_DIR: &str = "/tmp/kafka-logs";
+const KAFKA_SEGMENT_BYTES: u64 = 1 << 30;
+const NO_PLUGINS: &str = "Java plugins cannot be loaded";
+pub(crate) const NEEDS_CLUSTER: &str =
+    "needs a cluster: ACLs and SCRAM credentials come from the metadata log";
+
+/// The keys that name a plugin on which security depends, with the classes that Kafka uses by
+/// default. `sasl.*.class` is checked too.
+const PLUGIN_KEYS: &[&str] =
+    &["client.quota.callback.class", "principal.builder.class", "ssl.engine.factory.class"];
+const DEFAULT_PLUGINS: &[&str] = &[
+    "",
+    DEFAULT_PRINCIPAL_BUILDER,
+    "org.apache.kafka.common.security.authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+    "org.apache.kafka.common.security.authenticator.DefaultLogin",
+    "org.apache.kafka.common.security.authenticator.SaslClientCallbackHandler",
+    "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+    "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+    "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
+];
+
+impl Args {
+    /// Sets the fields for which the file has a key, and the command line no option.
+    pub(super) fn merge(
+        &mut self,
+        mut file: ConfigFile,
+        matches: &ArgMatches,
+    ) -> Result<(), ConfigError> {
+        let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        for (_, keys) in OVERRIDDEN_KEYS.iter().filter(|(id, _)| is_given(id)) {
+            keys.iter().for_each(|key| file.remove(key));
+        }
+        // `self.config` lacks the values that may be passwords.
+        for config in matches.get_raw("config").into_iter().flatten() {
+            if let Some((key, value)) = config.to_string_lossy().split_once('=') {
+                file.set(key.trim(), value);
+            }
+        }
+        check_plugins(&file)?;
+        check_storage(&file)?;
+        self.config = static_configs(&file)?;
+        if !is_given("segment_bytes") {
+            self.segment_bytes = KAFKA_SEGMENT_BYTES;
+        }
+        self.merge_controllers(&file)?;
+        if self.is_clustered() {
+            self.merge_member(&file)?;
+        } else {
+            let mut member_options = ["cluster_id", "id", "rack", "controller_listener"].iter();
+            if member_options.any(|id| is_given(id)) || file.non_empty("process.roles").is_some() {
+                return Err(ConfigError::new(BOOTSTRAP_SERVERS, "missing. List the controllers"));
+            }
+        }
+        self.merge_log_dirs(&file)?;
+        self.merge_authorizer(&file)?;
+        let listeners =
+            Listeners::from_file(&file, self, is_given("listen"), is_given("listener"))?;
+        self.cluster.listener.clone_from(&listeners.inter_broker.listener);
+        self.listeners = Some(Arc::new(listeners));
+        if let Some(secret) = file.non_empty("delegation.token.secret.key") {
+            let message = "clients with delegation tokens cannot authenticate to this broker";
+            file.warn(secret.key, message);
+        }
+        self.warnings = file.into_warnings();
+        Ok(())
+    }
+
+    fn merge_controllers(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
+        if let Some(roles) = file.get("process.roles")
+            && roles.items().any(|role| role != "broker")
+        {
+            return Err(roles.error(
+                "this program is only a broker. Replace a Kafka node that is no controller",
+            ));
+        }
+        let mut controllers = Vec::new();
+        for list in [BOOTSTRAP_SERVERS, VOTERS].into_iter().filter_map(|key| file.get(key)) {
+            let listed = list.parse_items(parse_controller)?;
+            if controllers.is_empty() {
+                controllers = listed;
+            }
+        }
+        if !controllers.is_empty() {
+            self.cluster.controllers = controllers;
+        }
+        Ok(())
+    }
+
+    fn merge_member(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
+        if self.self_test || !self.topics.is_empty() {
+            let message = "--topic and --self-test are for a single node";
+            return Err(ConfigError::new(BOOTSTRAP_SERVERS, message));
+        }
+        // -1 is Kafka's default for both.
+        let [node_id, broker_id] = ["node.id", "broker.id"].map(|key| {
+            file.get(key).filter(|it| it.value != "-1").map(Setting::number::<i32>).transpose()
+        });
+        let (node_id, broker_id) = (node_id?, broker_id?);
+        if node_id.zip(broker_id).is_some_and(|(node_id, broker_id)| node_id != broker_id) {
+            return Err(ConfigError::new("broker.id", "differs from node.id. Remove it"));
+        }
+        self.cluster.id = node_id.or(broker_id).or(self.cluster.id);
+        if self.cluster.id.is_none() {
+            return Err(ConfigError::new("node.id", "missing. A member of a cluster needs an id"));
+        }
+        if let Some(names) = file.get("controller.listener.names")
+            && let Some(first) = names.parse_items(parse_listener_name)?.into_iter().next()
+        {
+            self.cluster.controller_listener = first;
+        }
+        // Kafka's copy of the metadata log stays as it is.
+        file.get("metadata.log.dir");
+        Ok(())
+    }
+
+    fn merge_log_dirs(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
+        let Some(list) = file.get("log.dirs").or(file.get("log.dir")) else {
+            if self.is_clustered() {
+                self.data_dir.get_or_insert_with(|| KAFKA_LOG_DIR.into());
+            }
+            return Ok(());
+        };
+        let mut dirs: Vec<PathBuf> = Vec::new();
+        for dir in list.items().map(PathBuf::from) {
+            if !dirs.contains(&dir) {
+                dirs.push(dir);
+            }
+        }
+        if dirs.len() > 1 && !self.is_clustered() {
+            return Err(list.error("a single node has one directory"));
+        }
+        let mut dirs = dirs.into_iter();
+        self.data_dir = Some(dirs.next().ok_or_else(|| list.error("expected a directory"))?);
+        self.more_log_dirs = dirs.collect();
+        Ok(())
+    }
+
+    fn merge_authorizer(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
+        let Some(class) = file.non_empty("authorizer.class.name") else { return Ok(()) };
+        if class.value != STANDARD_AUTHORIZER {
+            return Err(class.error(NO_PLUGINS));
+        }
+        if !self.is_clustered() {
+            return Err(class.error(NEEDS_CLUSTER));
+        }
+        let allow = file.get("allow.everyone.if.no.acl.found").map(Setting::boolean).transpose()?;
+        let config = AuthorizerConfig::default()
+            .with_super_users(file.get("super.users").map_or("", |it| it.value))
+            .with_allow_everyone_if_no_acl_found(allow.unwrap_or(false));
+        config.validate().map_err(|error| {
+            let message = error.to_string();
+            ConfigError::new("super.users", message.trim_start_matches("super.users: "))
+        })?;
+        self.cluster.authorizer = Some(config);
+        Ok(())
+    }
+}
+
+/// Validates the keys that `--config` takes without a file too.
+fn static_configs(file: &ConfigFile) -> Result<Vec<(String, String)>, ConfigError> {
+    let supported = file.settings().filter(|it| static_config::is_supported(it.key));
+    let validate = |it: Setting<'_>| {
+        static_config::validate(it.key, it.value).map_err(|error| it.error(error))
+    };
+    supported.filter_map(|it| file.get(it.key)).map(validate).collect()
+}
+
+/// Refuses the plugins without which the broker would be less secure, for any listener.
+fn check_plugins(file: &ConfigFile) -> Result<(), ConfigError> {
+    let providers = file.get("config.providers").into_iter().flat_map(Setting::items);
+    let variables: Vec<_> = providers.map(|name| format!("${{{name}:")).collect();
+    for setting in file.settings() {
+        if variables.iter().any(|variable| setting.value.contains(variable)) {
+            let message = format_args!("{NO_PLUGINS}, so config.providers replaces no variable");
+            return Err(setting.error(message));
+        }
+        let key = setting.key;
+        let is_sasl_plugin = key.rsplit('.').next() == Some("class")
+            && key.split('.').any(|part| part == "sasl")
+            // These mechanisms are never offered.
+            && !key.split('.').any(|part| part == "oauthbearer" || part == "gssapi");
+        if (is_sasl_plugin || PLUGIN_KEYS.iter().any(|it| key.ends_with(it)))
+            && file.get(key).is_some_and(|it| !DEFAULT_PLUGINS.contains(&it.value))
+        {
+            return Err(setting.error(NO_PLUGINS));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the keys whose neglect would lose records.
+fn check_storage(file: &ConfigFile) -> Result<(), ConfigError> {
+    for (key, refused, message) in [
+        ("remote.log.storage.system.enable", true, "tiered storage is not supported"),
+        ("log.cleaner.enable", false, "compaction cannot be turned off"),
+    ] {
+        if file.get(key).map(Setting::boolean).transpose()? == Some(refused) {
+            return Err(ConfigError::new(key, message));
+        }
+    }
+    Ok(())
+}

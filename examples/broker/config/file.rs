@@ -1,0 +1,141 @@
+//! The keys of `--config-file`. A key that nothing has read has no effect.
+
+use super::properties::{self, MalformedEscape, Property};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
+use thiserror::Error;
+
+/// A key that stops the start. The message must not quote a password, a key or a JAAS line.
+#[derive(Debug, Error)]
+#[error("{key}: {message}")]
+pub(crate) struct ConfigError {
+    key: String,
+    message: String,
+}
+
+impl ConfigError {
+    pub(crate) fn new(key: &str, message: impl Display) -> Self {
+        Self { key: key.to_owned(), message: message.to_string() }
+    }
+}
+
+/// The last value of each key. It has no `Debug`, since a value may be a password.
+pub(crate) struct ConfigFile {
+    entries: BTreeMap<String, Entry>,
+    warnings: RefCell<Vec<String>>,
+}
+
+struct Entry {
+    value: String,
+    /// `None` for a key from the command line.
+    line: Option<usize>,
+    is_read: Cell<bool>,
+}
+
+/// A key that is set, with its value.
+#[derive(Clone, Copy)]
+pub(crate) struct Setting<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) value: &'a str,
+}
+
+impl ConfigFile {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, MalformedEscape> {
+        let mut file = Self { entries: BTreeMap::new(), warnings: RefCell::default() };
+        for Property { key, value, line } in properties::parse(bytes)? {
+            file.insert(&key, &value, Some(line));
+        }
+        Ok(file)
+    }
+
+    /// Overrides a key with a value from the command line.
+    pub(crate) fn set(&mut self, key: &str, value: &str) {
+        self.insert(key, value, None);
+    }
+
+    fn insert(&mut self, key: &str, value: &str, line: Option<usize>) {
+        // Java's `trim`.
+        let value = value.trim_matches(|it| it <= ' ').to_owned();
+        self.entries.insert(key.to_owned(), Entry { value, line, is_read: Cell::new(false) });
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) {
+        self.entries.remove(key);
+    }
+
+    /// Reads a key, which thereby has an effect.
+    pub(crate) fn get(&self, key: &str) -> Option<Setting<'_>> {
+        let (key, entry) = self.entries.get_key_value(key)?;
+        entry.is_read.set(true);
+        Some(Setting { key, value: &entry.value })
+    }
+
+    /// Like [`get`](Self::get), for a key whose empty value means that it is not set.
+    pub(crate) fn non_empty(&self, key: &str) -> Option<Setting<'_>> {
+        self.get(key).filter(|it| !it.value.is_empty())
+    }
+
+    /// All keys. This does not count as reading them.
+    pub(crate) fn settings(&self) -> impl Iterator<Item = Setting<'_>> {
+        self.entries.iter().map(|(key, entry)| Setting { key, value: &entry.value })
+    }
+
+    /// Adds a warning for the start of the broker, unless it is a repeat.
+    pub(crate) fn warn(&self, key: &str, message: impl Display) {
+        let (mut warnings, warning) = (self.warnings.borrow_mut(), format!("{key}: {message}"));
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+
+    /// The warnings, the last of which names the keys that were not read.
+    pub(crate) fn into_warnings(self) -> Vec<String> {
+        let unread = self.entries.iter().filter(|(_, entry)| !entry.is_read.get());
+        let names = unread.map(|(key, entry)| match entry.line {
+            // After a forgotten backslash, a line of a private key is read as a key.
+            Some(line) if !is_config_name(key) => format!("line {line}"),
+            _ => key.clone(),
+        });
+        let names = names.collect::<Vec<_>>().join(", ");
+        let mut warnings = self.warnings.into_inner();
+        if !names.is_empty() {
+            warnings.push(format!("these configs have no effect on this broker: {names}"));
+        }
+        warnings
+    }
+}
+
+fn is_config_name(key: &str) -> bool {
+    key.contains('.') && key.bytes().all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
+}
+
+impl<'a> Setting<'a> {
+    pub(crate) fn error(self, message: impl Display) -> ConfigError {
+        ConfigError::new(self.key, message)
+    }
+
+    /// The items of a list, without empty ones.
+    pub(crate) fn items(self) -> impl Iterator<Item = &'a str> {
+        self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    /// Parses each item of a list. An error quotes the item.
+    pub(crate) fn parse_items<T, E: Display>(
+        self,
+        parse: impl Fn(&'a str) -> Result<T, E>,
+    ) -> Result<Vec<T>, ConfigError> {
+        let parse = |item| parse(item).map_err(|it| self.error(format_args!("{item}: {it}")));
+        self.items().map(parse).collect()
+    }
+
+    pub(crate) fn number<T: FromStr + Default + PartialOrd>(self) -> Result<T, ConfigError> {
+        let number = self.value.parse().ok().filter(|number| *number >= T::default());
+        number.ok_or_else(|| self.error("expected a number of 0 or more"))
+    }
+
+    pub(crate) fn boolean(self) -> Result<bool, ConfigError> {
+        self.value.to_ascii_lowercase().parse().map_err(|_| self.error("expected true or false"))
+    }
+}

@@ -1,0 +1,262 @@
+//! The listeners of the broker, and how it connects to those of its peers. They come from Kafka's
+//! keys in `--config-file`, or else from `--listen`, `--advertised` and `--listener`.
+
+use crate::args::{Args, Endpoint, parse_listener_name, split_address};
+use crate::config::file::{ConfigError, ConfigFile};
+use kafka_coordination::lifecycle::AdvertisedListener;
+use kafka_coordination::metadata::SecurityProtocol;
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
+const KAFKA_PORT: u16 = 9092;
+
+const PROTOCOLS: [(&str, SecurityProtocol); 4] = [
+    ("PLAINTEXT", SecurityProtocol::Plaintext),
+    ("SSL", SecurityProtocol::Ssl),
+    ("SASL_PLAINTEXT", SecurityProtocol::SaslPlaintext),
+    ("SASL_SSL", SecurityProtocol::SaslSsl),
+];
+
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    /// Invariant: not empty.
+    pub(crate) all: Vec<Arc<Listener>>,
+    pub(crate) inter_broker: Arc<Connector>,
+    pub(crate) controller: Arc<Connector>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Listener {
+    /// The name, in upper case.
+    pub(crate) name: String,
+    pub(crate) protocol: SecurityProtocol,
+    /// The `HOST:PORT` to bind. An empty host is every interface.
+    pub(crate) address: String,
+    /// The option or the key that has the address.
+    pub(crate) source: &'static str,
+    /// The address for clients, if it is configured. In a cluster, port 0 is the bound port.
+    pub(crate) advertised: Option<Endpoint>,
+    /// False if `advertised.listeners` leaves the listener out.
+    is_registered: bool,
+}
+
+/// How the broker connects to one listener of its peers.
+#[derive(Debug)]
+pub(crate) struct Connector {
+    /// The name of that listener.
+    pub(crate) listener: String,
+}
+
+impl Listeners {
+    /// The one plaintext listener of a broker without a config file.
+    pub(crate) fn from_options(args: &Args) -> Self {
+        let listener = Listener {
+            name: args.cluster.listener.clone(),
+            protocol: SecurityProtocol::Plaintext,
+            address: args.listen.clone(),
+            source: "--listen",
+            advertised: args.advertised.clone(),
+            is_registered: true,
+        };
+        let connector = |name: &str| Arc::new(Connector { listener: name.to_owned() });
+        Self {
+            all: vec![Arc::new(listener)],
+            inter_broker: connector(&args.cluster.listener),
+            controller: connector(&args.cluster.controller_listener),
+        }
+    }
+
+    /// Reads the listeners. `--listen` and `--advertised` replace the addresses of the inter-broker
+    /// listener, which on a single node is the first one by default.
+    pub(crate) fn from_file(
+        file: &ConfigFile,
+        args: &Args,
+        has_listen_option: bool,
+        has_listener_option: bool,
+    ) -> Result<Self, ConfigError> {
+        let configured = endpoints(file, LISTENERS)?;
+        let advertised = endpoints(file, ADVERTISED)?;
+        let first = configured.as_ref().and_then(|it| it.first()).map(|(name, _)| name);
+        let default_name = first.filter(|_| !args.is_clustered() && !has_listener_option);
+        let inter_broker = inter_broker_name(file)?
+            .unwrap_or_else(|| default_name.unwrap_or(&args.cluster.listener).clone());
+        let has_listen_option = has_listen_option || configured.is_none() && !args.is_clustered();
+        let configured = configured.unwrap_or_else(|| {
+            vec![(inter_broker.clone(), Endpoint { host: String::new(), port: KAFKA_PORT })]
+        });
+        let controller = &args.cluster.controller_listener;
+        let protocols = protocols(file, controller, &configured)?;
+        let protocol_of = |name: &str| {
+            let message = format_args!("the listener {name} is missing. Add {name}:PROTOCOL");
+            protocols.get(name).copied().ok_or(ConfigError::new(PROTOCOL_MAP, message))
+        };
+        check_names(args, &inter_broker, &configured, advertised.as_deref())?;
+
+        let mut all = Vec::new();
+        for (name, endpoint) in configured {
+            let is_overridden = has_listen_option && name == inter_broker;
+            let listed = advertised.iter().flatten().find(|(it, _)| *it == name).map(|it| &it.1);
+            let is_default = advertised.is_none() && args.is_clustered() && !is_overridden;
+            let option = args.advertised.as_ref().filter(|_| name == inter_broker);
+            let for_clients = option.or(listed).or(is_default.then_some(&endpoint));
+            let for_clients = for_clients.filter(|it| it.port != 0 || args.is_clustered());
+            all.push(Arc::new(Listener {
+                protocol: protocol_of(&name)?,
+                address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
+                source: if is_overridden { "--listen" } else { LISTENERS },
+                is_registered: advertised.is_none() || for_clients.is_some(),
+                advertised: for_clients.map(|it| reachable(&name, it)).transpose()?,
+                name,
+            }));
+        }
+        if args.is_clustered() {
+            protocol_of(controller)?;
+        }
+        if protocols.iter().any(|(name, protocol)| {
+            *protocol != SecurityProtocol::Plaintext
+                && (name == controller || all.iter().any(|it| it.name == *name))
+        }) {
+            return Err(ConfigError::new(PROTOCOL_MAP, "only PLAINTEXT is supported"));
+        }
+        let connector = |name: &str| Arc::new(Connector { listener: name.to_owned() });
+        Ok(Self { all, inter_broker: connector(&inter_broker), controller: connector(controller) })
+    }
+
+    /// The listeners to register with the controller, given the address that each is bound to.
+    pub(crate) fn advertised(
+        &self,
+        bound: &[SocketAddr],
+    ) -> Result<Vec<AdvertisedListener>, String> {
+        let advertise = |(listener, bound): (&Arc<Listener>, &SocketAddr)| {
+            let (host, port) = match &listener.advertised {
+                Some(Endpoint { host, port: 0 }) => (host.clone(), bound.port()),
+                Some(Endpoint { host, port }) => (host.clone(), *port),
+                None if bound.ip().is_unspecified() => {
+                    return Err(format!(
+                        "other brokers cannot connect to {bound}: pass --advertised"
+                    ));
+                }
+                None => (bound.ip().to_string(), bound.port()),
+            };
+            Ok(AdvertisedListener::new(&listener.name, &host, port, listener.protocol))
+        };
+        self.all.iter().zip(bound).filter(|(it, _)| it.is_registered).map(advertise).collect()
+    }
+}
+
+/// The name of a security protocol in Kafka's configs.
+pub(crate) fn protocol_name(id: i16) -> &'static str {
+    PROTOCOLS.iter().find(|(_, protocol)| protocol.id() == id).map_or("unknown", |(name, _)| name)
+}
+
+fn parse_protocol(name: &str) -> Result<SecurityProtocol, &'static str> {
+    let found = PROTOCOLS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name.trim()));
+    found.map(|it| it.1).ok_or("expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+}
+
+/// Parses a list of `NAME://HOST:PORT`. `None` if the key is missing or empty.
+fn endpoints(file: &ConfigFile, key: &str) -> Result<Option<Vec<(String, Endpoint)>>, ConfigError> {
+    const FORMAT_ERROR: &str = "expected NAME://HOST:PORT, such as PLAINTEXT://:9092";
+    let Some(list) = file.get(key) else { return Ok(None) };
+    let endpoints = list.parse_items(|item| {
+        let (name, address) = item.split_once("://").ok_or(FORMAT_ERROR)?;
+        Ok::<_, &str>((parse_listener_name(name)?, split_address(address).ok_or(FORMAT_ERROR)?))
+    })?;
+    for (name, _) in &endpoints {
+        if endpoints.iter().filter(|(other, _)| other == name).count() > 1 {
+            return Err(list.error(format_args!("{name} is listed twice")));
+        }
+    }
+    Ok(Some(endpoints).filter(|it| !it.is_empty()))
+}
+
+fn inter_broker_name(file: &ConfigFile) -> Result<Option<String>, ConfigError> {
+    match (file.non_empty(INTER_BROKER_NAME), file.non_empty("security.inter.broker.protocol")) {
+        (None, None) => Ok(None),
+        (Some(name), None) => {
+            parse_listener_name(name.value).map(Some).map_err(|it| name.error(it))
+        }
+        (None, Some(protocol)) => {
+            let id = parse_protocol(protocol.value).map_err(|it| protocol.error(it))?.id();
+            Ok(Some(protocol_name(id).to_owned()))
+        }
+        (Some(_), Some(protocol)) => {
+            Err(protocol.error(format_args!("{INTER_BROKER_NAME} is set too. Keep only that")))
+        }
+    }
+}
+
+/// The security protocol of each listener name.
+fn protocols(
+    file: &ConfigFile,
+    controller: &str,
+    listeners: &[(String, Endpoint)],
+) -> Result<BTreeMap<String, SecurityProtocol>, ConfigError> {
+    let Some(map) = file.non_empty(PROTOCOL_MAP) else {
+        let mut protocols = BTreeMap::from(PROTOCOLS.map(|(name, it)| (name.to_owned(), it)));
+        let is_secured =
+            |name| parse_protocol(name).is_ok_and(|it| it != SecurityProtocol::Plaintext);
+        if !is_secured(controller) && !listeners.iter().any(|(name, _)| is_secured(name)) {
+            protocols.insert(controller.to_owned(), SecurityProtocol::Plaintext);
+        }
+        return Ok(protocols);
+    };
+    let entries = map.parse_items(|item| {
+        let (name, protocol) = item.rsplit_once(':').ok_or("expected NAME:PROTOCOL")?;
+        Ok::<_, &str>((parse_listener_name(name)?, parse_protocol(protocol)?))
+    })?;
+    Ok(entries.into_iter().collect())
+}
+
+/// Checks that the keys agree on the names of the listeners.
+fn check_names(
+    args: &Args,
+    inter_broker: &str,
+    listeners: &[(String, Endpoint)],
+    advertised: Option<&[(String, Endpoint)]>,
+) -> Result<(), ConfigError> {
+    let has = |list: &[(String, Endpoint)], name: &str| list.iter().any(|(it, _)| it == name);
+    let controller = &args.cluster.controller_listener;
+    let unknown = advertised
+        .into_iter()
+        .flatten()
+        .find(|(name, _)| name != controller && !has(listeners, name));
+    let (key, message) = if !has(listeners, inter_broker) {
+        (INTER_BROKER_NAME, format!("{inter_broker} is not among the listeners. Name one of them"))
+    } else if args.is_clustered() && has(listeners, controller) {
+        (LISTENERS, format!("{controller} is the listener of the controllers. Remove it"))
+    } else if let Some((name, _)) = unknown {
+        (ADVERTISED, format!("{name} is not among the listeners"))
+    } else if args.is_clustered()
+        && args.advertised.is_none()
+        && advertised.is_some_and(|it| !has(it, inter_broker))
+    {
+        (ADVERTISED, format!("the inter-broker listener {inter_broker} is missing"))
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::new(key, message))
+}
+
+fn address(Endpoint { host, port }: &Endpoint) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// Replaces an empty host with the machine's name, and refuses the wildcard address.
+fn reachable(name: &str, Endpoint { host, port }: &Endpoint) -> Result<Endpoint, ConfigError> {
+    let host = match host.as_str() {
+        "" => fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned(),
+        host => host.to_owned(),
+    };
+    if host.is_empty() || host.parse().is_ok_and(|address: IpAddr| address.is_unspecified()) {
+        let message = format_args!("{name} needs a host that clients can connect to");
+        return Err(ConfigError::new(ADVERTISED, message));
+    }
+    Ok(Endpoint { host, port: *port })
+}
