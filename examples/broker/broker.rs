@@ -1,6 +1,7 @@
 //! Creates the components of the broker, and connects them. Each component references only the
 //! components that it uses.
 
+use crate::access::Access;
 use crate::api::{InternalTopicCreator, ResponseFaults};
 use crate::args::Args;
 use crate::config::BrokerDefaults;
@@ -33,6 +34,7 @@ pub(crate) struct Broker {
     pub(crate) limits: Limits,
     pub(crate) stats: Arc<Stats>,
     pub(crate) network: Arc<Network>,
+    pub(crate) access: Arc<Access>,
     pub(crate) cache: Arc<MetadataCache>,
     pub(crate) logs: Arc<LogManager>,
     pub(crate) replicas: Arc<Replicas>,
@@ -74,7 +76,9 @@ impl Broker {
             clock,
             &spawner,
         )?);
+        let access = Arc::new(Access::new(&args, clock)?);
         let publisher = Arc::new(Publisher {
+            access: Arc::clone(&access),
             cache: Arc::clone(&cache),
             logs: Arc::clone(&logs),
             replicas: Arc::clone(&replicas),
@@ -93,6 +97,7 @@ impl Broker {
             args,
             limits,
             stats,
+            access,
             cache,
             logs,
             replicas,

@@ -4,6 +4,7 @@
 //! lines are dropped while that thread's queue is full. Write errors, as with `| head -1`, are
 //! ignored.
 
+use crate::access::DenialLogLimit;
 use crate::sync::lock;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -83,7 +84,7 @@ pub(crate) fn init_logging(is_verbose: bool, is_clustered: bool) {
         Some(Err(error)) => (default, Some(error)),
     };
     let format = tracing_subscriber::fmt().with_max_level(Level::TRACE).with_target(is_verbose);
-    format.with_writer(|| &*STDERR).finish().with(filter).init();
+    format.with_writer(|| &*STDERR).finish().with(filter).with(DenialLogLimit::default()).init();
     if let Some(error) = error {
         warn!("RUST_LOG is ignored: {error}");
     }

@@ -20,6 +20,7 @@
 //! | --- | --- |
 //! | `net` | the server, frames, connections, and the memory of requests in flight |
 //! | `api`, `fetch` | decoding, routing, awaiting and encoding |
+//! | `access` | the permissions and the quotas of each request's client |
 //! | `metadata` | the source of metadata records, and the publisher of their images |
 //! | `partition` | a replica: its log and its replication |
 //! | `log`, `storage` | segments, retention, compaction, recovery, and the data directory |
@@ -32,6 +33,7 @@
     reason = "a program, which has the standard library"
 )]
 
+mod access;
 mod api;
 mod api_error;
 mod args;

@@ -100,6 +100,8 @@ fn add_broker(metrics: &mut Metrics, broker: &Broker) {
     metrics.add("metadata_lag", lag, "Committed metadata records not applied yet.");
     let free_bytes = broker.logs.user_topic_resources.record_memory.available();
     metrics.add("memory_free_bytes", free_bytes, "Unused bytes of --memory-bytes.");
+    let throttled = broker.access.quotas.stats().throttled_requests;
+    metrics.add("throttled_requests_total", throttled, "Requests that exceeded a client quota.");
 }
 
 fn add_replication(metrics: &mut Metrics, broker: &Broker) {

@@ -4,6 +4,7 @@
 //! and sees no later changes, so that all its decisions are based on one image.
 
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::net::Credentials;
 use crate::net::Listeners;
 use crate::partition::Partition;
 use crate::sync::lock;
@@ -70,6 +71,7 @@ pub(crate) struct Topics {
     pub(crate) memory: usize,
     /// How group ids and transactional ids are mapped to partitions.
     pub(crate) coordinator_partitions: CoordinatorPartitions,
+    pub(crate) credentials: Credentials,
 }
 
 /// This broker's identity in its cluster.
@@ -228,13 +230,5 @@ impl Topics {
         self.memory -= topic.memory();
         self.entries.remove_mut(&id);
         Some(topic)
-    }
-}
-
-/// The error code for describing a topic or a partition that does not exist.
-pub(crate) fn unknown_topic_error(name: &str) -> ErrorCode {
-    match TopicName::validate(name) {
-        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-        Err(error) => error.code(),
     }
 }

@@ -1,12 +1,20 @@
-//! The ACL API, as in Kafka without an authorizer: there are no ACLs, and every client may do
-//! everything.
+//! `DescribeAcls`. The controller creates and deletes ACLs.
 
 use kafka_coordination::ErrorCode;
-use kafka_protocol::messages::DescribeAclsResponse;
+use kafka_coordination::access::Authorizer;
+use kafka_coordination::wire::dispatch::{Context, describe_acls};
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// The response to every `DescribeAcls`. `MirrorMaker` stops syncing ACLs when it gets this error.
-pub(super) fn describe() -> DescribeAclsResponse {
+pub(super) fn describe(
+    authorizer: Option<&Authorizer>,
+    context: &Context<'_>,
+    request: &DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    if let Some(authorizer) = authorizer {
+        return describe_acls(request, context, authorizer);
+    }
+    // `MirrorMaker` stops syncing ACLs when it gets this error.
     let message = StrBytes::from_static_str("No Authorizer is configured on the broker");
     DescribeAclsResponse::default()
         .with_error_code(ErrorCode::SecurityDisabled.code())

@@ -1,24 +1,20 @@
 //! `ApiVersions`: a client's first request, which carries the client software name and version.
 
 use super::cluster::ClusterHandler;
-use super::served_apis;
+use super::served::{self, Api, Rule};
 use crate::net::server::ConnectionState;
 use crate::stats::Stats;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
-use kafka_coordination::wire::cluster::forwarded_versions;
-use kafka_coordination::wire::dispatch::api_versions_response;
 use kafka_coordination::wire::fields::IntendedNodeFields;
-use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
+use std::ops::RangeInclusive;
 
 /// The first version with the client software name and version (KIP-511).
 const FIRST_VERSION_WITH_SOFTWARE: i16 = 3;
 /// The first version with the cluster id and node id that the client expects (KIP-1242).
 const FIRST_VERSION_WITH_INTENDED_NODE: i16 = 5;
-/// An upper bound on the keys of the APIs that are forwarded.
-const MAX_API_KEY: i16 = 127;
 /// The length to which a client software name or version is truncated in the statistics.
 const MAX_SOFTWARE_NAME_LEN: usize = 64;
 
@@ -48,20 +44,16 @@ pub(super) fn handle(
         peer.client = stats.client(truncate_name(name), truncate_name(software_version));
         peer.client.connections.add(1);
     }
-    let mut response = api_versions_response(version, served_apis(), &[]);
-    let apis = &mut response.api_keys;
-    let mut kraft_version = 0;
-    if let Some(controller) = handler.metadata_source.controller() {
-        apis.retain(|api| forwarded_versions(api.api_key).is_none());
-        apis.extend((0..=MAX_API_KEY).filter_map(|key| {
-            let (min, max) = controller.forwarded_versions(key)?.into_inner();
-            Some(
-                ApiVersion::default().with_api_key(key).with_min_version(min).with_max_version(max),
-            )
-        }));
-        kraft_version = controller.quorum.borrow().kraft_version;
-    }
-    apis.extend(StreamsApi::ALL.iter().map(|&api| ApiVersion::from(api)));
+    let controller = handler.metadata_source.controller();
+    let apis = served::all(controller.is_some()).filter_map(|api| {
+        let versions = match controller.filter(|_| api.rule == Rule::Controller) {
+            Some(controller) => controller.forwarded_versions(api.key)?,
+            None => api.versions,
+        };
+        Some(entry(api.key, &versions))
+    });
+    let response = ApiVersionsResponse::default().with_api_keys(apis.collect());
+    let kraft_version = controller.map_or(0, |it| it.quorum.borrow().kraft_version);
 
     let topics = cache.topics();
     let view = handler.view(&topics);
@@ -72,11 +64,16 @@ pub(super) fn handle(
 
 /// The version 0 response to an unsupported version. The client retries with a supported version
 /// (KIP-35).
-pub(super) fn unsupported_version_response() -> ResponseKind {
-    let own_versions = served_apis().filter(|(key, _)| *key == ApiKey::ApiVersions);
-    api_versions_response(0, own_versions, &[])
+pub(super) fn unsupported_version(api: &Api) -> ResponseKind {
+    ApiVersionsResponse::default()
+        .with_api_keys(vec![entry(api.key, &api.versions)])
         .with_error_code(ErrorCode::UnsupportedVersion.code())
         .into()
+}
+
+fn entry(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
+    let api = ApiVersion::default().with_api_key(key);
+    api.with_min_version(*versions.start()).with_max_version(*versions.end())
 }
 
 fn truncate_name(name: &str) -> &str {

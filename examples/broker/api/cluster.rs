@@ -1,7 +1,7 @@
 //! `Metadata`, `DescribeCluster` and `FindCoordinator`. `kafka_coordination` builds their responses
 //! from one metadata image; the broker auto-creates missing topics.
 
-use crate::args::Endpoint;
+use crate::access::Requester;
 use crate::metadata::MetadataSource;
 use crate::net::server::ConnectionState;
 use crate::topics::Topics;
@@ -9,7 +9,7 @@ use kafka_coordination::wire::cluster::ClusterView;
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
-    FindCoordinatorResponse, MetadataRequest, MetadataResponse,
+    FindCoordinatorResponse, MetadataRequest, MetadataResponse, RequestHeader,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
@@ -18,19 +18,18 @@ use std::collections::HashMap;
 const FIRST_VERSION_WITH_BATCHED_KEYS: i16 = 4;
 
 /// The parts of the broker that serve the requests that describe the cluster.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct ClusterHandler<'a> {
     pub(super) metadata_source: &'a MetadataSource,
     pub(super) auto_create_topics: bool,
-    /// The address from `--advertised`.
-    pub(super) advertised: Option<&'a Endpoint>,
+    pub(super) requester: Requester<'a>,
 }
 
 impl ClusterHandler<'_> {
-    /// The cluster metadata that this broker reports to clients.
+    /// The cluster metadata that this broker reports to the client.
     pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
         let node = &self.metadata_source.cache().node;
-        let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
+        let mut view = self.requester.view(topics, &node.cluster_id);
         // Clients send admin requests to `controller_id`. This broker reports its own id, since the
         // client can reach it, and forwards those requests.
         let local_node = view.view.alive_node(node.id);
@@ -43,14 +42,18 @@ impl ClusterHandler<'_> {
     pub(super) fn metadata(
         &self,
         peer: &ConnectionState,
-        version: i16,
+        header: &RequestHeader,
         request: &MetadataRequest,
     ) -> MetadataResponse {
+        let version = header.request_api_version;
         let respond =
             || self.view(&self.metadata_source.cache().topics()).metadata(request, version);
         let (mut response, missing) = respond();
         if !missing.is_empty() {
-            let create = |name| Some((name, self.metadata_source.ensure_topic(name).err()?));
+            let client = self.requester.forwarded(header);
+            let create = |name| {
+                Some((name, self.metadata_source.ensure_topic_for(name, Some(&client)).err()?))
+            };
             let errors: HashMap<_, _> =
                 missing.iter().map(TopicName::as_str).filter_map(create).collect();
             response = respond().0;
@@ -105,10 +108,10 @@ impl ClusterHandler<'_> {
     }
 
     /// Fills in the address of a single-node broker, which is registered with port 0. The address
-    /// is `--advertised`, or else the local address of the client's connection.
+    /// is the listener's advertised one, or else the local address of the client's connection.
     fn set_address(&self, peer: &ConnectionState, host: &mut StrBytes, port: &mut i32) {
         if *port == 0 {
-            let (name, advertised_port) = match self.advertised {
+            let (name, advertised_port) = match &self.requester.listener.advertised {
                 Some(endpoint) => (endpoint.host.clone(), endpoint.port),
                 None => (peer.local_address.ip().to_string(), peer.local_address.port()),
             };

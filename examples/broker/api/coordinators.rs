@@ -1,15 +1,14 @@
 //! The group and transaction APIs. The `dispatch` module of `kafka_coordination` turns their
 //! requests into calls to the coordinators.
 
+use crate::access::Requester;
 use crate::coordinator::{Coordinators, is_valid_regex};
 use crate::internal::OFFSETS_TOPIC;
 use crate::metadata::MetadataSource;
-use crate::net::server::ConnectionState;
 use crate::pattern::{Alphabet, Pattern};
 use crate::storage::Priority;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::wire::dispatch::{Context, Exchange, IdMatcher};
 use kafka_coordination::wire::group::error_response;
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
@@ -23,7 +22,7 @@ const MAX_PROTOCOL_METADATA_BYTES: usize = 1 << 20;
 pub(super) async fn respond(
     metadata_source: &MetadataSource,
     coordinators: &Coordinators,
-    peer: &ConnectionState,
+    requester: Requester<'_>,
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
@@ -37,20 +36,22 @@ pub(super) async fn respond(
         topics
     };
     let priority = priority(coordinators, &topics, &request);
-    let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
+    let mut exchange = Exchange::new(request, &context(&topics, requester, header)).ok()?;
     // A `JoinGroup` may wait for minutes, and must not keep deleted topics in memory meanwhile.
     drop(topics);
-    coordinators.run(&mut exchange, priority).await;
-    Some(exchange.into_response(&context(&metadata_source.cache().topics(), peer, header)))
+    coordinators.run(&mut exchange, priority, requester).await;
+    Some(exchange.into_response(&context(&metadata_source.cache().topics(), requester, header)))
 }
 
-/// Tries to create `__consumer_offsets` if it is missing, and returns the current topics. Clients
-/// may skip `FindCoordinator` on a single node. If creation fails, there is no coordinator.
+/// On a single node, where clients may skip `FindCoordinator`, tries to create `__consumer_offsets`
+/// if it is missing. Returns the current topics. If creation fails, there is no coordinator.
+///
+/// In a cluster only `FindCoordinator` creates it, since this request is not authorized yet.
 pub(super) fn ensure_offsets_topic(
     metadata_source: &MetadataSource,
     topics: Arc<Topics>,
 ) -> Arc<Topics> {
-    if topics.by_name(OFFSETS_TOPIC).is_some() {
+    if metadata_source.local().is_none() || topics.by_name(OFFSETS_TOPIC).is_some() {
         return topics;
     }
     let _ = metadata_source.ensure_topic(OFFSETS_TOPIC);
@@ -59,12 +60,11 @@ pub(super) fn ensure_offsets_topic(
 
 pub(super) fn context<'a>(
     topics: &'a Topics,
-    peer: &ConnectionState,
+    requester: Requester<'a>,
     header: &'a RequestHeader,
 ) -> Context<'a> {
-    let group_shards = topics.coordinator_partition_count(CoordinatorType::Group);
-    let txn_shards = topics.coordinator_partition_count(CoordinatorType::Transaction);
-    Context::new(header, peer.remote_address.ip(), topics.image(), group_shards, txn_shards)
+    requester
+        .context(topics, header)
         .with_topic_regexes(&is_valid_regex)
         .with_id_patterns(&compile_id_pattern)
 }

@@ -2,9 +2,11 @@
 //! have advanced theirs.
 
 use super::dedup::dedup_partitions;
+use crate::access::Requester;
 use crate::internal::is_internal;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::access::{Operation, Resource};
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
@@ -13,19 +15,22 @@ use std::sync::Arc;
 
 pub(super) async fn handle(
     topics: Arc<Topics>,
+    requester: Requester<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let deleted = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
-        let partitions = partitions.map(|(requested, _)| {
-            let deleted = match topics.partition(&name, requested.partition_index) {
-                Err(error @ ErrorCode::UnknownTopicOrPartition) => Err(error),
-                _ if is_internal(&name) => Err(ErrorCode::InvalidTopicException),
-                found => {
-                    found.and_then(|it| it.delete_records(requested.offset, request.timeout_ms))
-                }
-            };
-            (requested.partition_index, deleted)
+    let by_topic = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let deleted = dedup_partitions(by_topic, |it| it.partition_index).map(|(name, partitions)| {
+        let allowed = requester.authorize(Operation::Delete, Resource::Topic(&name));
+        let partitions = partitions.map(|(partition, _)| {
+            let deleted =
+                allowed.and_then(|()| match topics.partition(&name, partition.partition_index) {
+                    Err(error @ ErrorCode::UnknownTopicOrPartition) => Err(error),
+                    _ if is_internal(&name) => Err(ErrorCode::InvalidTopicException),
+                    found => {
+                        found.and_then(|it| it.delete_records(partition.offset, request.timeout_ms))
+                    }
+                });
+            (partition.partition_index, deleted)
         });
         (partitions.collect::<Vec<_>>(), name)
     });

@@ -1,9 +1,11 @@
 //! `DescribeProducers`: the producers of partitions, on a leader or a follower.
 
 use super::dedup::dedup_partitions;
-use crate::topics::{Topics, unknown_topic_error};
-use kafka_coordination::ErrorCode;
+use crate::access::Requester;
+use crate::topics::Topics;
+use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::producer::ProducerEntry;
+use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -11,13 +13,18 @@ use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersRespon
 
 pub(super) fn handle(
     topics: &Topics,
+    requester: Requester<'_>,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let requested = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+    let by_topic = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     // Duplicates are removed, or a small request could produce a huge response.
-    let responses = dedup_partitions(requested, |index| *index).map(|(name, partitions)| {
+    let responses = dedup_partitions(by_topic, |index| *index).map(|(name, partitions)| {
+        // As in Kafka, the name is validated before it is authorized.
+        let allowed = TopicName::validate(&name)
+            .map_err(|error| error.code())
+            .and_then(|()| requester.authorize(Operation::Read, Resource::Topic(&name)));
         let partitions = partitions.map(|(partition, _)| {
-            let described = describe(topics, &name, partition);
+            let described = allowed.and_then(|()| describe(topics, &name, partition));
             let response = PartitionResponse::default().with_partition_index(partition);
             match described {
                 Ok(producers) => response.with_active_producers(producers),
@@ -30,11 +37,7 @@ pub(super) fn handle(
 }
 
 fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerState>, ErrorCode> {
-    let partition = topics.partition(name, partition).map_err(|error| match error {
-        ErrorCode::UnknownTopicOrPartition => unknown_topic_error(name),
-        error => error,
-    })?;
-    let log = partition.log();
+    let log = topics.partition(name, partition)?.log();
     Ok(log.state.producers().producers().map(|(id, entry)| producer_state(id, entry)).collect())
 }
 

@@ -2,6 +2,7 @@
 
 use super::topics;
 use crate::metadata::MetadataSource;
+use crate::peers::ForwardedClient;
 use crate::sync::lock;
 use crate::tasks::Spawner;
 use kafka_coordination::broker::InternalTopics;
@@ -44,26 +45,32 @@ impl InternalTopicCreator {
         })
     }
 
-    /// Starts creating a group's missing internal topics, and adds earlier creation errors to the
-    /// response.
-    pub(super) fn create_missing(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
+    /// Starts creating a group's missing internal topics on behalf of the heartbeat's client, and
+    /// adds earlier creation errors to the response.
+    pub(super) fn create_missing(
+        self: &Arc<Self>,
+        heartbeat: &mut StreamsHeartbeatResponse,
+        client: ForwardedClient,
+    ) {
         let Ok(permit) = Arc::clone(&self.request_permits).try_acquire_owned() else { return };
         let missing = lock(&self.attempts).to_create(heartbeat, self.clock.monotonic());
         if !missing.is_empty() {
             let creator = Arc::clone(self);
             self.spawner.spawn(async move {
-                creator.create(missing).await;
+                creator.create(missing, &client).await;
                 drop(permit);
             });
         }
     }
 
-    async fn create(&self, missing: Vec<InternalTopic>) {
+    async fn create(&self, missing: Vec<InternalTopic>, client: &ForwardedClient) {
         let request = CreateTopicsRequest::default()
             .with_topics(missing.into_iter().map(to_creatable_topic).collect())
             .with_timeout_ms(CREATE_TOPICS_TIMEOUT_MS);
         let response = match &self.metadata_source {
-            MetadataSource::Quorum(quorum) => quorum.controller.create_topics(&request).await,
+            MetadataSource::Quorum(quorum) => {
+                quorum.controller.create_topics(&request, Some(client)).await
+            }
             MetadataSource::Local(local) => Ok(topics::create(local, &request)),
         };
         let failed = |name: &str, message: &str| {

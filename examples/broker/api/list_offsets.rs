@@ -1,11 +1,11 @@
 //! `ListOffsets` and `OffsetForLeaderEpoch`: offsets by timestamp and by leader epoch, and the
 //! earliest and latest offsets.
 
-use super::coordinators::context;
-use crate::net::server::ConnectionState;
+use crate::access::Requester;
 use crate::topics::Topics;
-use kafka_coordination::wire::dispatch::{Call, Exchange, ListOffsetsCall, RecordSearch, Reply};
-use kafka_coordination::wire::partition::offset_for_leader_epoch_response;
+use kafka_coordination::wire::dispatch::{
+    Call, Exchange, ListOffsetsCall, RecordSearch, Reply, offset_for_leader_epoch,
+};
 use kafka_coordination::{ErrorCode, OffsetAndEpoch};
 use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
@@ -14,11 +14,11 @@ use kafka_protocol::messages::{
 
 pub(super) fn handle(
     topics: &Topics,
-    peer: &ConnectionState,
+    requester: Requester<'_>,
     header: &RequestHeader,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
-    let context = context(topics, peer, header);
+    let context = requester.context(topics, header);
     let mut exchange = Exchange::list_offsets(request, &context);
     while let Some((id, Call::ListOffsets(call))) = exchange.next_call() {
         exchange.complete(id, find_offset(topics, call).unwrap_or_else(Reply::from));
@@ -39,9 +39,11 @@ fn find_offset(topics: &Topics, call: ListOffsetsCall) -> Result<Reply, ErrorCod
 
 pub(super) fn for_leader_epoch(
     topics: &Topics,
+    requester: Requester<'_>,
+    header: &RequestHeader,
     request: &OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    offset_for_leader_epoch_response(request, |query| {
+    offset_for_leader_epoch(request, &requester.context(topics, header), |query| {
         let partition = topics.partition(query.topic, query.partition)?;
         partition.offset_for_leader_epoch(query.current_leader_epoch, query.leader_epoch)
     })

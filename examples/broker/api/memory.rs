@@ -50,12 +50,15 @@ const fn is_read_only_query(key: ApiKey) -> bool {
     matches!(
         key,
         ApiKey::ConsumerGroupDescribe
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas
             | ApiKey::DescribeConfigs
             | ApiKey::DescribeGroups
             | ApiKey::DescribeLogDirs
             | ApiKey::DescribeProducers
             | ApiKey::DescribeTopicPartitions
             | ApiKey::DescribeTransactions
+            | ApiKey::DescribeUserScramCredentials
             | ApiKey::ListConfigResources
             | ApiKey::ListGroups
             | ApiKey::ListTransactions

@@ -1,4 +1,4 @@
-//! The APIs that the broker serves, their versions, and their handlers.
+//! Routing a request to its handler. [`served`] lists the APIs, with their rules for authorization.
 
 mod acls;
 mod alter_replica_log_dirs;
@@ -9,6 +9,7 @@ mod configs;
 mod coordinators;
 mod dedup;
 mod delete_records;
+mod denied;
 mod describe_log_dirs;
 mod describe_producers;
 mod error_codes;
@@ -19,9 +20,12 @@ mod list_offsets;
 mod memory;
 mod partitions;
 mod produce;
+mod scram;
+pub(crate) mod served;
 mod streams;
 mod topics;
 
+use crate::access::{Hook, Requester};
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
 use crate::net::server::{ConnectionState, RequestOutcome};
@@ -31,90 +35,100 @@ use bytes::Bytes;
 use cluster::ClusterHandler;
 pub(crate) use faults::{Probability, ResponseFaults};
 pub(crate) use internal_topics::InternalTopicCreator;
-use kafka_coordination::wire::cluster::forwarded_versions;
+use kafka_coordination::access::{Operation, Permissions, Resource};
 use kafka_coordination::wire::dispatch::ProduceOutcome;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
 use produce::ProduceHandler;
+use served::Rule;
 use std::fmt::Display;
-use std::ops::RangeInclusive;
-use tracing::warn;
+use std::pin::pin;
+use std::sync::Arc;
+use tracing::{Instrument, warn};
 
-/// The APIs that the broker serves itself, and not through the `dispatch` or `streams` modules of
-/// `kafka_coordination`.
-const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 20] = [
-    (ApiKey::Produce, 3..=13),
-    (ApiKey::Fetch, 4..=18),
-    (ApiKey::ListOffsets, 1..=11),
-    (ApiKey::Metadata, 0..=13),
-    (ApiKey::ApiVersions, 0..=5),
-    (ApiKey::CreateTopics, 2..=7),
-    (ApiKey::DeleteTopics, 1..=6),
-    (ApiKey::DeleteRecords, 0..=2),
-    (ApiKey::OffsetForLeaderEpoch, 2..=4),
-    (ApiKey::CreatePartitions, 0..=3),
-    (ApiKey::DescribeAcls, 1..=3),
-    (ApiKey::DescribeConfigs, 1..=4),
-    (ApiKey::AlterConfigs, 0..=2),
-    (ApiKey::IncrementalAlterConfigs, 0..=1),
-    (ApiKey::ListConfigResources, 0..=1),
-    (ApiKey::AlterReplicaLogDirs, 1..=2),
-    (ApiKey::DescribeLogDirs, 1..=5),
-    (ApiKey::DescribeCluster, 0..=2),
-    (ApiKey::DescribeProducers, 0..=0),
-    (ApiKey::DescribeTopicPartitions, 0..=0),
-];
-
-/// The APIs that are served and advertised, excluding the streams group APIs.
-fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    OWN_APIS.into_iter().chain(dispatch::APIS)
+/// Serves a request with the permissions and the quotas of its client.
+async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
+    let (principal, listener) = (&Arc::clone(&peer.principal), &*Arc::clone(&peer.listener));
+    let (authorizer, address) = (broker.access.authorizer(), peer.remote_address.ip());
+    let hook = match authorizer.as_ref().map(|it| it.client(principal, address)).transpose() {
+        Ok(permissions) => permissions.map(Permissions::hook),
+        Err(not_ready) => return close(peer, not_ready),
+    };
+    let hook = hook.as_ref().map(|hook| -> Hook<'_> { hook });
+    let meter = &broker.access.quotas.meter(principal, &frame);
+    let requester = Requester { principal, address, listener, hook, meter };
+    meter.time(pin!(serve(broker, peer, requester, frame))).instrument(requester.span()).await
 }
 
-/// Decodes a request, and passes it to its handler with the parts of the broker that the handler
-/// needs. For any input, decoding allocates at most a few times the size of the request.
-async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
+/// Looks up the API of a request, and passes the request to whoever decodes it.
+async fn serve(
+    broker: &Broker,
+    peer: &mut ConnectionState,
+    requester: Requester<'_>,
+    frame: Bytes,
+) -> RequestOutcome {
     let Ok(header_prefix) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
     };
     let Preamble { api_key, api_version: version, .. } = header_prefix;
-    if let Some(controller) = broker.metadata_source.controller()
-        && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
-    {
-        return forward::handle(controller, &broker.publisher, peer, header_prefix, &frame).await;
-    }
-    if let Some(api) = StreamsApi::from_key(api_key) {
-        let Broker { metadata_source, coordinators, internal_topics, .. } = broker;
-        return streams::handle(
-            metadata_source,
-            coordinators,
-            internal_topics,
-            peer,
-            api,
-            header_prefix,
-            frame,
-        )
-        .await;
-    }
-    let Some((key, versions)) = served_apis().find(|(key, _)| *key as i16 == api_key) else {
+    let controller = broker.metadata_source.controller();
+    let Some(api) = served::all(controller.is_some()).find(|api| api.key == api_key) else {
         return close(peer, format_args!("API key {api_key} is not served"));
     };
-    if !versions.contains(&version) {
-        return match key {
-            ApiKey::ApiVersions => {
-                codec::encode(header_prefix, &api_versions::unsupported_version_response())
-            }
-            _ => close(peer, format_args!("{key:?} version {version} is not served")),
-        };
+    if !api.versions.contains(&version) {
+        if api_key != ApiKey::ApiVersions as i16 {
+            return close(peer, format_args!("{} version {version} is not served", name(api_key)));
+        }
+        return codec::encode(peer, header_prefix, api_versions::unsupported_version(&api), 0);
     }
+    match (api.rule, controller, StreamsApi::from_key(api_key)) {
+        (Rule::Controller, Some(controller), _) => {
+            let publisher = &broker.publisher;
+            forward::handle(controller, publisher, peer, requester, header_prefix, &frame).await
+        }
+        (Rule::Controller, None, _) if requester.hook.is_some() => {
+            close(peer, "the controller of a single node cannot authorize requests")
+        }
+        (Rule::PerResource, _, Some(api)) => {
+            streams::handle(broker, peer, requester, api, header_prefix, frame).await
+        }
+        (rule, ..) => decode_and_respond(broker, peer, requester, rule, header_prefix, frame).await,
+    }
+}
+
+fn name(api_key: i16) -> String {
+    ApiKey::try_from(api_key).map_or_else(|()| format!("API key {api_key}"), |it| format!("{it:?}"))
+}
+
+/// Decodes a request, and passes it to its handler with the parts of the broker that the handler
+/// needs. For any input, decoding allocates at most a few times the size of the request.
+async fn decode_and_respond(
+    broker: &Broker,
+    peer: &mut ConnectionState,
+    requester: Requester<'_>,
+    rule: Rule,
+    header_prefix: Preamble,
+    frame: Bytes,
+) -> RequestOutcome {
+    let Preamble { api_key, api_version: version, .. } = header_prefix;
     let bytes = frame.len();
     let (header, request) = match block_if_large(bytes, || decode_request(frame)) {
         Ok(decoded) => decoded,
-        Err(error) => return close(peer, format_args!("invalid {key:?} request: {error}")),
+        Err(error) => {
+            return close(peer, format_args!("invalid {} request: {error}", name(api_key)));
+        }
     };
     // The header must not keep the frame alive after a waiting handler has dropped the request.
     let header = detach_header(header);
+    if let Rule::Cluster(operation) = rule
+        && let Err(error) = requester.authorize(operation, Resource::Cluster)
+    {
+        return denied::response(request, error).map_or(RequestOutcome::Close, |response| {
+            codec::encode(peer, header_prefix, response, requester.meter.record_request())
+        });
+    }
     if !memory::is_offset_commit_within_limit(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
@@ -131,14 +145,15 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
             broker.stats.requests.add_errors(api_key, errors);
             codec::encode_fetch(outcome)
         };
-        let outcome = fetch_handler(broker).handle(peer, &header, request, encode).await;
+        let outcome = fetch_handler(broker).handle(peer, requester, &header, request, encode).await;
         peer.client.record_api_call(api_key, version);
         return outcome;
     }
     let mut must_close = false;
     let response = match request {
         RequestKind::Produce(request) => {
-            match produce_handler(broker).handle(peer, &header, request, bytes, permit).await {
+            let handler = produce_handler(broker);
+            match handler.handle(peer, requester, &header, request, bytes, permit).await {
                 ProduceOutcome::Respond(response) => Some(response.into()),
                 ProduceOutcome::NoResponse => {
                     peer.client.record_api_call(api_key, version);
@@ -151,25 +166,35 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
             }
         }
         RequestKind::ListOffsets(request) => {
-            let handle = || list_offsets::handle(&broker.topics(), peer, &header, request);
+            let handle = || list_offsets::handle(&broker.topics(), requester, &header, request);
             Some(block_if_large(bytes, handle).into())
         }
-        request => respond(broker, peer, &header, request).await,
+        request => respond(broker, peer, requester, &header, request).await,
     };
     let Some(response) = response else {
         return RequestOutcome::Close;
     };
     peer.client.record_api_call(api_key, version);
     broker.stats.requests.add_errors(api_key, error_codes::of(&response));
-    match response {
-        _ if must_close => RequestOutcome::Close,
+    let allows = |operation| requester.allows(operation, Resource::Cluster);
+    let throttle_time_ms = match response {
+        _ if must_close => return RequestOutcome::Close,
         ResponseKind::Produce(_)
             if produce::should_drop_response(&broker.faults, &broker.stats, peer) =>
         {
-            RequestOutcome::Disconnect
+            return RequestOutcome::Disconnect;
         }
-        response => codec::encode(header_prefix, &response),
-    }
+        // Its handler has throttled it.
+        ResponseKind::Produce(_) => 0,
+        // As in Kafka, the markers of transaction coordinators are exempt.
+        ResponseKind::WriteTxnMarkers(_)
+            if allows(Operation::ClusterAction) || allows(Operation::Alter) =>
+        {
+            0
+        }
+        _ => requester.meter.record_request(),
+    };
+    codec::encode(peer, header_prefix, response, throttle_time_ms)
 }
 
 /// Copies the header, so that it no longer references the request's buffer.
@@ -211,18 +236,19 @@ fn close(peer: &ConnectionState, reason: impl Display) -> RequestOutcome {
 async fn respond(
     broker: &Broker,
     peer: &mut ConnectionState,
+    requester: Requester<'_>,
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
     let Broker { args, metadata_source, cache, coordinators, stats, publisher, .. } = broker;
-    let (version, advertised) = (header.request_api_version, args.advertised.as_ref());
+    let version = header.request_api_version;
     let cluster =
-        ClusterHandler { metadata_source, auto_create_topics: args.auto_create, advertised };
+        ClusterHandler { metadata_source, auto_create_topics: args.auto_create, requester };
     Some(match request {
         RequestKind::ApiVersions(request) => {
             api_versions::handle(cluster, stats, peer, version, &request).into()
         }
-        RequestKind::Metadata(request) => cluster.metadata(peer, version, &request).into(),
+        RequestKind::Metadata(request) => cluster.metadata(peer, header, &request).into(),
         RequestKind::DescribeCluster(request) => cluster.describe(peer, &request).into(),
         RequestKind::FindCoordinator(request) => {
             cluster.find_coordinator(peer, version, &request).into()
@@ -231,13 +257,13 @@ async fn respond(
             cluster.view(&cache.topics()).describe_topic_partitions(&request).into()
         }
         RequestKind::DescribeProducers(request) => {
-            describe_producers::handle(&cache.topics(), request).into()
+            describe_producers::handle(&cache.topics(), requester, request).into()
         }
         RequestKind::DeleteRecords(request) => {
-            delete_records::handle(cache.topics(), request).await.into()
+            delete_records::handle(cache.topics(), requester, request).await.into()
         }
         RequestKind::OffsetForLeaderEpoch(request) => {
-            list_offsets::for_leader_epoch(&cache.topics(), &request).into()
+            list_offsets::for_leader_epoch(&cache.topics(), requester, header, &request).into()
         }
         RequestKind::DescribeLogDirs(request) => {
             let topics = cache.topics();
@@ -250,12 +276,24 @@ async fn respond(
             alter_replica_log_dirs::handle(&topics, &configs, cache.node.id, request).into()
         }
         RequestKind::ListConfigResources(request) => {
-            configs::list::handle(cache, version, &request).into()
+            configs::list::handle(cache, &requester.listener.name, version, &request).into()
         }
-        RequestKind::DescribeAcls(_) => acls::describe().into(),
-        RequestKind::DescribeConfigs(request) => {
-            configs::describe::handle(cache, &publisher.defaults, args.is_clustered(), request)
+        RequestKind::DescribeAcls(request) => {
+            let (topics, authorizer) = (cache.topics(), broker.access.authorizer());
+            acls::describe(authorizer.as_deref(), &requester.context(&topics, header), &request)
                 .into()
+        }
+        RequestKind::DescribeClientQuotas(request) => {
+            let topics = cache.topics();
+            let context = requester.context(&topics, header);
+            dispatch::describe_client_quotas(&request, &context, topics.image()).into()
+        }
+        RequestKind::DescribeUserScramCredentials(request) => {
+            scram::describe(&cache.topics().credentials, request).into()
+        }
+        RequestKind::DescribeConfigs(request) => {
+            let (defaults, is_clustered) = (&publisher.defaults, args.is_clustered());
+            configs::describe::handle(cache, defaults, is_clustered, requester, request).into()
         }
         // Single node only: a broker in a cluster has already forwarded these requests to the
         // controller.
@@ -275,8 +313,14 @@ async fn respond(
             configs::alter::incremental(metadata_source.local()?, request).into()
         }
         request => {
-            return coordinators::respond(metadata_source, coordinators, peer, header, request)
-                .await;
+            return coordinators::respond(
+                metadata_source,
+                coordinators,
+                requester,
+                header,
+                request,
+            )
+            .await;
         }
     })
 }

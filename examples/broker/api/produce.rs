@@ -2,7 +2,7 @@
 //! locks, the memory limits and the waiting.
 
 use super::ResponseFaults;
-use super::coordinators::context;
+use crate::access::{Requester, mute};
 use crate::coordinator::Coordinators;
 use crate::net::server::ConnectionState;
 use crate::partition::{AppendResult, Replicas, ReplicationWait};
@@ -36,14 +36,17 @@ impl<'a> ProduceHandler<'a> {
     pub(super) async fn handle(
         self,
         peer: &mut ConnectionState,
+        requester: Requester<'_>,
         header: &RequestHeader,
         request: ProduceRequest,
         cost: usize,
         mut permit: Option<SemaphorePermit<'a>>,
     ) -> ProduceOutcome {
         let (topics, mut waits) = (self.cache.topics(), Vec::new());
-        let mut exchange =
-            block_if_large(cost, || ProduceExchange::new(request, &context(&topics, peer, header)));
+        let has_response = request.acks != 0;
+        let mut exchange = block_if_large(cost, || {
+            ProduceExchange::new(request, &requester.context(&topics, header))
+        });
         loop {
             let verification = block_if_large(cost, || {
                 loop {
@@ -73,10 +76,9 @@ impl<'a> ProduceHandler<'a> {
         for (id, wait) in waits {
             exchange.replicated(id, wait.outcome().await.0);
         }
-        let topics = self.cache.topics();
-        let context = context(&topics, peer, header);
-        exchange
-            .into_response(&context.with_leader_hints(topics.image(), &self.cache.node.listener), 0)
+        let throttle_time_ms = requester.meter.record_produce(has_response);
+        mute(peer, throttle_time_ms);
+        exchange.into_response(&requester.context(&self.cache.topics(), header), throttle_time_ms)
     }
 
     fn append(

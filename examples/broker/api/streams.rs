@@ -1,11 +1,12 @@
 //! The APIs of streams groups.
 
 use super::coordinators::{context, ensure_offsets_topic};
-use super::{InternalTopicCreator, close, detach_header};
+use super::{close, codec, detach_header};
+use crate::access::Requester;
+use crate::broker::Broker;
 use crate::coordinator::Coordinators;
 use crate::internal::DESCRIPTIONS_TOPIC;
 use crate::metadata::MetadataSource;
-use crate::net::Frame;
 use crate::net::server::{ConnectionState, RequestOutcome};
 use crate::storage::Priority;
 use crate::tasks::block_if_large;
@@ -17,13 +18,11 @@ use kafka_coordination::wire::streams::{
     FEATURE, StreamsApi, StreamsRequest, StreamsResponse, decode_request, encode_response,
 };
 use kafka_protocol::messages::RequestHeader;
-use std::sync::Arc;
 
 pub(super) async fn handle(
-    metadata_source: &MetadataSource,
-    coordinators: &Coordinators,
-    internal_topics: &Arc<InternalTopicCreator>,
-    peer: &ConnectionState,
+    Broker { metadata_source, coordinators, internal_topics, .. }: &Broker,
+    peer: &mut ConnectionState,
+    requester: Requester<'_>,
     api: StreamsApi,
     header_prefix: Preamble,
     frame: Bytes,
@@ -32,23 +31,23 @@ pub(super) async fn handle(
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {} request: {error}", api.name())),
     };
-    let mut response =
-        respond(metadata_source, coordinators, peer, &detach_header(header), request).await;
+    let header = detach_header(header);
+    let mut response = respond(metadata_source, coordinators, requester, &header, request).await;
     if let Some(heartbeat) = response.heartbeat_mut() {
-        internal_topics.create_missing(heartbeat);
+        internal_topics.create_missing(heartbeat, requester.forwarded(&header));
     }
     peer.client.record_api_call(header_prefix.api_key, header_prefix.api_version);
     let mut bytes = BytesMut::new();
-    let encoded = encode_response(header_prefix, &response, &mut bytes).ok();
-    encoded
-        .and_then(|()| Frame::of(vec![bytes.freeze()]))
-        .map_or(RequestOutcome::Close, RequestOutcome::Reply)
+    if encode_response(header_prefix, &response, &mut bytes).is_err() {
+        return RequestOutcome::Close;
+    }
+    codec::reply(peer, header_prefix, bytes, requester.meter.record_request())
 }
 
 async fn respond(
     metadata_source: &MetadataSource,
     coordinators: &Coordinators,
-    peer: &ConnectionState,
+    requester: Requester<'_>,
     header: &RequestHeader,
     request: StreamsRequest,
 ) -> StreamsResponse {
@@ -65,15 +64,18 @@ async fn respond(
     let is_leaving = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if is_leaving { Priority::Cleanup } else { Priority::Normal };
     let topics = ensure_offsets_topic(metadata_source, metadata_source.cache().topics());
-    if matches!(request, StreamsRequest::TopologyDescriptionUpdate(_))
+    let is_description_update = matches!(request, StreamsRequest::TopologyDescriptionUpdate(_));
+    let mut exchange = Exchange::streams(request, &context(&topics, requester, header));
+    // A denied request is complete at once, and creates nothing.
+    if is_description_update
+        && !exchange.is_complete()
         && metadata_source.local().is_none()
         && topics.by_name(DESCRIPTIONS_TOPIC).is_none()
     {
         // The plugin waits for the topic, and fails the request if it does not appear.
         let _ = metadata_source.ensure_topic(DESCRIPTIONS_TOPIC);
     }
-    let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);
-    coordinators.run(&mut exchange, priority).await;
-    exchange.into_response(&context(&metadata_source.cache().topics(), peer, header))
+    coordinators.run(&mut exchange, priority, requester).await;
+    exchange.into_response(&context(&metadata_source.cache().topics(), requester, header))
 }

@@ -79,6 +79,8 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("offsets.topic.replication.factor", REPLICATION_FACTOR, "3"),
     broker_config("offsets.topic.segment.bytes", SEGMENT_BYTES, "104857600"),
     broker_config("producer.id.expiration.ms", POSITIVE_INT, "86400000"),
+    broker_config("quota.window.num", Int(1, 10_000), "11"),
+    broker_config("quota.window.size.seconds", POSITIVE_INT, "1"),
     broker_config("replica.fetch.backoff.ms", NON_NEGATIVE_INT, "1000"),
     broker_config("replica.fetch.max.bytes", POSITIVE_INT, "1048576"),
     broker_config("replica.fetch.min.bytes", NON_NEGATIVE_INT, "1"),

@@ -5,16 +5,20 @@ use super::descriptions::Descriptions;
 use super::plugin::{Plugin, StallPoint};
 use super::regexes;
 use super::runtime::{Coordinator, CoordinatorContext};
+use crate::access::Requester;
 use crate::config::{group, overrides_in};
 use crate::random::SystemRandom;
 use crate::storage::Priority;
+use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::broker::GroupShard;
-use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupStats};
+use kafka_coordination::group::{
+    GroupConfig, GroupEnv, GroupOutput, GroupStats, ResolvedExpressions,
+};
 use kafka_coordination::metadata::{
     ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges,
 };
 use kafka_coordination::topology::TopologyConfig;
-use kafka_coordination::{Clock, SystemClock};
+use kafka_coordination::{Clock, RequestId, SystemClock};
 use std::sync::Arc;
 use tracing::error;
 
@@ -136,19 +140,45 @@ impl Coordinator for GroupShardState {
         context: &Arc<CoordinatorContext<Self>>,
         outputs: Vec<GroupOutput>,
     ) -> Vec<GroupOutput> {
-        let mut new_outputs = Vec::new();
-        for output in outputs {
-            let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {
-                error!(?output, "the group coordinator's output is not executed");
-                continue;
-            };
-            let Some(image) = context.with(|state| state.image.clone()) else { break };
-            regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
-                new_outputs.extend(context.poll_after(Priority::Normal, |state| {
-                    state.with_env(|it, env| it.resolved(&group_id, resolved, env));
-                }));
-            });
-        }
-        new_outputs
+        execute_for(context, None, outputs)
     }
+}
+
+/// Executes outputs, and returns those that follow from them. `client` is a request, with its client.
+///
+/// A regex matches only the topics that the client of its heartbeat may describe. If that client is
+/// unknown, the resolution fails, and a later heartbeat starts another.
+pub(super) fn execute_for(
+    context: &CoordinatorContext<GroupShardState>,
+    client: Option<(RequestId, Requester<'_>)>,
+    outputs: Vec<GroupOutput>,
+) -> Vec<GroupOutput> {
+    let mut new_outputs = Vec::new();
+    for output in outputs {
+        let GroupOutput::ResolveRegexes { request, group_id, regexes } = output else {
+            error!(?output, "the group coordinator's output is not executed");
+            continue;
+        };
+        let Some(image) = context.with(|state| state.image.clone()) else { break };
+        let mut report = |resolved: Option<&ResolvedExpressions<'_>>| {
+            new_outputs.extend(context.poll_after(Priority::Normal, |state| {
+                state.with_env(|it, env| it.resolved(&group_id, resolved, env));
+            }));
+        };
+        let Some((_, requester)) = client.filter(|(id, _)| *id == request) else {
+            report(None);
+            continue;
+        };
+        let is_visible =
+            |topic: &str| requester.allows(Operation::Describe, Resource::Topic(topic));
+        regexes::resolve(
+            &group_id,
+            &regexes,
+            &image,
+            is_visible,
+            context.clock.timestamp(),
+            report,
+        );
+    }
+    new_outputs
 }

@@ -25,6 +25,7 @@ mod runtime;
 mod transactions;
 mod verification;
 
+use crate::access::Requester;
 use crate::args::Args;
 use crate::memory::Limits;
 use crate::partition::ReplicationWait;
@@ -213,10 +214,16 @@ impl Coordinators {
 
     /// Runs the calls of a request until each has its reply. All calls start before any is awaited,
     /// so that their writes are replicated together.
-    pub(crate) async fn run<R>(&self, exchange: &mut Exchange<R>, priority: Priority) {
+    pub(crate) async fn run<R>(
+        &self,
+        exchange: &mut Exchange<R>,
+        priority: Priority,
+        requester: Requester<'_>,
+    ) {
         while !exchange.is_complete() {
             let calls = std::iter::from_fn(|| exchange.next_call());
-            let started: Vec<_> = calls.map(|(id, it)| (id, self.start(it, priority))).collect();
+            let started: Vec<_> =
+                calls.map(|(id, it)| (id, self.start(it, priority, requester))).collect();
             for (id, started) in started {
                 let reply = match started {
                     StartedCall::Local(pending) => pending.reply().await,
@@ -227,12 +234,18 @@ impl Coordinators {
         }
     }
 
-    fn start(&self, call: Call, priority: Priority) -> StartedCall {
+    fn start(&self, call: Call, priority: Priority, requester: Requester<'_>) -> StartedCall {
         StartedCall::Local(match call {
             Call::Admission(call) => return StartedCall::Verification(call),
             Call::Transaction(call) => self
                 .transactions
                 .start(call, priority)
+                .map_or_else(PendingReply::error, PendingReply::Shard),
+            Call::Group(call) => self
+                .groups
+                .start_with(call, priority, |context, id, outputs| {
+                    groups::execute_for(context, Some((id, requester)), outputs)
+                })
                 .map_or_else(PendingReply::error, PendingReply::Shard),
             Call::NewProducerId => {
                 PendingReply::Ready(Reply::producer_id(self.producer_ids.next()))

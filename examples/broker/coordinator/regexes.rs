@@ -19,18 +19,19 @@ pub(crate) fn is_valid_regex(regex: &str) -> bool {
     Pattern::new(regex, Alphabet::Ascii).is_some()
 }
 
-/// Calls `report` with the topics that each regular expression of a group matches, or with `None`
+/// Calls `report` with the visible topics that each regular expression of a group matches, or with `None`
 /// if that needs more than `MAX_MATCH_ATTEMPTS` attempts.
 pub(super) fn resolve(
     group_id: &str,
     regexes: &[Box<str>],
     image: &ClusterImage,
+    is_visible: impl Fn(&str) -> bool,
     started: Timestamp,
     report: impl FnOnce(Option<&ResolvedExpressions<'_>>),
 ) {
     let names: Vec<&str> = image.topics().map(TopicView::name).collect();
     let estimated_cost = names.len().saturating_mul(regexes.len());
-    let matched = match block_if_large(estimated_cost, || match_names(regexes, &names)) {
+    let mut matched = match block_if_large(estimated_cost, || match_names(regexes, &names)) {
         Ok(matched) => matched,
         Err(attempts) => {
             UNRESOLVED_REGEX_WARNING.warn(format_args!(
@@ -43,6 +44,9 @@ pub(super) fn resolve(
             return report(None);
         }
     };
+    for names in &mut matched {
+        names.retain(|name| is_visible(name));
+    }
     let topics = regexes.iter().zip(&matched).map(|(regex, names)| (&**regex, &**names));
     let topics: Vec<(&str, &[&str])> = topics.collect();
     report(Some(&ResolvedExpressions { image_offset: image.offset(), started, topics: &topics }));

@@ -198,10 +198,21 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         call: ShardCall<C::Shard>,
         priority: Priority,
     ) -> Result<Receiver<Reply>, ErrorCode> {
+        self.start_with(call, priority, |_, _, outputs| outputs)
+    }
+
+    /// Like `start`. The outputs that directly follow the call go to `execute`, with the call's id.
+    /// It returns the outputs that remain.
+    pub(super) fn start_with(
+        &self,
+        call: ShardCall<C::Shard>,
+        priority: Priority,
+        execute: impl FnOnce(&CoordinatorContext<C>, RequestId, Vec<Output<C>>) -> Vec<Output<C>>,
+    ) -> Result<Receiver<Reply>, ErrorCode> {
         let context = self.get(call.partition())?;
-        let (sender, receiver) = oneshot::channel();
+        let ((sender, receiver), mut request) = (oneshot::channel(), RequestId(0));
         let outputs = context.poll_with(priority, |state| {
-            let request = RequestId(state.last_request_id.0 + 1);
+            request = RequestId(state.last_request_id.0 + 1);
             state.last_request_id = request;
             state.coordinator.before_call();
             let reply = state.coordinator.with_env(|shard, env| {
@@ -212,7 +223,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
                 None => drop(state.reply_senders.insert(request, sender)),
             }
         });
-        context.execute(outputs);
+        context.execute(execute(&context, request, outputs));
         Ok(receiver)
     }
 }

@@ -9,6 +9,7 @@ mod sessions;
 pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
+use crate::access::{Requester, mute};
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
 use crate::net::server::ConnectionState;
@@ -21,7 +22,6 @@ use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchOutcome};
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 use sessions::State;
-use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -40,8 +40,8 @@ pub(crate) struct FetchHandler<'a> {
     pub(crate) faults: SessionFaults,
 }
 
-/// The header of a request, and the address of its client.
-type Origin<'a> = (&'a RequestHeader, IpAddr);
+/// The header of a request, and its client.
+type Origin<'a> = (&'a RequestHeader, Requester<'a>);
 
 impl FetchHandler<'_> {
     /// Serves one request. Passes the response to `encode`, on a thread that may block if it is
@@ -49,13 +49,15 @@ impl FetchHandler<'_> {
     pub(crate) async fn handle<T>(
         &self,
         peer: &mut ConnectionState,
+        requester: Requester<'_>,
         header: &RequestHeader,
         mut request: FetchRequest,
         encode: impl FnOnce(&FetchOutcome) -> T,
     ) -> T {
-        let origin = (header, peer.remote_address.ip());
+        let origin = (header, requester);
         self.inject_fault(&peer.client, &mut request);
-        let principal = self.replicas.sessions.principal(origin.1, header.client_id.as_deref());
+        let principal =
+            self.replicas.sessions.principal(requester.address, header.client_id.as_deref());
         let mut fetch = self.with_sessions(origin, |state, context| {
             FetchExchange::new(
                 &request,
@@ -69,7 +71,13 @@ impl FetchHandler<'_> {
         peer.response_memory = Some(self.wait(origin, &mut fetch).await);
         block_if_large(fetch.partition_count() * PARTITION_COST, || {
             let outcome = self.with_sessions(origin, |State { fetches, random, .. }, context| {
-                fetch.finish(context, fetches, random, 0, self.replicas.now())
+                let throttle_time_ms = if fetch.is_from_follower() {
+                    0
+                } else {
+                    requester.meter.record_fetch(|| fetch.response_size(fetches))
+                };
+                mute(peer, throttle_time_ms);
+                fetch.finish(context, fetches, random, throttle_time_ms, self.replicas.now())
             });
             self.count(&peer.client, header.request_api_version, &outcome);
             encode(&outcome)
@@ -81,14 +89,12 @@ impl FetchHandler<'_> {
     /// the new topics.
     fn with_sessions<T>(
         &self,
-        (header, address): Origin<'_>,
+        (header, requester): Origin<'_>,
         call: impl FnOnce(&mut State, &Context<'_>) -> T,
     ) -> T {
-        self.replicas.sessions.update(|state| {
-            let topics = self.metadata.topics();
-            let context = Context::new(header, address, topics.image(), 0, 0);
-            call(state, &context.with_leader_hints(topics.image(), &self.metadata.node.listener))
-        })
+        self.replicas
+            .sessions
+            .update(|state| call(state, &requester.fetch_context(&self.metadata.topics(), header)))
     }
 
     /// Reads, and reads again after each change, until the fetch is ready. Returns the memory for
@@ -96,9 +102,14 @@ impl FetchHandler<'_> {
     async fn wait(&self, origin: Origin<'_>, fetch: &mut FetchExchange) -> Reservation {
         let max_wait_ms = fetch.deadline().millis_since(self.replicas.now());
         let deadline = Instant::now() + Duration::from_millis(max_wait_ms.try_into().unwrap_or(0));
+        let quota_bytes =
+            if fetch.is_from_follower() { usize::MAX } else { origin.1.meter.max_fetch_bytes() };
+        let max_bytes = quota_bytes.min(FetchExchange::DEFAULT_MAX_BYTES);
         let (mut delayed, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
-            block_if_large(fetch.partition_count() * PARTITION_COST, || self.read(fetch));
+            block_if_large(fetch.partition_count() * PARTITION_COST, || {
+                self.read(fetch, max_bytes);
+            });
             must_respond |= fetch.is_ready(self.replicas.now());
             if must_respond {
                 let (bytes, pool) = (fetch.max_response_bytes(), &self.network.responses);
@@ -127,9 +138,9 @@ impl FetchHandler<'_> {
     }
 
     /// Reads the partitions of one pass.
-    fn read(&self, fetch: &mut FetchExchange) {
+    fn read(&self, fetch: &mut FetchExchange, max_bytes: usize) {
         let topics = self.metadata.topics();
-        fetch.set_max_bytes(self.network.max_record_bytes().min(FetchExchange::DEFAULT_MAX_BYTES));
+        fetch.set_max_bytes(self.network.max_record_bytes().min(max_bytes));
         while let Some(call) = fetch.next_call() {
             let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
             match topics.partition_by_id(id) {

@@ -45,7 +45,8 @@ pub(crate) enum MembershipError {
     Unregistered { id: i32 },
     #[error(
         "the cluster has ACLs, and this broker has no authorizer: every client could read and write \
-         its partitions. Remove them with `kafka-acls.sh --remove`, or accept that with --ignore-acls"
+         its partitions. Set authorizer.class.name in --config-file as on the other brokers, or accept \
+         that with --ignore-acls"
     )]
     Acls,
     #[error(
@@ -172,7 +173,8 @@ pub(super) fn check_missing_listeners(
 }
 
 pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(), MembershipError> {
-    if image.has_acls() && !args.ignore_acls { Err(MembershipError::Acls) } else { Ok(()) }
+    let is_accepted = args.authorizer.is_some() || args.ignore_acls || !image.has_acls();
+    if is_accepted { Ok(()) } else { Err(MembershipError::Acls) }
 }
 
 pub(super) fn check_disk() -> Result<(), MembershipError> {

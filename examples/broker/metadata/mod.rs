@@ -17,7 +17,7 @@ mod requests;
 
 use crate::args::{Args, ClusterArgs};
 use crate::config::static_config::StaticConfig;
-use crate::peers::{Controller, Replicator};
+use crate::peers::{Controller, ForwardedClient, Replicator};
 use crate::producer_ids::ProducerIds;
 use crate::random::SystemRandom;
 use crate::storage::{Identity, Store};
@@ -29,7 +29,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 pub(crate) use local::LocalController;
 pub(crate) use membership_error::MISSING_FEATURES;
 pub(crate) use publisher::Publisher;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
@@ -68,8 +68,9 @@ pub(crate) struct Quorum {
     metadata_loaded: Notify,
     /// The log directory assignments that are queued or in flight to the controller.
     dir_assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
-    /// The topics whose auto-creation is queued or in flight to the controller.
-    missing_topics: watch::Sender<BTreeSet<String>>,
+    /// The topics whose auto-creation is queued or in flight to the controller, each with the
+    /// client that has asked for it, unless the broker itself needs it.
+    missing_topics: watch::Sender<BTreeMap<String, Option<ForwardedClient>>>,
 }
 
 impl StoredMetadata {
@@ -167,10 +168,19 @@ impl MetadataSource {
     /// Auto-creates a topic, unless it already exists. On a single node the topic exists when this
     /// returns; in a cluster it appears in a later image.
     pub(crate) fn ensure_topic(&self, name: &str) -> Result<(), ErrorCode> {
+        self.ensure_topic_for(name, None)
+    }
+
+    /// Like `ensure_topic`. The controller authorizes `client`, or without one the broker.
+    pub(crate) fn ensure_topic_for(
+        &self,
+        name: &str,
+        client: Option<&ForwardedClient>,
+    ) -> Result<(), ErrorCode> {
         match self {
             Self::Local(local) => local.create_missing_topic(name),
             Self::Quorum(quorum) => {
-                quorum.request_topic(name);
+                quorum.request_topic(name, client);
                 Ok(())
             }
         }

@@ -6,6 +6,7 @@
 //! the new topics are published, and then the steps are executed. Until its step is executed, a new
 //! leader responds with `NOT_LEADER_OR_FOLLOWER`.
 
+use crate::access::Access;
 use crate::config::{BrokerDefaults, TopicConfig, dynamic_broker, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
@@ -36,6 +37,7 @@ type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
 /// The components of the broker that metadata updates are applied to.
 #[derive(Debug)]
 pub(crate) struct Publisher {
+    pub(crate) access: Arc<Access>,
     pub(crate) cache: Arc<MetadataCache>,
     pub(crate) logs: Arc<LogManager>,
     pub(crate) replicas: Arc<Replicas>,
@@ -191,6 +193,7 @@ impl Publisher {
         }
         let topics = Arc::new(self.next_topics(&before, update, replica_changes));
         lock(&self.topic_memory).set(topics.memory.saturating_sub(self.topic_bytes_max));
+        self.access.apply(update);
         self.cache.publish(Arc::clone(&topics));
         for step in steps {
             match step {
@@ -247,6 +250,7 @@ impl Publisher {
     ) -> Topics {
         let (image, changes, mut topics) = (update.image(), update.topics(), before.clone());
         topics.set_image(image);
+        topics.credentials.apply(update.access_records());
         for topic in changes.deleted() {
             topics.remove(topic.id);
         }

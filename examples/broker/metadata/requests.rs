@@ -6,6 +6,7 @@ use super::member::wait_until;
 use crate::console::RateLimitedWarning;
 use crate::coordinator::descriptions_topic;
 use crate::internal::{DESCRIPTIONS_TOPIC, OFFSETS_TOPIC};
+use crate::peers::ForwardedClient;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::DirectoryAssignment;
 use kafka_coordination::metadata::CoordinatorType;
@@ -13,6 +14,7 @@ use kafka_coordination::wire::cluster::internal_topic;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -39,10 +41,18 @@ pub(super) async fn run(quorum: &Quorum, epoch: i64) {
 
 impl Quorum {
     /// Queues a topic for creation by the controller, without waiting for the result.
-    pub(super) fn request_topic(&self, name: &str) {
+    pub(super) fn request_topic(&self, name: &str, client: Option<&ForwardedClient>) {
         self.missing_topics.send_if_modified(|names| {
-            names.len() < MAX_MISSING_TOPICS && names.insert(name.to_owned())
+            names.len() < MAX_MISSING_TOPICS
+                && !names.contains_key(name)
+                && names.insert(name.to_owned(), client.cloned()).is_none()
         });
+    }
+
+    /// Sends the requests for queued topics, forever.
+    #[cfg(test)]
+    pub(crate) async fn create_missing_topics(&self) {
+        create_topics(self).await;
     }
 }
 
@@ -80,24 +90,40 @@ async fn create_topics(quorum: &Quorum) {
     loop {
         wait_until(&quorum.missing_topics, |names| !names.is_empty()).await;
         let names = quorum.missing_topics.borrow().clone();
-        let request = CreateTopicsRequest::default()
-            .with_topics(names.iter().map(|name| creatable_topic(quorum, name)).collect())
-            .with_timeout_ms(CREATE_TIMEOUT_MS);
-        let failure = match quorum.controller.create_topics(&request).await {
-            Ok(response) => response.topics.iter().find_map(|topic| {
-                let error = ErrorCode::from_code(topic.error_code)?;
-                let message = topic.error_message.as_deref().unwrap_or_else(|| error.name());
-                let has_failed = !matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists);
-                has_failed
-                    .then(|| format!("{}: {message}{}", &*topic.name, hint(&topic.name, error)))
-            }),
-            Err(error) => Some(error.to_string()),
-        };
+        let mut by_client = BTreeMap::<_, Vec<_>>::new();
+        for (name, client) in &names {
+            by_client.entry(client.as_ref()).or_default().push(creatable_topic(quorum, name));
+        }
+        let mut failure = None;
+        for (client, topics) in by_client {
+            failure = failure.or(send_create_topics(quorum, topics, client).await);
+        }
         if let Some(failure) = failure {
             CREATION_FAILED_WARNING.warn(format_args!("a topic was not created: {failure}"));
             sleep(RETRY_BACKOFF).await;
         }
-        quorum.missing_topics.send_modify(|pending| pending.retain(|name| !names.contains(name)));
+        quorum
+            .missing_topics
+            .send_modify(|pending| pending.retain(|name, _| !names.contains_key(name)));
+    }
+}
+
+/// Returns the first failure.
+async fn send_create_topics(
+    quorum: &Quorum,
+    topics: Vec<CreatableTopic>,
+    client: Option<&ForwardedClient>,
+) -> Option<String> {
+    let request =
+        CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(CREATE_TIMEOUT_MS);
+    match quorum.controller.create_topics(&request, client).await {
+        Ok(response) => response.topics.iter().find_map(|topic| {
+            let error = ErrorCode::from_code(topic.error_code)?;
+            let message = topic.error_message.as_deref().unwrap_or_else(|| error.name());
+            let has_failed = !matches!(error, ErrorCode::None | ErrorCode::TopicAlreadyExists);
+            has_failed.then(|| format!("{}: {message}{}", &*topic.name, hint(&topic.name, error)))
+        }),
+        Err(error) => Some(error.to_string()),
     }
 }
 

@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
 use std::io;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{self, watch};
 use tokio::time::{sleep, timeout};
@@ -47,6 +47,15 @@ pub(crate) struct QuorumState {
     pub(crate) kraft_version: i16,
     /// Why the last fetch failed, if it did.
     pub(crate) failure: Option<String>,
+}
+
+/// The client on whose behalf the broker creates topics.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ForwardedClient {
+    /// `Type:name`.
+    pub(crate) principal: Arc<str>,
+    pub(crate) address: IpAddr,
+    pub(crate) client_id: Option<String>,
 }
 
 /// The connections to whichever controller is active.
@@ -148,32 +157,36 @@ impl Controller {
         self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
-    /// Sends `CreateTopics` on the broker's own behalf, without an `Envelope`.
+    /// Sends `CreateTopics` in an `Envelope` for a client, or else on the broker's own behalf.
     pub(crate) async fn create_topics(
         &self,
         request: &CreateTopicsRequest,
+        client: Option<&ForwardedClient>,
     ) -> Result<CreateTopicsResponse, ErrorCode> {
         let check = |response: CreateTopicsResponse| {
             check_active_controller(response.topics.iter().map(|topic| topic.error_code))
                 .map(|()| response)
         };
-        self.call(
-            &self.admin_channel,
-            CALL_TIMEOUT,
-            |encoder| encoder.create_topics(request),
-            check,
-        )
-        .await
+        let Some(ForwardedClient { principal, address, client_id }) = client else {
+            let encode = |encoder: &mut ControllerConnection| encoder.create_topics(request);
+            return self.call(&self.admin_channel, CALL_TIMEOUT, encode, check).await;
+        };
+        let encode = |encoder: &mut ControllerConnection| {
+            let (client_id, principal) = (client_id.as_deref(), encode_principal(principal));
+            encoder.forward_create_topics(request.clone(), client_id, principal, *address)
+        };
+        self.call(&self.admin_channel, CALL_TIMEOUT, encode, |it| it.and_then(check)).await
     }
 
     /// Forwards a client's request, and returns the response with its header.
     pub(crate) async fn forward(
         &self,
         request: &Bytes,
+        principal: &str,
         client: IpAddr,
     ) -> Result<Bytes, ErrorCode> {
         let encode = |encoder: &mut ControllerConnection| {
-            encoder.forward(request.clone(), Principal::ANONYMOUS.encode(), client)
+            encoder.forward(request.clone(), encode_principal(principal), client)
         };
         let check = |forwarded| match forwarded {
             Forwarded::Response(response) => Ok(response),
@@ -240,6 +253,12 @@ impl Controller {
             let _sender_is_in_self = quorum.changed().await;
         }
     }
+}
+
+/// Serializes a principal of the form `Type:name`.
+fn encode_principal(principal: &str) -> Bytes {
+    let (principal_type, name) = principal.split_once(':').unwrap_or(("User", principal));
+    Principal { principal_type, name, is_token_authenticated: false }.encode()
 }
 
 /// Fails if any of the errors of a response is `NOT_CONTROLLER`.

@@ -7,7 +7,7 @@ mod replication;
 mod transactions;
 
 pub(crate) use connection::PeerConnection;
-pub(crate) use controller::{Controller, QuorumState};
+pub(crate) use controller::{Controller, ForwardedClient, QuorumState};
 pub(crate) use quorum::QuorumConnection;
 pub(crate) use replication::Replicator;
 pub(crate) use transactions::{MarkerResult, MarkerSource, TransactionChannels};

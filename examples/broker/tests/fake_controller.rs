@@ -1,7 +1,8 @@
-//! An active controller that accepts registrations and heartbeats, and describes its voters. It runs
-//! on threads of its own, so a test may block its runtime.
+//! An active controller that accepts registrations and heartbeats, describes its voters, and records
+//! admin requests. It runs on threads of its own, so a test may block its runtime.
 
 use super::crash::Directory;
+use super::groups::streams::contains;
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::metadata::{MetadataSource, Quorum};
@@ -12,7 +13,8 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    BrokerRegistrationResponse, DescribeQuorumResponse, ResponseHeader, ResponseKind,
+    BrokerRegistrationResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeQuorumResponse,
+    EnvelopeRequest, EnvelopeResponse, ResponseHeader, ResponseKind,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 use std::io::{self, Read, Write};
@@ -21,26 +23,50 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 
 pub(crate) struct FakeController {
     pub(crate) node: Node,
     heartbeats: Receiver<BrokerHeartbeatRequest>,
+    admin_requests: Mutex<UnboundedReceiver<AdminRequest>>,
+}
+
+pub(crate) enum AdminRequest {
+    /// A request of the broker itself.
+    CreateTopics(CreateTopicsRequest),
+    Envelope(EnvelopeRequest),
 }
 
 impl FakeController {
     pub(crate) const BROKER_EPOCH: i64 = 40;
     pub(crate) const LEADER_EPOCH: i32 = 5;
+    /// A forwarded request that names this topic gets the longest throttle time.
+    pub(crate) const THROTTLED_TOPIC: &str = "throttled";
 
     pub(crate) fn start(voters: &'static [i32]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let (sender, heartbeats) = channel();
+        let (admin_sender, admin_requests) = unbounded_channel();
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let _until_the_broker_disconnects = serve(stream.unwrap(), voters, &sender);
+                let _until_the_broker_disconnects =
+                    serve(stream.unwrap(), voters, &sender, &admin_sender);
             }
         });
-        Self { node: Node { id: 1, host: "127.0.0.1".into(), port }, heartbeats }
+        Self {
+            node: Node { id: 1, host: "127.0.0.1".into(), port },
+            heartbeats,
+            admin_requests: admin_requests.into(),
+        }
+    }
+
+    /// Waits for the next admin request.
+    pub(crate) async fn admin_request(&self) -> AdminRequest {
+        let mut requests = self.admin_requests.lock().await;
+        timeout(Duration::from_secs(60), requests.recv()).await.unwrap().unwrap()
     }
 
     /// Blocks until the next heartbeat arrives.
@@ -70,6 +96,7 @@ fn serve(
     mut stream: TcpStream,
     voters: &[i32],
     heartbeats: &Sender<BrokerHeartbeatRequest>,
+    admin_requests: &UnboundedSender<AdminRequest>,
 ) -> io::Result<()> {
     loop {
         let mut length = [0; 4];
@@ -92,6 +119,19 @@ fn serve(
                 heartbeats.send(heartbeat).map_err(io::Error::other)?;
                 BrokerHeartbeatResponse::default().with_is_caught_up(true).into()
             }
+            ApiKey::CreateTopics => {
+                let request = CreateTopicsRequest::decode(&mut request, version).unwrap();
+                admin_requests
+                    .send(AdminRequest::CreateTopics(request))
+                    .map_err(io::Error::other)?;
+                CreateTopicsResponse::default().into()
+            }
+            ApiKey::Envelope => {
+                let envelope = EnvelopeRequest::decode(&mut request, version).unwrap();
+                let response = forwarded_response(&envelope.request_data);
+                admin_requests.send(AdminRequest::Envelope(envelope)).map_err(io::Error::other)?;
+                EnvelopeResponse::default().with_response_data(Some(response)).into()
+            }
             other => panic!("{other:?} is not served"),
         };
         let mut bytes = BytesMut::new();
@@ -103,8 +143,18 @@ fn serve(
     }
 }
 
+/// The response to version 7 of `CreateTopics`, without topics. A broker takes it for any API.
+fn forwarded_response(request: &[u8]) -> Bytes {
+    let is_throttled = contains(request, FakeController::THROTTLED_TOPIC.as_bytes());
+    let throttle_time_ms = if is_throttled { i32::MAX } else { 0 };
+    let correlation_id = &request[4..8];
+    [correlation_id, &[0], &throttle_time_ms.to_be_bytes(), &[1, 0]].concat().into()
+}
+
 fn api_versions() -> ApiVersionsResponse {
     let apis = [
+        (ApiKey::CreateTopics, 7),
+        (ApiKey::Envelope, 0),
         (ApiKey::DescribeQuorum, 2),
         (ApiKey::BrokerRegistration, 4),
         (ApiKey::BrokerHeartbeat, 2),

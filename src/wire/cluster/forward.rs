@@ -5,13 +5,19 @@ use super::to_result;
 use crate::codec::put_compact_string;
 use crate::error_code::ErrorCode;
 use crate::metadata::CoordinatorType;
-use crate::wire::{WireError, str_bytes};
+use crate::wire::{Preamble, WireError, encode_request, str_bytes};
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use core::net::IpAddr;
 use core::ops::RangeInclusive;
-use kafka_protocol::messages::EnvelopeRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::{
+    ApiKey, CreateTopicsRequest, CreateTopicsResponse, EnvelopeRequest, RequestHeader,
+};
+
+/// The header of a `CreateTopics` request in an `Envelope`. Every controller supports its version.
+const CREATE_TOPICS: Preamble =
+    Preamble { api_key: ApiKey::CreateTopics as i16, api_version: 7, correlation_id: 0 };
 
 /// The versions of an API that a broker forwards to the controller; `None` for other APIs.
 ///
@@ -93,6 +99,49 @@ impl ControllerConnection {
         principal: Bytes,
         client: IpAddr,
     ) -> Result<Call<Forwarded>, WireError> {
+        self.envelope(request, principal, client, decode_envelope)
+    }
+
+    /// Encodes a `CreateTopics` request on behalf of a client, for the topics that its `Metadata`
+    /// request or its streams group needs. The controller authorizes the client's
+    /// [encoded](Principal::encode) principal and address, and applies the client's quota. O(size
+    /// of the request).
+    ///
+    /// The response is the error of the `Envelope`, such as `NOT_CONTROLLER`, or that of
+    /// `CreateTopics`.
+    pub fn forward_create_topics(
+        &mut self,
+        request: CreateTopicsRequest,
+        client_id: Option<&str>,
+        principal: Bytes,
+        client: IpAddr,
+    ) -> Result<Call<Result<CreateTopicsResponse, ErrorCode>>, WireError> {
+        let header = RequestHeader::default()
+            .with_request_api_key(CREATE_TOPICS.api_key)
+            .with_request_api_version(CREATE_TOPICS.api_version)
+            .with_correlation_id(CREATE_TOPICS.correlation_id)
+            .with_client_id(client_id.map(str_bytes));
+        let mut bytes = BytesMut::new();
+        encode_request(&header, &request.into(), &mut bytes)?;
+        self.envelope(bytes.freeze(), principal, client, |header_prefix, bytes| {
+            Ok(match decode_envelope(header_prefix, bytes)? {
+                Forwarded::Response(response) => {
+                    Ok(decode::<CreateTopicsRequest>(CREATE_TOPICS, &response)?)
+                }
+                Forwarded::NotController => Err(ErrorCode::NotController),
+                Forwarded::Close => Err(ErrorCode::UnsupportedVersion),
+                Forwarded::Failed(error) => Err(error),
+            })
+        })
+    }
+
+    fn envelope<T>(
+        &mut self,
+        request: Bytes,
+        principal: Bytes,
+        client: IpAddr,
+        decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
+    ) -> Result<Call<T>, WireError> {
         let address = match client {
             IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
             IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
@@ -101,21 +150,19 @@ impl ControllerConnection {
             .with_request_data(request)
             .with_request_principal(Some(principal))
             .with_client_host_address(address);
-        self.encode_call(
-            self.version::<EnvelopeRequest>(0..=0)?,
-            &envelope,
-            |header_prefix, bytes| {
-                let response = decode::<EnvelopeRequest>(header_prefix, bytes)?;
-                Ok(match to_result(response.error_code, response.response_data) {
-                    Ok(Some(response)) => Forwarded::Response(response),
-                    Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
-                    Err(ErrorCode::NotController) => Forwarded::NotController,
-                    Err(ErrorCode::UnsupportedVersion) => Forwarded::Close,
-                    Err(error) => Forwarded::Failed(error),
-                })
-            },
-        )
+        self.encode_call(self.version::<EnvelopeRequest>(0..=0)?, &envelope, decode)
     }
+}
+
+fn decode_envelope(header_prefix: Preamble, bytes: &Bytes) -> Result<Forwarded, WireError> {
+    let response = decode::<EnvelopeRequest>(header_prefix, bytes)?;
+    Ok(match to_result(response.error_code, response.response_data) {
+        Ok(Some(response)) => Forwarded::Response(response),
+        Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
+        Err(ErrorCode::NotController) => Forwarded::NotController,
+        Err(ErrorCode::UnsupportedVersion) => Forwarded::Close,
+        Err(error) => Forwarded::Failed(error),
+    })
 }
 
 /// Returns the internal topic of this coordinator type with Kafka's default configs, for

@@ -6,6 +6,7 @@
 //! | `BrokerRegistration` 0–4, `BrokerHeartbeat` 0–2 | [`register`](ControllerConnection::register), [`heartbeat`](ControllerConnection::heartbeat) |
 //! | `AssignReplicasToDirs` 0 | [`assign_replicas_to_dirs`](ControllerConnection::assign_replicas_to_dirs) |
 //! | `Envelope` 0, for the APIs of [`forwarded_versions`] | [`forward`](ControllerConnection::forward) |
+//! | `Envelope` 0, for the topics that are auto-created for a client | [`forward_create_topics`](ControllerConnection::forward_create_topics) |
 //! | `CreateTopics` 2–7, `AllocateProducerIds` 0 | [`create_topics`](ControllerConnection::create_topics), [`allocate_producer_ids`](ControllerConnection::allocate_producer_ids) |
 //!
 //! The host (the broker that embeds this crate) owns the socket. After a disconnect or

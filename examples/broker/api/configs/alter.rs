@@ -1,6 +1,7 @@
 //! `IncrementalAlterConfigs`, and `AlterConfigs`, which replaces all configs of a resource.
 
 use super::str_bytes;
+use crate::access::Requester;
 use crate::api_error::ApiError;
 use crate::config::dynamic_broker;
 use crate::config::resource::BROKER;
@@ -9,6 +10,7 @@ use crate::metadata::local::configs::{
 };
 use crate::metadata::{LocalController, Publisher};
 use kafka_coordination::ErrorCode;
+use kafka_coordination::access::{Operation, Resource};
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, RequestKind, ResponseKind, alter_configs_response,
@@ -42,13 +44,18 @@ pub(in crate::api) fn legacy(
 /// Returns an error response if the request has a change of a broker config that is not
 /// [valid](dynamic_broker::validate). A broker in a cluster rejects the whole request instead of
 /// forwarding it, since the controller would store the value.
+///
+/// The reason can depend on the broker's configs, so only a client that may alter them gets it.
 pub(in crate::api) fn reject_invalid(
     publisher: &Publisher,
+    requester: Requester<'_>,
     request: RequestKind,
 ) -> Option<ResponseKind> {
     let reject_all = |resources: Vec<ResourceConfigChanges>| {
         let mut brokers = resources.iter().filter(|resource| resource.kind == BROKER);
-        let ApiError { code, message } = brokers.find_map(|it| validate(publisher, it).err())?;
+        let invalid = brokers.find_map(|it| validate(publisher, it).err())?;
+        let denied = requester.authorize(Operation::AlterConfigs, Resource::Cluster).err();
+        let ApiError { code, message } = denied.map_or(invalid, ApiError::from);
         // Truncated, because the message is repeated for each resource.
         let message = str_bytes(message.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>());
         Some(resources.into_iter().map(move |it| (it, code.code(), Some(message.clone()))))

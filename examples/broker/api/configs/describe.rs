@@ -1,6 +1,7 @@
 //! `DescribeConfigs`.
 
 use super::{source_id, str_bytes};
+use crate::access::Requester;
 use crate::api_error::ApiError;
 use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, DEFINITIONS};
 use crate::config::resource::{BROKER, CLIENT_METRICS, GROUP, TOPIC, check_broker, group_configs};
@@ -9,6 +10,7 @@ use crate::config::{
     BrokerDefaults, ConfigOverrides, ConfigSource, dynamic_broker, group, overrides_in,
 };
 use crate::topics::{MetadataCache, Topics};
+use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::log::{ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::{ErrorCode, TopicName};
@@ -31,6 +33,7 @@ pub(in crate::api) fn handle(
     cache: &MetadataCache,
     defaults: &BrokerDefaults,
     is_clustered: bool,
+    requester: Requester<'_>,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let options = DescribeOptions {
@@ -43,7 +46,15 @@ pub(in crate::api) fn handle(
         seen.insert((resource.resource_type, resource.resource_name.clone()))
     };
     let results = request.resources.into_iter().filter(is_new).map(|resource| {
-        let described = describe(cache, defaults, is_clustered, &resource, options);
+        let secured = match resource.resource_type {
+            TOPIC => Resource::Topic(&resource.resource_name),
+            GROUP => Resource::Group(&resource.resource_name),
+            _ => Resource::Cluster,
+        };
+        let allowed =
+            requester.authorize(Operation::DescribeConfigs, secured).map_err(ApiError::from);
+        let described =
+            allowed.and_then(|()| describe(cache, defaults, is_clustered, &resource, options));
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);

@@ -12,6 +12,7 @@ const RESOURCE_TYPES: &[i8] = &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TO
 
 pub(in crate::api) fn handle(
     cache: &MetadataCache,
+    listener: &str,
     version: i16,
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
@@ -26,8 +27,7 @@ pub(in crate::api) fn handle(
             TOPIC => topics.topic_views().map(|topic| topic.name().to_owned()).collect(),
             BROKER | BROKER_LOGGER => {
                 let brokers = topics.image().broker_registrations();
-                let reachable =
-                    brokers.filter(|(_, it)| it.listener(&cache.node.listener).is_some());
+                let reachable = brokers.filter(|(_, it)| it.listener(listener).is_some());
                 reachable.map(|(id, _)| id.to_string()).collect()
             }
             _ => {

@@ -1,5 +1,6 @@
 //! Replication between brokers: acknowledgements, failover, truncation, and the files of a replica.
 
+mod access;
 mod cluster;
 mod coordinators;
 mod fetches;

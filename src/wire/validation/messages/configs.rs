@@ -1,11 +1,12 @@
 //! The schemas of the APIs that describe and alter the configs of topics, groups and brokers,
-//! and client quotas.
+//! client quotas, and SCRAM credentials.
 
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
 use crate::wire::validation::schema::{BOOLEAN, Field, INT8, Message, request};
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+    DescribeUserScramCredentialsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest,
 };
 
 pub(in crate::wire::validation) const DESCRIBE_CONFIGS: Message = Message {
@@ -89,4 +90,9 @@ pub(in crate::wire::validation) const DESCRIBE_CLIENT_QUOTAS: Message = Message 
         Field::new("strict", BOOLEAN),
     ],
     ..request::<DescribeClientQuotasRequest>()
+};
+
+pub(in crate::wire::validation) const DESCRIBE_USER_SCRAM_CREDENTIALS: Message = Message {
+    fields: &[Field::new("users", Array(&Struct(&[Field::new("name", String)]))).nullable()],
+    ..request::<DescribeUserScramCredentialsRequest>()
 };

@@ -54,6 +54,7 @@ pub(super) const REQUESTS: &[Message] = &[
     configs::INCREMENTAL_ALTER_CONFIGS,
     offsets::OFFSET_DELETE,
     configs::DESCRIBE_CLIENT_QUOTAS,
+    configs::DESCRIBE_USER_SCRAM_CREDENTIALS,
     raft::VOTE,
     raft::BEGIN_QUORUM_EPOCH,
     raft::END_QUORUM_EPOCH,
