@@ -53,8 +53,8 @@ use kafka_protocol::messages::{
     HeartbeatRequest, InitProducerIdRequest, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest, ListOffsetsRequest, ListTransactionsRequest, MetadataRequest,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest, RequestHeader,
-    RequestKind, SyncGroupRequest, TopicName, TxnOffsetCommitRequest, UpdateFeaturesRequest,
-    WriteTxnMarkersRequest,
+    RequestKind, SaslAuthenticateRequest, SaslHandshakeRequest, SyncGroupRequest, TopicName,
+    TxnOffsetCommitRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -195,6 +195,12 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::DescribeUserScramCredentials => DescribeUserScramCredentialsRequest::default()
             .with_users(Some(vec![UserName::default().with_name(str_bytes("alice"))]))
             .into(),
+        ApiKey::SaslHandshake => {
+            SaslHandshakeRequest::default().with_mechanism(str_bytes("PLAIN")).into()
+        }
+        ApiKey::SaslAuthenticate => {
+            SaslAuthenticateRequest::default().with_auth_bytes("token".into()).into()
+        }
         ApiKey::DescribeCluster => RequestKind::DescribeCluster(describe_cluster(v)),
         ApiKey::UpdateFeatures => RequestKind::UpdateFeatures(update_features(v)),
         ApiKey::DescribeProducers => RequestKind::DescribeProducers(describe_producers()),

@@ -34,7 +34,7 @@ pub(crate) struct Quotas {
 
 /// Measures one request. Each `record` method returns the throttle time in milliseconds, and a
 /// request calls one of them at most.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Meter<'a>(Option<Usage<'a>>);
 
 #[derive(Debug)]

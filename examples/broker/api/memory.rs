@@ -8,7 +8,7 @@ use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
 use crate::net::memory_pool::{Reservation, SMALL_RESERVATION_BYTES};
 use crate::net::server::{ConnectionState, Handler, RequestOutcome};
-use crate::net::{Network, QUERY_PERMIT};
+use crate::net::{Credentials, Network, QUERY_PERMIT};
 use crate::topics::MetadataCache;
 use bytes::{Buf, Bytes};
 use kafka_coordination::producer::{Compression, RecordBatch};
@@ -117,6 +117,14 @@ impl Handler for Broker {
         }
         peer.response_memory = Some(network.responses.reserve(bytes).await);
         outcome
+    }
+
+    async fn api_versions(&self, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
+        super::route_unauthenticated(self, peer, frame).await
+    }
+
+    fn credentials(&self) -> Credentials {
+        self.topics().credentials.clone()
     }
 }
 

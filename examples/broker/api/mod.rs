@@ -25,7 +25,7 @@ pub(crate) mod served;
 mod streams;
 mod topics;
 
-use crate::access::{Hook, Requester};
+use crate::access::{Hook, Meter, Requester};
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
 use crate::net::server::{ConnectionState, RequestOutcome};
@@ -60,6 +60,19 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
     let meter = &broker.access.quotas.meter(principal, &frame);
     let requester = Requester { principal, address, listener, hook, meter };
     meter.time(pin!(serve(broker, peer, requester, frame))).instrument(requester.span()).await
+}
+
+/// Serves a request of a client that has no principal yet, and so no permission and no quota.
+async fn route_unauthenticated(
+    broker: &Broker,
+    peer: &mut ConnectionState,
+    frame: Bytes,
+) -> RequestOutcome {
+    let (principal, listener) = (&Arc::clone(&peer.principal), &*Arc::clone(&peer.listener));
+    let (hook, meter): (Option<Hook<'_>>, _) = (Some(&|_, _| false), &Meter::default());
+    let requester =
+        Requester { principal, address: peer.remote_address.ip(), listener, hook, meter };
+    serve(broker, peer, requester, frame).await
 }
 
 /// Looks up the API of a request, and passes the request to whoever decodes it.

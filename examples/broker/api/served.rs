@@ -39,6 +39,9 @@ pub(crate) struct Api {
 const OWN_APIS: &[(ApiKey, RangeInclusive<i16>, Rule)] = &[
     (ApiKey::Metadata, 0..=13, Rule::PerResource),
     (ApiKey::ApiVersions, 0..=5, Rule::Open),
+    // `net` responds to these two.
+    (ApiKey::SaslHandshake, 0..=1, Rule::Open),
+    (ApiKey::SaslAuthenticate, 0..=2, Rule::Open),
     (ApiKey::DeleteRecords, 0..=2, Rule::PerResource),
     (ApiKey::OffsetForLeaderEpoch, 2..=4, Rule::PerResource),
     (ApiKey::DescribeAcls, 1..=3, Rule::PerResource),

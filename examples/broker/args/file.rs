@@ -2,7 +2,7 @@
 //! the file, and `--config` overrides both.
 
 use super::{Args, parse_controller, parse_listener_name};
-use crate::config::file::{ConfigError, ConfigFile, Setting};
+use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Setting};
 use crate::config::static_config;
 use crate::net::Listeners;
 use clap::ArgMatches;
@@ -38,14 +38,11 @@ const DEFAULT_PRINCIPAL_BUILDER: &str =
     "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 const KAFKA_LOG_DIR: &str = "/tmp/kafka-logs";
 const KAFKA_SEGMENT_BYTES: u64 = 1 << 30;
-const NO_PLUGINS: &str = "Java plugins cannot be loaded";
-pub(crate) const NEEDS_CLUSTER: &str =
-    "needs a cluster: ACLs and SCRAM credentials come from the metadata log";
 
-/// The keys that name a plugin on which security depends, with the classes that Kafka uses by
-/// default. `sasl.*.class` is checked too.
+/// The keys that name a plugin on which security depends. `sasl.*.class` does too.
 const PLUGIN_KEYS: &[&str] =
     &["client.quota.callback.class", "principal.builder.class", "ssl.engine.factory.class"];
+/// The classes that Kafka uses by default.
 const DEFAULT_PLUGINS: &[&str] = &[
     "",
     DEFAULT_PRINCIPAL_BUILDER,
@@ -209,7 +206,7 @@ fn check_plugins(file: &ConfigFile) -> Result<(), ConfigError> {
     let variables: Vec<_> = providers.map(|name| format!("${{{name}:")).collect();
     for setting in file.settings() {
         if variables.iter().any(|variable| setting.value.contains(variable)) {
-            let message = format_args!("{NO_PLUGINS}, so config.providers replaces no variable");
+            let message = format!("{NO_PLUGINS}, so config.providers replaces no variable");
             return Err(setting.error(message));
         }
         let key = setting.key;

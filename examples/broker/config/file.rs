@@ -7,6 +7,10 @@ use std::fmt::Display;
 use std::str::FromStr;
 use thiserror::Error;
 
+pub(crate) const NO_PLUGINS: &str = "Java plugins cannot be loaded";
+pub(crate) const NEEDS_CLUSTER: &str =
+    "needs a cluster: ACLs and SCRAM credentials come from the metadata log";
+
 /// A key that stops the start. The message must not quote a password, a key or a JAAS line.
 #[derive(Debug, Error)]
 #[error("{key}: {message}")]
@@ -39,6 +43,35 @@ struct Entry {
 pub(crate) struct Setting<'a> {
     pub(crate) key: &'a str,
     pub(crate) value: &'a str,
+}
+
+/// The keys of one listener: `listener.name.NAME.KEY` overrides `KEY`.
+pub(crate) struct ListenerConfig<'a> {
+    pub(crate) file: &'a ConfigFile,
+    prefix: String,
+}
+
+impl<'a> ListenerConfig<'a> {
+    pub(crate) fn new(file: &'a ConfigFile, listener: &str) -> Self {
+        Self { file, prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()) }
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Option<Setting<'a>> {
+        self.prefixed(key).or_else(|| self.file.get(key))
+    }
+
+    pub(crate) fn non_empty(&self, key: &str) -> Option<Setting<'a>> {
+        self.get(key).filter(|it| !it.value.is_empty())
+    }
+
+    /// Reads a key that counts only with the listener's prefix.
+    pub(crate) fn prefixed(&self, key: &str) -> Option<Setting<'a>> {
+        self.file.get(&format!("{}{key}", self.prefix))
+    }
+
+    pub(crate) fn missing(&self, key: &str, advice: &str) -> ConfigError {
+        ConfigError::new(&format!("{}{key}", self.prefix), format_args!("missing. {advice}"))
+    }
 }
 
 impl ConfigFile {

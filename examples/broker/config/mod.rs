@@ -9,7 +9,7 @@ pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;
 pub(crate) mod file;
 pub(crate) mod group;
-mod properties;
+pub(crate) mod properties;
 pub(crate) mod resource;
 pub(crate) mod static_config;
 #[cfg(test)]

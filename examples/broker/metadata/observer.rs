@@ -208,6 +208,9 @@ impl<'a> Observer<'a> {
                 }
                 Some("it belongs to another cluster".to_owned())
             }
+            Ok(Response::Fetch(it)) if it.error == ErrorCode::ClusterAuthorizationFailed => {
+                Some("this broker's principal needs CLUSTER_ACTION on the cluster".to_owned())
+            }
             Ok(Response::Fetch(fetched)) if fetched.error != ErrorCode::None => {
                 Some(fetched.error.name().to_owned())
             }

@@ -3,6 +3,9 @@
 //! Each connection takes a file descriptor, and some descriptors are reserved for the logs. At the
 //! limit, the connection that has been idle longest is closed to admit a new connection. The
 //! evicted client reconnects with its next request.
+//!
+//! Anonymous connections are evicted first, and cannot evict one that has authenticated. Until its
+//! TLS and SASL are complete, a connection has a slot in a separate, smaller set.
 
 use crate::console::RateLimitedWarning;
 use crate::memory::machine;
@@ -20,6 +23,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new connection waits for a slot before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
+/// The bounds on the number of connections whose TLS or SASL is incomplete.
+const MIN_HANDSHAKES: usize = 4;
+const MAX_HANDSHAKES: usize = 1_024;
+
 static CONNECTION_LIMIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The open connections.
@@ -35,6 +42,7 @@ struct Activity {
     /// When the connection became idle; `None` while a request is handled.
     idle_since: Mutex<Option<Instant>>,
     must_close: Notify,
+    is_authenticated: bool,
 }
 
 /// A connection's slot, which is freed when this is dropped.
@@ -47,20 +55,34 @@ pub(crate) struct Connection {
 }
 
 impl Connections {
-    /// Allows `max` connections, or fewer if the limit on open files is lower.
-    pub(crate) fn new(max: usize) -> Arc<Self> {
+    /// Allows `max` connections, or fewer if the limit on open files is lower. The second set
+    /// is for handshakes, which get file descriptors only if a listener is secured.
+    pub(crate) fn new(max: usize, is_secured: bool) -> (Arc<Self>, Arc<Self>) {
         let max_files = machine::raise_open_files_limit();
-        let slot_count = max.min(max_files - (max_files / 4).min(1_000)).max(1);
+        let files = max_files - (max_files / 4).min(1_000);
+        let handshakes =
+            if is_secured { (max.min(files) / 8).clamp(MIN_HANDSHAKES, MAX_HANDSHAKES) } else { 0 };
+        (
+            Self::with_slots(max.min(files.saturating_sub(handshakes)).max(1)),
+            Self::with_slots(handshakes),
+        )
+    }
+
+    fn with_slots(slot_count: usize) -> Arc<Self> {
         let slots = Arc::new(Semaphore::new(slot_count.min(Semaphore::MAX_PERMITS)));
         Arc::new(Self { slot_count, slots, open: Mutex::default() })
     }
 
     /// Waits for a free slot, and assigns it to the connection with this id.
-    pub(crate) async fn admit(self: &Arc<Self>, id: u64) -> Option<Connection> {
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        id: u64,
+        is_authenticated: bool,
+    ) -> Option<Connection> {
         let wait_start = Instant::now();
         let slot = loop {
             if self.slots.available_permits() == 0 {
-                self.close_longest_idle();
+                self.close_longest_idle(is_authenticated);
             }
             let acquire = Arc::clone(&self.slots).acquire_owned();
             if let Ok(slot) = timeout(RETRY_INTERVAL, acquire).await {
@@ -73,17 +95,22 @@ impl Connections {
                 ));
             }
         };
-        let activity = Arc::new(Activity::default());
+        let activity = Arc::new(Activity { is_authenticated, ..Activity::default() });
         lock(&self.open).insert(id, Arc::clone(&activity));
         Some(Connection { connections: Arc::clone(self), id, activity, _slot: slot })
     }
 
-    /// Closes the connection that has been idle for the longest time.
-    fn close_longest_idle(&self) {
+    /// Closes the connection that has been idle for the longest time, preferably an anonymous one.
+    fn close_longest_idle(&self, may_close_authenticated: bool) {
         let open = lock(&self.open);
         let idle = open.values().filter_map(|it| Some(((*lock(&it.idle_since))?, it)));
-        let longest = idle.min_by_key(|(since, _)| *since);
-        if let Some((_, activity)) = longest.filter(|(since, _)| since.elapsed() >= MIN_IDLE_TIME) {
+        let now = Instant::now();
+        let evictable = idle.filter(|(since, it)| {
+            now - *since >= MIN_IDLE_TIME && (may_close_authenticated || !it.is_authenticated)
+        });
+        if let Some((_, activity)) =
+            evictable.min_by_key(|(since, it)| (it.is_authenticated, *since))
+        {
             activity.must_close.notify_one();
         }
     }

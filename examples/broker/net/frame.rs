@@ -1,8 +1,8 @@
 //! Frames on a connection: a four-byte length prefix, then the payload.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use std::io;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The maximum request size. The batches of one `Produce` request are a few megabytes at most.
 pub(crate) const MAX_REQUEST_BYTES: usize = 32 << 20;
@@ -59,11 +59,21 @@ impl IncomingFrame {
 /// The error for an invalid length prefix. Most often the peer uses another protocol.
 fn invalid_length(length_prefix: i32, max: usize) -> io::Error {
     let reason = match &length_prefix.to_be_bytes() {
-        [0x16, 0x03, ..] => "a TLS handshake, but the broker has only plaintext".to_owned(),
+        [0x16, 0x03, ..] => "a TLS handshake, where a request was expected".to_owned(),
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"PRI " => "an HTTP request".to_owned(),
         _ => format!("a request of {length_prefix} bytes, and the limit is {max}"),
     };
     io::Error::new(io::ErrorKind::InvalidData, format!("received {reason}"))
+}
+
+/// Sends one frame.
+pub(crate) async fn write(
+    stream: &mut (impl AsyncWrite + Unpin),
+    payload: &[u8],
+) -> io::Result<()> {
+    let length = i32::try_from(payload.len()).map_err(io::Error::other)?.to_be_bytes();
+    stream.write_all_buf(&mut Buf::chain(&length[..], payload)).await?;
+    stream.flush().await
 }
 
 /// Reads one frame. Returns `None` if the peer has closed the connection between frames.

@@ -1,14 +1,18 @@
 //! The listeners of the broker, and how it connects to those of its peers. They come from Kafka's
 //! keys in `--config-file`, or else from `--listen`, `--advertised` and `--listener`.
 
+use super::Stream;
+use super::sasl::{Login, SaslServer};
+use super::tls::{TlsClient, TlsServer};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
-use crate::config::file::{ConfigError, ConfigFile};
+use crate::config::file::{ConfigError, ConfigFile, ListenerConfig};
 use kafka_coordination::lifecycle::AdvertisedListener;
 use kafka_coordination::metadata::SecurityProtocol;
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::{fs, io};
+use tokio::net::TcpStream;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
@@ -44,6 +48,8 @@ pub(crate) struct Listener {
     pub(crate) advertised: Option<Endpoint>,
     /// False if `advertised.listeners` leaves the listener out.
     is_registered: bool,
+    pub(super) tls: Option<TlsServer>,
+    pub(super) sasl: Option<SaslServer>,
 }
 
 /// How the broker connects to one listener of its peers.
@@ -51,6 +57,45 @@ pub(crate) struct Listener {
 pub(crate) struct Connector {
     /// The name of that listener.
     pub(crate) listener: String,
+    tls: Option<TlsClient>,
+    pub(crate) login: Option<Login>,
+}
+
+impl Listener {
+    /// Whether a connection starts with TLS or SASL.
+    pub(super) const fn is_secured(&self) -> bool {
+        self.tls.is_some() || self.sasl.is_some()
+    }
+}
+
+impl Connector {
+    fn plaintext(listener: &str) -> Arc<Self> {
+        Arc::new(Self { listener: listener.to_owned(), tls: None, login: None })
+    }
+
+    fn new(
+        file: &ConfigFile,
+        listener: &str,
+        protocol: SecurityProtocol,
+        mechanism_key: &str,
+    ) -> Result<Arc<Self>, ConfigError> {
+        let config = &ListenerConfig::new(file, listener);
+        Ok(Arc::new(Self {
+            listener: listener.to_owned(),
+            tls: has_tls(protocol).then(|| TlsClient::new(config)).transpose()?,
+            login: has_sasl(protocol).then(|| Login::new(config, mechanism_key)).transpose()?,
+        }))
+    }
+
+    /// Connects, and completes the handshake of TLS. SASL is up to the caller.
+    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
+        let socket = TcpStream::connect((host, port)).await?;
+        socket.set_nodelay(true)?;
+        match &self.tls {
+            Some(tls) => tls.connect(host, socket).await,
+            None => Ok(Stream::Plaintext(socket)),
+        }
+    }
 }
 
 impl Listeners {
@@ -63,12 +108,13 @@ impl Listeners {
             source: "--listen",
             advertised: args.advertised.clone(),
             is_registered: true,
+            tls: None,
+            sasl: None,
         };
-        let connector = |name: &str| Arc::new(Connector { listener: name.to_owned() });
         Self {
             all: vec![Arc::new(listener)],
-            inter_broker: connector(&args.cluster.listener),
-            controller: connector(&args.cluster.controller_listener),
+            inter_broker: Connector::plaintext(&args.cluster.listener),
+            controller: Connector::plaintext(&args.cluster.controller_listener),
         }
     }
 
@@ -93,8 +139,8 @@ impl Listeners {
         let controller = &args.cluster.controller_listener;
         let protocols = protocols(file, controller, &configured)?;
         let protocol_of = |name: &str| {
-            let message = format_args!("the listener {name} is missing. Add {name}:PROTOCOL");
-            protocols.get(name).copied().ok_or(ConfigError::new(PROTOCOL_MAP, message))
+            let message = format!("the listener {name} is missing. Add {name}:PROTOCOL");
+            protocols.get(name).copied().ok_or_else(|| ConfigError::new(PROTOCOL_MAP, message))
         };
         check_names(args, &inter_broker, &configured, advertised.as_deref())?;
 
@@ -106,8 +152,13 @@ impl Listeners {
             let option = args.advertised.as_ref().filter(|_| name == inter_broker);
             let for_clients = option.or(listed).or(is_default.then_some(&endpoint));
             let for_clients = for_clients.filter(|it| it.port != 0 || args.is_clustered());
+            let (protocol, config) = (protocol_of(&name)?, &ListenerConfig::new(file, &name));
+            let tls = has_tls(protocol).then(|| TlsServer::new(config, has_sasl(protocol)));
+            let sasl = has_sasl(protocol).then(|| SaslServer::new(config, args.is_clustered()));
             all.push(Arc::new(Listener {
-                protocol: protocol_of(&name)?,
+                protocol,
+                tls: tls.transpose()?,
+                sasl: sasl.transpose()?,
                 address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
                 source: if is_overridden { "--listen" } else { LISTENERS },
                 is_registered: advertised.is_none() || for_clients.is_some(),
@@ -115,17 +166,18 @@ impl Listeners {
                 name,
             }));
         }
-        if args.is_clustered() {
-            protocol_of(controller)?;
-        }
-        if protocols.iter().any(|(name, protocol)| {
-            *protocol != SecurityProtocol::Plaintext
-                && (name == controller || all.iter().any(|it| it.name == *name))
-        }) {
-            return Err(ConfigError::new(PROTOCOL_MAP, "only PLAINTEXT is supported"));
-        }
-        let connector = |name: &str| Arc::new(Connector { listener: name.to_owned() });
-        Ok(Self { all, inter_broker: connector(&inter_broker), controller: connector(controller) })
+        let connector = |name: &str, mechanism_key| {
+            if args.is_clustered() {
+                Connector::new(file, name, protocol_of(name)?, mechanism_key)
+            } else {
+                Ok(Connector::plaintext(name))
+            }
+        };
+        Ok(Self {
+            all,
+            inter_broker: connector(&inter_broker, "sasl.mechanism.inter.broker.protocol")?,
+            controller: connector(controller, "sasl.mechanism.controller.protocol")?,
+        })
     }
 
     /// The listeners to register with the controller, given the address that each is bound to.
@@ -148,6 +200,14 @@ impl Listeners {
         };
         self.all.iter().zip(bound).filter(|(it, _)| it.is_registered).map(advertise).collect()
     }
+}
+
+const fn has_tls(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+}
+
+const fn has_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
 }
 
 /// The name of a security protocol in Kafka's configs.
@@ -255,7 +315,7 @@ fn reachable(name: &str, Endpoint { host, port }: &Endpoint) -> Result<Endpoint,
         host => host.to_owned(),
     };
     if host.is_empty() || host.parse().is_ok_and(|address: IpAddr| address.is_unspecified()) {
-        let message = format_args!("{name} needs a host that clients can connect to");
+        let message = format!("{name} needs a host that clients can connect to");
         return Err(ConfigError::new(ADVERTISED, message));
     }
     Ok(Endpoint { host, port: *port })

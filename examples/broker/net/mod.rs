@@ -6,10 +6,14 @@
 mod bound_socket;
 mod connections;
 mod credentials;
+pub(crate) mod crypto;
 pub(crate) mod frame;
 mod listeners;
 pub(crate) mod memory_pool;
+pub(crate) mod sasl;
 pub(crate) mod server;
+mod stream;
+pub(crate) mod tls;
 
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
@@ -24,8 +28,8 @@ use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+pub(crate) use stream::Stream;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -90,7 +94,7 @@ impl Network {
     }
 
     /// Reads the next request; `None` when the peer has closed the connection.
-    async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<(Bytes, Reservation)>> {
+    async fn read(&self, stream: &mut Stream) -> io::Result<Option<(Bytes, Reservation)>> {
         let incoming =
             timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST_BYTES)).await??;
         let Some(mut frame) = incoming else { return Ok(None) };
@@ -108,11 +112,7 @@ impl Network {
 }
 
 /// Sends a response.
-async fn write(
-    stream: &mut TcpStream,
-    mut frame: Frame,
-    reservation: Reservation,
-) -> io::Result<()> {
+async fn write(stream: &mut Stream, mut frame: Frame, reservation: Reservation) -> io::Result<()> {
     let mut transfer = Transfer::begin(reservation);
     while frame.has_remaining() {
         if transfer.step(stream.write_buf(&mut frame)).await? == 0 {
@@ -121,6 +121,9 @@ async fn write(
         if frame.has_remaining() {
             yield_now().await;
         }
+    }
+    if matches!(stream, Stream::Tls(_)) {
+        transfer.step(async { stream.flush().await.map(|()| 0) }).await?;
     }
     Ok(())
 }

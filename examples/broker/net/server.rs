@@ -2,7 +2,8 @@
 
 use super::connections::{Connection, Connections};
 use super::memory_pool::Reservation;
-use super::{Frame, Listener, Network, write};
+use super::sasl::session::{self, Authenticator, Session, is_sasl_api};
+use super::{Credentials, Frame, Listener, Network, Stream, write};
 use crate::console::RateLimitedWarning;
 use crate::stats::{ClientStats, Stats};
 use bytes::{Buf, Bytes};
@@ -17,10 +18,15 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{info, warn};
 
 /// How often a connection with unread requests is checked for a disconnect while a fetch waits.
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long TLS and SASL may take together, and how long a re-authentication may take.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The principal of a client that has not authenticated.
 const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -91,6 +97,17 @@ pub(crate) trait Handler: Send + Sync + 'static {
         request_reservation: Reservation,
     ) -> impl Future<Output = RequestOutcome> + Send;
 
+    /// Handles the `ApiVersions` request of a client that has not authenticated, without memory
+    /// from the pools.
+    fn api_versions(
+        &self,
+        peer: &mut ConnectionState,
+        frame: Bytes,
+    ) -> impl Future<Output = RequestOutcome> + Send;
+
+    /// The current SCRAM credentials.
+    fn credentials(&self) -> Credentials;
+
     /// Called once when a connection has ended, after its last request.
     fn disconnected(&self, _connection_id: u64) {}
 }
@@ -107,11 +124,15 @@ impl<H: Handler> Server<H> {
     /// Accepts connections forever, up to `max_connections` at a time on all listeners together.
     pub(crate) async fn run(
         self,
-        sockets: impl IntoIterator<Item = (Arc<Listener>, TcpListener)>,
+        sockets: Vec<(Arc<Listener>, TcpListener)>,
         max_connections: usize,
     ) {
-        let (server, connections) = (Arc::new(self), Connections::new(max_connections));
-        let accept = |(listener, socket)| Box::pin(server.accept(&connections, listener, socket));
+        let is_secured = sockets.iter().any(|(listener, _)| listener.is_secured());
+        let (server, (connections, handshakes)) =
+            (Arc::new(self), Connections::new(max_connections, is_secured));
+        let accept = |(listener, socket)| {
+            Box::pin(server.accept(&connections, &handshakes, listener, socket))
+        };
         let mut acceptors: Vec<_> = sockets.into_iter().map(accept).collect();
         // They are no tasks, so that dropping this future closes the ports at once.
         poll_fn(|context| {
@@ -124,6 +145,7 @@ impl<H: Handler> Server<H> {
     async fn accept(
         self: &Arc<Self>,
         connections: &Arc<Connections>,
+        handshakes: &Arc<Connections>,
         listener: Arc<Listener>,
         socket: TcpListener,
     ) {
@@ -137,13 +159,17 @@ impl<H: Handler> Server<H> {
                 }
             };
             let id = NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
-            let Some(connection) = connections.admit(id).await else { return };
+            let slots = if listener.is_secured() { handshakes } else { connections };
+            let Some(connection) = slots.admit(id, false).await else { return };
             let (server, listener) = (Arc::clone(self), Arc::clone(&listener));
+            let connections = Arc::clone(connections);
             tokio::spawn(async move {
-                if let Err(error) = server.serve(id, listener, &connection, stream).await {
+                if let Err(error) =
+                    server.serve(id, listener, &connections, connection, stream).await
+                {
                     // The other errors are disconnects, or were logged with their request.
                     if let Some(reason) = error.get_ref() {
-                        tracing::warn!(%client, "connection closed: {reason}");
+                        warn!(%client, "connection closed: {reason}");
                     }
                     server.stats.broken_connections.add(1);
                 }
@@ -152,26 +178,83 @@ impl<H: Handler> Server<H> {
         }
     }
 
+    /// Completes TLS and SASL, and sets the principal.
+    async fn handshake(
+        &self,
+        peer: &mut ConnectionState,
+        socket: TcpStream,
+    ) -> io::Result<(Stream, Option<Box<Session>>)> {
+        let listener = Arc::clone(&peer.listener);
+        let (mut stream, user) = match &listener.tls {
+            Some(tls) => tls.accept(socket).await?,
+            None => (Stream::Plaintext(socket), None),
+        };
+        let mut session = None;
+        if let Some(config) = &listener.sasl {
+            let authenticator =
+                Authenticator { config, handler: &*self.handler, stream: &mut stream };
+            session = Some(Box::new(authenticator.authenticate(peer).await?));
+        }
+        if let Some(user) = session.as_ref().map(|it| &it.user).or(user.as_ref()) {
+            peer.principal = format!("User:{user}").into();
+        }
+        Ok((stream, session))
+    }
+
+    /// Handles a SASL request that follows the handshake.
+    async fn handle_sasl(
+        &self,
+        peer: &ConnectionState,
+        stream: &mut Stream,
+        renewed: Option<&mut Box<Session>>,
+        request: Bytes,
+    ) -> io::Result<()> {
+        let Some((session, config)) = renewed.zip(peer.listener.sasl.as_ref()) else {
+            return timeout(HANDSHAKE_TIMEOUT, session::reject(stream, request)).await?;
+        };
+        let authenticator = Authenticator { config, handler: &*self.handler, stream };
+        let renewed =
+            timeout(HANDSHAKE_TIMEOUT, authenticator.reauthenticate(request, session)).await;
+        **session = authenticated(peer, renewed)?;
+        Ok(())
+    }
+
     /// Serves one connection until the peer disconnects or sends a request that has no valid
-    /// response.
+    /// response. On a secured listener, `connection` is a slot for its handshake.
     async fn serve(
         &self,
         id: u64,
         listener: Arc<Listener>,
-        connection: &Connection,
-        mut stream: TcpStream,
+        connections: &Arc<Connections>,
+        mut connection: Connection,
+        socket: TcpStream,
     ) -> io::Result<()> {
-        stream.set_nodelay(true)?;
+        socket.set_nodelay(true)?;
         let mut peer = ConnectionState {
             id,
             principal: ANONYMOUS.into(),
             listener,
-            local_address: canonical(stream.local_addr()?),
-            remote_address: canonical(stream.peer_addr()?),
+            local_address: canonical(socket.local_addr()?),
+            remote_address: canonical(socket.peer_addr()?),
             client: self.stats.client("", ""),
             response_memory: None,
             working_memory: None,
             muted_until: None,
+        };
+        let (mut stream, mut session) = if peer.listener.is_secured() {
+            let admitted = Box::pin(connection.next_request(async {
+                let completed = timeout(HANDSHAKE_TIMEOUT, self.handshake(&mut peer, socket)).await;
+                let secured = authenticated(&peer, completed)?;
+                let slot = connections.admit(id, *peer.principal != *ANONYMOUS).await;
+                Ok::<_, io::Error>(slot.zip(Some(secured)))
+            }));
+            let Some((slot, secured)) = admitted.await.transpose()?.flatten() else {
+                return Ok(());
+            };
+            connection = slot;
+            secured
+        } else {
+            (Stream::Plaintext(socket), None)
         };
         loop {
             let muted_until = peer.muted_until.take();
@@ -190,6 +273,17 @@ impl<H: Handler> Server<H> {
             let counters = &self.stats.requests;
             counters.add_request(api_key);
             counters.bytes_received.add(size_of::<i32>() + request.len());
+            let is_renewal = session.as_ref().is_some_and(|it| it.is_renewed_by(api_key));
+            if !is_renewal && session.as_ref().is_some_and(|it| it.has_expired()) {
+                info!(client = %peer.remote_address, "connection closed: its SASL session has expired");
+                return Ok(());
+            }
+            if is_sasl_api(api_key) {
+                drop(request_reservation);
+                let renewed = session.as_mut().filter(|_| is_renewal);
+                Box::pin(self.handle_sasl(&peer, &mut stream, renewed, request)).await?;
+                continue;
+            }
             // A `Produce` request is completed even if the peer disconnects right after sending it.
             let is_produce = api_key == ApiKey::Produce as i16;
             let reply = tokio::select! {
@@ -197,7 +291,7 @@ impl<H: Handler> Server<H> {
                 // Boxed, so that the future of an idle connection is small.
                 reply = Box::pin(self.handler.handle(&mut peer, request, request_reservation)) => reply,
                 // Dropping the request's future aborts a waiting fetch.
-                () = disconnected(&stream), if !is_produce => return Ok(()),
+                () = disconnected(stream.socket()), if !is_produce => return Ok(()),
             };
             let reservation = peer.response_memory.take();
             match reply {
@@ -212,6 +306,22 @@ impl<H: Handler> Server<H> {
             }
         }
     }
+}
+
+/// Logs why an authentication has failed, unless the client has disconnected. As in Kafka, that is
+/// no warning: anyone can cause it.
+fn authenticated<T>(
+    peer: &ConnectionState,
+    result: Result<io::Result<T>, Elapsed>,
+) -> io::Result<T> {
+    let result = result.unwrap_or_else(|_| Err(io::Error::other("it has timed out")));
+    result.map_err(|error| {
+        if let Some(reason) = error.get_ref() {
+            let (client, listener) = (peer.remote_address, &peer.listener.name);
+            info!(%client, %listener, "failed authentication: {reason}");
+        }
+        error.kind().into()
+    })
 }
 
 /// A socket for both IP versions reports an IPv4 address as mapped into IPv6.

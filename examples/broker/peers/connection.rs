@@ -1,8 +1,9 @@
 //! A connection to another broker or to a controller.
 
-use crate::net::{Connector, frame};
+use super::login;
+use crate::net::{Connector, Stream, frame};
 use crate::topics::Node;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use kafka_coordination::wire::WireError;
 use kafka_coordination::wire::cluster::{Call, ControllerConnection};
 use kafka_coordination::wire::kraft::PeerVersions;
@@ -11,16 +12,14 @@ use kafka_protocol::protocol::Request;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// The maximum response size. A fetch response may exceed the request's limit by one batch.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// A connection that sends one request at a time. It connects on first use, and reconnects after an
-/// error, a cancelled call, or a change of address.
+/// error, a cancelled call or a change of address, and before its SASL session expires.
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     client_id: String,
@@ -28,11 +27,13 @@ pub(crate) struct PeerConnection {
     open: Option<OpenConnection>,
 }
 
-/// An open connection that has completed the `ApiVersions` exchange.
+/// An open connection that has completed TLS, the `ApiVersions` exchange, and SASL.
 #[derive(Debug)]
 pub(super) struct OpenConnection {
     address: (String, u16),
-    stream: TcpStream,
+    stream: Stream,
+    /// When the connection is replaced, because its SASL session will expire.
+    reconnect_at: Option<Instant>,
     /// Encodes requests in the versions that the peer supports, also if the peer is a broker.
     pub(super) encoder: ControllerConnection,
     pub(super) raft_versions: PeerVersions,
@@ -85,9 +86,15 @@ impl PeerConnection {
         address: (&str, u16),
         time_limit: Duration,
     ) -> io::Result<OpenConnection> {
-        match self.open.take().filter(|open| open.is_open_to(address)) {
+        match self.open.take().take_if(|open| open.is_open_to(address)) {
             Some(open) => Ok(open),
-            None => timeout(time_limit, OpenConnection::open(address, &self.client_id)).await?,
+            None => {
+                timeout(
+                    time_limit,
+                    Box::pin(OpenConnection::open(address, &self.client_id, &self.connector)),
+                )
+                .await?
+            }
         }
     }
 
@@ -98,12 +105,15 @@ impl PeerConnection {
 }
 
 impl OpenConnection {
-    async fn open((host, port): (&str, u16), client_id: &str) -> io::Result<Self> {
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
+    async fn open(
+        (host, port): (&str, u16),
+        client_id: &str,
+        connector: &Connector,
+    ) -> io::Result<Self> {
         let mut open = Self {
             address: (host.to_owned(), port),
-            stream,
+            stream: connector.connect(host, port).await?,
+            reconnect_at: None,
             encoder: ControllerConnection::new(client_id),
             raft_versions: PeerVersions::default(),
         };
@@ -111,15 +121,18 @@ impl OpenConnection {
         let versions = open.send(call).await?;
         open.raft_versions = PeerVersions::of(&versions);
         open.encoder.set_versions(versions);
+        if let Some(login) = &connector.login {
+            open.reconnect_at = login::authenticate(&mut open, login).await?;
+        }
         Ok(open)
     }
 
     /// Whether this is still connected to the given address. The peer closes an idle connection
     /// after some time, and when it restarts.
-    fn is_open_to(&self, (host, port): (&str, u16)) -> bool {
-        let is_idle = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+    fn is_open_to(&mut self, (host, port): (&str, u16)) -> bool {
         (self.address.0.as_str(), self.address.1) == (host, port)
-            && self.stream.try_read(&mut [0]).is_err_and(is_idle)
+            && self.reconnect_at.is_none_or(|it| Instant::now() < it)
+            && self.stream.is_idle()
     }
 
     pub(super) async fn send<T>(&mut self, call: Result<Call<T>, WireError>) -> io::Result<T> {
@@ -130,8 +143,7 @@ impl OpenConnection {
 
     /// Sends a request and reads its response. `request` and the result exclude the length prefix.
     pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
-        let length = i32::try_from(request.len()).map_err(io::Error::other)?.to_be_bytes();
-        self.stream.write_all_buf(&mut Buf::chain(&length[..], request)).await?;
+        frame::write(&mut self.stream, request).await?;
         let response = frame::read(&mut self.stream, MAX_RESPONSE_BYTES).await?;
         response.ok_or_else(|| {
             io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")

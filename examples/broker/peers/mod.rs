@@ -2,6 +2,7 @@
 
 mod connection;
 mod controller;
+mod login;
 mod quorum;
 mod replication;
 mod transactions;

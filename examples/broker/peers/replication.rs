@@ -204,6 +204,14 @@ impl LeaderConnection {
     }
 
     fn handle_response(&self, fetch: &mut ReplicaFetch, response: &FetchResponse, version: i16) {
+        // A leader denies all partitions of a follower, or none.
+        let first = response.responses.first().and_then(|topic| topic.partitions.first());
+        if first.is_some_and(|it| it.error_code == ErrorCode::TopicAuthorizationFailed.code()) {
+            UNREACHABLE_WARNING.warn(format_args!(
+                "cannot fetch from broker {}: this broker's principal needs CLUSTER_ACTION on the cluster",
+                self.id
+            ));
+        }
         if !self.replicas.update(|it, _| replica_fetch_response(it, fetch, response, version)) {
             return;
         }

@@ -19,6 +19,7 @@ mod resource_exhaustion;
 mod resource_limits;
 mod restart;
 mod retention;
+mod security;
 mod small_limits;
 mod topics;
 mod transaction_v2;

@@ -36,7 +36,7 @@ def command_line(report: Report, broker: Broker, launcher: Launcher, program: Pa
         report.check(f"{arguments[0]}: exit code {code}, with its message", holds, f"{ended.returncode}: {printed}")
 
     host, _, port = broker.address.rpartition(":")
-    for sent in (b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\x00", b"\0\0\0\x08\0\x11\0\x01\0\0\0\0"):
+    for sent in (b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\x02\x00", b"\0\0\0\x08\0\x04\0\x01\0\0\0\0"):
         with socket.create_connection((host, int(port)), SECONDS) as peer, contextlib.suppress(ConnectionResetError):
             peer.sendall(sent)
             peer.recv(1)
@@ -44,7 +44,7 @@ def command_line(report: Report, broker: Broker, launcher: Launcher, program: Pa
     log = launcher.log("broker").read_text()
     check("logs its start", r"started version=\S+ data=\S+/data topics=1 partitions=3", log)
     check("logs a new topic", "topic created topic=demo partitions=3", log)
-    for reason in ("an HTTP request", "a TLS handshake", "API key 17"):
+    for reason in ("an HTTP request", "a TLS handshake", "API key 4"):
         check(f"logs a refused connection: {reason}", f"connection closed: .*{reason}.* client=127", log)
 
     again = f"--data-dir={WORK / 'data'}", "--topic=demo:12"

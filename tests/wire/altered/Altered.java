@@ -50,6 +50,7 @@ public final class Altered {
     };
     /** Further APIs, each with random numbers of its own, so that one more leaves the lines of the others as they are. */
     private static final ApiKeys[] MORE_REQUESTS = {
+        ApiKeys.SASL_HANDSHAKE, ApiKeys.SASL_AUTHENTICATE,
         ApiKeys.OFFSET_FOR_LEADER_EPOCH, ApiKeys.ALTER_PARTITION,
         ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DELETE_RECORDS, ApiKeys.DESCRIBE_CONFIGS, ApiKeys.ALTER_CONFIGS,
         ApiKeys.DESCRIBE_LOG_DIRS, ApiKeys.INCREMENTAL_ALTER_CONFIGS, ApiKeys.DESCRIBE_TOPIC_PARTITIONS,

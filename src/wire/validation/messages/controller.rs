@@ -1,12 +1,14 @@
-//! The schemas of the controller's responses to a broker, and of a leader's response to `Produce`.
+//! The schemas of the controller's responses to a broker, of a leader's response to `Produce`, and
+//! of a peer's responses to SASL requests.
 
 use crate::wire::validation::schema::FieldKind::{self, Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{
-    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, response,
+    BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, NEVER, UUID, response,
 };
 use kafka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
     CreateTopicsRequest, DescribeQuorumRequest, EnvelopeRequest, ProduceRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 
 const THROTTLE_TIME_MS: Field = Field::new("throttle_time_ms", INT32);
@@ -66,6 +68,11 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
         ..response::<ProduceRequest>()
     },
     Message {
+        flexible_from: NEVER,
+        fields: &[ERROR_CODE, Field::new("mechanisms", Array(&String))],
+        ..response::<SaslHandshakeRequest>()
+    },
+    Message {
         flexible_from: 5,
         fields: &[
             THROTTLE_TIME_MS,
@@ -95,6 +102,16 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
             ),
         ],
         ..response::<CreateTopicsRequest>()
+    },
+    Message {
+        flexible_from: 2,
+        fields: &[
+            ERROR_CODE,
+            Field::new("error_message", String).nullable(),
+            Field::new("auth_bytes", Bytes),
+            Field::new("session_lifetime_ms", INT64).since(1),
+        ],
+        ..response::<SaslAuthenticateRequest>()
     },
     Message {
         last_version: 0,

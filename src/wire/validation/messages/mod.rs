@@ -12,6 +12,7 @@ mod groups;
 mod offsets;
 mod raft;
 mod replication;
+mod sasl;
 pub(super) mod streams;
 mod transactions;
 mod voters;
@@ -33,6 +34,7 @@ pub(super) const REQUESTS: &[Message] = &[
     groups::SYNC_GROUP,
     groups::DESCRIBE_GROUPS,
     groups::LIST_GROUPS,
+    sasl::SASL_HANDSHAKE,
     cluster::API_VERSIONS,
     cluster::CREATE_TOPICS,
     cluster::DELETE_TOPICS,
@@ -49,6 +51,7 @@ pub(super) const REQUESTS: &[Message] = &[
     configs::ALTER_CONFIGS,
     cluster::ALTER_REPLICA_LOG_DIRS,
     cluster::DESCRIBE_LOG_DIRS,
+    sasl::SASL_AUTHENTICATE,
     cluster::CREATE_PARTITIONS,
     groups::DELETE_GROUPS,
     configs::INCREMENTAL_ALTER_CONFIGS,

@@ -1,0 +1,90 @@
+//! Keys and certificates, made for one test. The keys are Ed25519, whose encoding is the shortest.
+
+use crate::net::crypto;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use der::asn1::AnyRef;
+use der::{Encode, Tag};
+use std::sync::Arc;
+use tokio_rustls::rustls::SignatureScheme;
+use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
+use tokio_rustls::rustls::sign::SigningKey;
+
+/// The `AlgorithmIdentifier` of Ed25519.
+const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
+
+pub(super) struct Identity {
+    name: Vec<u8>,
+    key: Arc<dyn SigningKey>,
+    pub(super) key_pem: String,
+    pub(super) certificate_pem: String,
+}
+
+fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let (content, mut buffer) = (parts.concat(), [0; 1_024]);
+    let any = AnyRef::new(Tag::OctetString, &content).unwrap();
+    [&[tag], &any.encode_to_slice(&mut buffer).unwrap()[1..]].concat()
+}
+
+/// PEM whose line breaks are spaces, as in a config.
+fn pem(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}----- {} -----END {label}-----", BASE64_STANDARD.encode(der))
+}
+
+impl Identity {
+    /// `CN=NAME,O=Example` for the host 127.0.0.1. Without an issuer it signs itself.
+    pub(super) fn new(name: &str, issuer: Option<&Self>) -> Self {
+        Self::with_version(name, issuer, 3)
+    }
+
+    pub(super) fn with_version(name: &str, issuer: Option<&Self>, version: u8) -> Self {
+        let seed = tlv(4, &[&tlv(4, &[&crypto::random::<32>().unwrap()])]);
+        let pkcs8 = tlv(0x30, &[b"\x02\x01\x00", ED25519, &seed]);
+        let der = PrivatePkcs8KeyDer::from(pkcs8.clone()).into();
+        let key = crypto::tls_provider().key_provider.load_private_key(der).unwrap();
+        let rdn = |kind, value: &str| {
+            tlv(0x31, &[&tlv(0x30, &[&[6, 3, 0x55, 4, kind], &tlv(0x0c, &[value.as_bytes()])])])
+        };
+        let name = tlv(0x30, &[&rdn(10, "Example"), &rdn(3, name)]);
+        let (issuer_name, issuer_key) = issuer.map_or((&name, &key), |it| (&it.name, &it.key));
+        let validity = tlv(0x30, &[b"\x17\x0d200101000000Z", b"\x18\x0f99991231235959Z"]);
+        let alternative_name = b"\x06\x03\x55\x1d\x11\x04\x08\x30\x06\x87\x04\x7f\x00\x00\x01";
+        let (version, extensions) = match version {
+            1 => (Vec::new(), Vec::new()),
+            _ => (
+                tlv(0xa0, &[&[2, 1, 2]]),
+                tlv(0xa3, &[&tlv(0x30, &[&tlv(0x30, &[alternative_name])])]),
+            ),
+        };
+        let public_key = key.public_key().unwrap().to_vec();
+        let signed = tlv(
+            0x30,
+            &[
+                &version,
+                &[2, 1, 1],
+                ED25519,
+                issuer_name,
+                &validity,
+                &name,
+                &public_key,
+                &extensions,
+            ],
+        );
+        let signer = issuer_key.choose_scheme(&[SignatureScheme::ED25519]).unwrap();
+        let signature = tlv(3, &[&[0], &signer.sign(&signed).unwrap()]);
+        let certificate_pem = pem("CERTIFICATE", &tlv(0x30, &[&signed, ED25519, &signature]));
+        Self { name, key, key_pem: pem("PRIVATE KEY", &pkcs8), certificate_pem }
+    }
+
+    /// The keys that make this the broker's identity.
+    pub(super) fn key_store(&self) -> String {
+        let Self { key_pem, certificate_pem, .. } = self;
+        format!(
+            "ssl.keystore.type=PEM\nssl.keystore.key={key_pem}\nssl.keystore.certificate.chain={certificate_pem}\n"
+        )
+    }
+
+    /// The keys that make this the only trusted issuer.
+    pub(super) fn trust_store(&self) -> String {
+        format!("ssl.truststore.type=PEM\nssl.truststore.certificates={}\n", self.certificate_pem)
+    }
+}
