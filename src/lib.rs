@@ -154,6 +154,8 @@ mod leader_epoch;
 mod log_directory;
 mod random;
 mod request_id;
+#[cfg(feature = "share")]
+mod share_state;
 mod slab;
 mod sort;
 mod time;

@@ -156,6 +156,12 @@ mod topology;
 mod transactions;
 mod validation;
 
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use crate::share_state::{
+    ShareState, ShareStateCall, ShareStateOperation, ShareStateRequest, ShareStateResponse,
+    ShareStateResult, StateBatch,
+};
 pub use admission::{Admission, AdmissionOutcome, Admitted};
 pub use batch::{LogBatch, LogError, RecordError};
 pub use groups::GroupShard;
