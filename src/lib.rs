@@ -149,6 +149,8 @@ mod base64_id;
 mod codec;
 mod coordinator;
 mod error_code;
+mod heap;
+mod journal;
 mod leader_epoch;
 #[cfg(feature = "cluster")]
 mod log_directory;

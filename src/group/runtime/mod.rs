@@ -1,21 +1,18 @@
 //! The coordinator runtime of one partition of `__consumer_offsets`, for all group types: the load,
 //! the journal of uncommitted writes, timers, limits, and queued effects (actions for the broker).
 
-mod journal;
 mod limits;
 mod timers;
 mod totals;
-mod write;
 
-pub(crate) use journal::WriteFailure;
+pub(crate) use crate::journal::WriteFailure;
+pub use crate::journal::{GroupWrite, GroupWriteId, GroupWriteKind};
 pub use limits::{GroupLimit, GroupStats};
-pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
 
-pub(super) use journal::{Journal, Rollback, UndoLog};
+pub(super) use crate::journal::{Deadline, Journal, Records, RecordsSize, Rollback, UndoLog};
 pub(super) use limits::{Limits, Quota, Usage};
-pub(super) use timers::{Deadline, TimeoutKind, Timer, TimerKey, Timers};
+pub(super) use timers::{TimeoutKind, Timer, TimerKey, Timers};
 pub(super) use totals::{Charge, ListedState, Totals};
-pub(super) use write::{Records, RecordsSize};
 
 use alloc::collections::VecDeque;
 use core::fmt;
@@ -164,6 +161,12 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     }
 }
 
+/// The state in a journal that counts towards the limits.
+pub(super) trait Store: UndoLog {
+    /// The quota usage of the state, without the undo entries. O(1).
+    fn usage(&self) -> Usage;
+}
+
 /// The interface of the journal for one group type. `U` is the undo entry of that type, so its code
 /// does not depend on other group types. The methods forward to [`Journal`].
 pub(super) trait GroupJournal<U> {
@@ -175,7 +178,7 @@ pub(super) trait GroupJournal<U> {
     fn store_usage(&self) -> Usage;
 }
 
-impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, S> {
+impl<G, U: From<G> + HeapSize, T, S: Store> GroupJournal<G> for Journal<U, T, S> {
     fn records(&mut self) -> &mut Records {
         &mut self.records
     }

@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 
 use super::{GroupKey, MemberKey};
 use crate::group::heap::{self, HeapSize};
+use crate::journal::Deadline;
 use crate::time::Monotonic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,19 +34,6 @@ impl TimerKey {
     pub(in crate::group) const fn group(self) -> GroupKey {
         let (Self::Group(group) | Self::Member(group, ..)) = self;
         group
-    }
-}
-
-/// A deadline. Deadlines with equal times are ordered by when they were set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Deadline {
-    at: Monotonic,
-    sequence: u64,
-}
-
-impl Deadline {
-    pub(crate) const fn at(self) -> Monotonic {
-        self.at
     }
 }
 

@@ -7,7 +7,7 @@
 use super::{Key, NEXT_EXPIRATION, OffsetStore};
 use crate::group::heap;
 use crate::group::offsets::pages::Slot;
-use crate::group::runtime::{UndoLog, Usage};
+use crate::group::runtime::{Store, UndoLog, Usage};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeKind {
@@ -26,11 +26,13 @@ pub(super) struct UndoEntry {
     pub(super) before: Slot,
 }
 
-impl UndoLog for OffsetStore {
+impl Store for OffsetStore {
     fn usage(&self) -> Usage {
         Self::usage(self)
     }
+}
 
+impl UndoLog for OffsetStore {
     fn position(&self) -> u32 {
         // Memory runs out long before there are 2^32 changes.
         self.undo_start.wrapping_add(u32::try_from(self.undo_log.len()).unwrap_or(u32::MAX))

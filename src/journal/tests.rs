@@ -2,11 +2,9 @@
 
 use alloc::vec::Vec;
 
-use super::{Journal, UndoLog, WriteFailure};
+use super::{Deadline, GroupWrite, GroupWriteKind, Journal, UndoLog, WriteFailure};
 use crate::error_code::ErrorCode;
-use crate::group::heap::HeapSize;
-use crate::group::runtime::timers::Deadline;
-use crate::group::runtime::{GroupWrite, GroupWriteKind, Timers, Usage};
+use crate::heap::HeapSize;
 use crate::time::{Monotonic, Timestamp};
 
 /// A store that counts its changes, and how many of them are committed.
@@ -31,10 +29,6 @@ impl UndoLog for Counter {
 
     fn undo_bytes(&self) -> usize {
         0
-    }
-
-    fn usage(&self) -> Usage {
-        Usage::NONE
     }
 }
 
@@ -62,7 +56,7 @@ fn make_change(journal: &mut TestJournal, name: &'static str, has_record: bool) 
 fn run_operation(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     make_change(journal, name, has_record);
     let operation = journal.finish(GroupWriteKind::Plain, Timestamp::from_millis(1));
-    journal.defer(operation, Timers::<()>::new().deadline(Monotonic::from_millis(5)), name);
+    journal.defer(operation, Deadline { at: Monotonic::from_millis(5), sequence: 0 }, name);
 }
 
 fn completed(journal: &mut TestJournal) -> Vec<(&'static str, Result<(), WriteFailure>)> {

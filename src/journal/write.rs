@@ -1,12 +1,12 @@
-//! A record batch for `__consumer_offsets`, and the records in it.
+//! A record batch of a coordinator, and the records in it.
 
 use alloc::vec::Vec;
 
 use crate::codec::BATCH_HEADER_SIZE;
-use crate::group::heap::{self, HeapSize};
 use crate::group_record::{
     GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, TextTooLong,
 };
+use crate::heap::{self, HeapSize};
 use crate::time::Timestamp;
 
 /// Identifies a write to `__consumer_offsets`.
@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupWriteId {
     /// Counts the writes of one coordinator.
-    pub(in crate::group) sequence: u64,
+    pub(crate) sequence: u64,
     /// A hash of the write, and of the length of the log that its coordinator has loaded.
     pub(super) fingerprint: u64,
 }
@@ -58,26 +58,26 @@ pub(crate) struct Records {
 /// A record count, and the size of those records in [`Records`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordsSize {
-    pub(in crate::group) count: usize,
+    pub(crate) count: usize,
     bytes: usize,
 }
 
 impl RecordsSize {
     /// The size of one record whose key and value total `bytes`.
-    pub(in crate::group) const fn record(bytes: usize) -> Self {
+    pub(crate) const fn record(bytes: usize) -> Self {
         Self { count: 1, bytes: PREFIX_SIZE + bytes }
     }
 
-    pub(in crate::group) const fn plus(self, other: Self) -> Self {
+    pub(crate) const fn plus(self, other: Self) -> Self {
         Self { count: self.count + other.count, bytes: self.bytes + other.bytes }
     }
 
-    pub(in crate::group) const fn minus(self, other: Self) -> Self {
+    pub(crate) const fn minus(self, other: Self) -> Self {
         Self { count: self.count - other.count, bytes: self.bytes - other.bytes }
     }
 
     /// Returns an upper bound on the size of a record batch with these records.
-    pub(in crate::group) const fn batch_bytes(self) -> usize {
+    pub(crate) const fn batch_bytes(self) -> usize {
         // At most 5 bytes each for three lengths and the offset delta, and one byte each for the
         // attributes, the timestamp delta and the header count.
         const MAX_FRAMING_SIZE: usize = 4 * 5 + 3;
@@ -182,17 +182,17 @@ impl Records {
         self.bytes.reserve(records.saturating_mul(PREFIX_SIZE + bytes).min(MAX_RESERVED_BYTES));
     }
 
-    pub(in crate::group) const fn size(&self) -> RecordsSize {
+    pub(crate) const fn size(&self) -> RecordsSize {
         RecordsSize { count: self.count, bytes: self.bytes.len() }
     }
 
     /// Copies the records that were added between two calls of `size`.
-    pub(in crate::group) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
+    pub(crate) fn slice(&self, from: RecordsSize, to: RecordsSize) -> Self {
         let bytes = self.bytes.get(from.bytes..to.bytes).unwrap_or_default().into();
         Self { bytes, count: to.count - from.count }
     }
 
-    pub(in crate::group) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
@@ -206,12 +206,12 @@ impl Records {
         })
     }
 
-    pub(in crate::group) fn append(&mut self, other: &mut Self) {
+    pub(crate) fn append(&mut self, other: &mut Self) {
         self.bytes.append(&mut other.bytes);
         self.count += core::mem::take(&mut other.count);
     }
 
-    pub(in crate::group) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(MAX_RESERVED_BYTES);
         self.count = 0;
@@ -221,10 +221,10 @@ impl Records {
 /// A record batch for `__consumer_offsets`, to be appended atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupWrite {
-    pub(in crate::group) id: GroupWriteId,
-    pub(in crate::group) kind: GroupWriteKind,
-    pub(in crate::group) timestamp: Timestamp,
-    pub(in crate::group) records: Records,
+    pub(crate) id: GroupWriteId,
+    pub(crate) kind: GroupWriteKind,
+    pub(crate) timestamp: Timestamp,
+    pub(crate) records: Records,
 }
 
 impl GroupWrite {

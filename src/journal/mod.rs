@@ -1,9 +1,14 @@
-//! The uncommitted writes to a partition of `__consumer_offsets`, their undo entries, and the
-//! events that are deferred until they are committed.
+//! The uncommitted writes to the partition of a group or share coordinator, their undo entries, and
+//! the events that are deferred until they are committed.
 //!
 //! An operation changes state at once, before its records are appended, and each change leaves an
 //! undo entry. The entry is kept until its write is committed. If an append fails, that write and
 //! all later writes are rolled back, newest first.
+
+mod write;
+
+pub use write::{GroupWrite, GroupWriteId, GroupWriteKind};
+pub(crate) use write::{Records, RecordsSize};
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,12 +17,22 @@ use core::mem;
 use foldhash::fast::FixedState;
 use tracing::warn;
 
-use super::limits::Usage;
-use super::timers::Deadline;
-use super::write::{GroupWrite, GroupWriteId, GroupWriteKind, Records, RecordsSize};
 use crate::error_code::ErrorCode;
-use crate::group::heap::{self, HeapSize};
-use crate::time::Timestamp;
+use crate::heap::{self, HeapSize};
+use crate::time::{Monotonic, Timestamp};
+
+/// A deadline. Deadlines with equal times are ordered by when they were set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Deadline {
+    pub(crate) at: Monotonic,
+    pub(crate) sequence: u64,
+}
+
+impl Deadline {
+    pub(crate) const fn at(self) -> Monotonic {
+        self.at
+    }
+}
 
 /// Why a write failed or timed out. `Rejected` has the error code with which the log rejected it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,7 +75,7 @@ impl WriteFailure {
 
 /// State that keeps its own undo entries, indexed by position in the order of the changes. The
 /// journal saves the position after each operation, so callers need not report these changes.
-pub(in crate::group) trait UndoLog {
+pub(crate) trait UndoLog {
     /// The position after the last change. Positions wrap around.
     fn position(&self) -> u32;
     /// Drops the entries before a position.
@@ -69,8 +84,6 @@ pub(in crate::group) trait UndoLog {
     fn roll_back_to(&mut self, position: u32);
     /// The heap size of the undo entries.
     fn undo_bytes(&self) -> usize;
-    /// The quota usage of the state, without the undo entries. O(1).
-    fn usage(&self) -> Usage;
 }
 
 /// A write that is not committed.
@@ -160,7 +173,7 @@ pub(crate) struct Rollback<U> {
 /// The uncommitted writes of one partition. `U` is an undo entry, `T` a deferred event, and `S`
 /// state with an [`UndoLog`] of its own.
 #[derive(Clone, Debug)]
-pub(in crate::group) struct Journal<U, T, S> {
+pub(crate) struct Journal<U, T, S> {
     pub(crate) store: S,
     max_batch_bytes: usize,
     /// The records of the current operation.
@@ -176,7 +189,7 @@ pub(in crate::group) struct Journal<U, T, S> {
     /// The next write, if the host has polled it and has not reported the result of its append.
     in_flight: Option<GroupWriteId>,
     /// How many records and markers the load has replayed.
-    pub(in crate::group) replayed: u64,
+    pub(crate) replayed: u64,
     /// The ids of the last write that was created, and of the last write that was committed.
     last_created: u64,
     last_committed: u64,
