@@ -92,6 +92,8 @@ mod producer_snapshot;
 mod producer_state;
 mod quorum;
 mod runner;
+#[cfg(feature = "share")]
+mod share_partition;
 mod snapshot_file;
 #[path = "../support/stored_log.rs"]
 mod stored_log;
@@ -110,6 +112,12 @@ mod topology_service;
 mod transaction_records;
 mod transactions;
 mod value;
+
+// What the source of a share partition, which `share_partition` compiles, imports from the root.
+#[cfg(feature = "share")]
+extern crate alloc;
+#[cfg(feature = "share")]
+use kafka_coordination::{ErrorCode, Monotonic, broker as share_state};
 
 /// Defines one test per folder, and the list of folder names.
 macro_rules! one_test_per_folder {
@@ -173,6 +181,8 @@ one_test_per_folder! {
     #[cfg(feature = "std")]
     producer_snapshot,
     producer_state,
+    #[cfg(feature = "share")]
+    share_partition,
     streams_assignor,
     topic_hash,
     topic_hash_layout,

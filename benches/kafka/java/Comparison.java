@@ -98,6 +98,12 @@ public final class Comparison {
             "Partitions.lagCheck", "partition", "leader/lag check/#", 10_000),
         new Operation("usage recorded under a quota, # clients",
             "ClientQuotas.record", "quota", "quota/bytes/#", 1_000),
+        new Operation("share partition: acquire and accept # records",
+            "SharePartitions.accept", "share_partition", "share partition/accept/#", 500),
+        new Operation("share partition: acquire # records, reject one",
+            "SharePartitions.rejectOne", "share_partition", "share partition/reject one/#", 500),
+        new Operation("share partition: acquire and accept one record of a batch of #",
+            "SharePartitions.oneRecord", "share_partition", "share partition/one record/#", 500),
         new Operation("one voter more than #",
             "Voters.add", "kraft", "voters/add/#", 3),
         new Operation("# voters to the bytes of a record",
@@ -171,7 +177,7 @@ public final class Comparison {
     /** Runs the bench, and returns its time for the case. `--list` skips the Criterion measurements. */
     private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
-        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster", "--bench",
+        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster,share", "--bench",
             operation.bench, "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start();
