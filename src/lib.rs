@@ -156,6 +156,8 @@ mod leader_epoch;
 mod log_directory;
 mod random;
 mod request_id;
+#[cfg(feature = "share")]
+mod share_coordinator;
 #[cfg(all(feature = "share", feature = "wire"))]
 mod share_partition;
 #[cfg(feature = "share")]

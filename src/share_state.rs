@@ -103,7 +103,8 @@ pub struct ShareStateResponse {
     pub partitions: Vec<(TopicIdPartition, Result<ShareState, ErrorCode>)>,
 }
 
-/// A request of a group coordinator or a partition leader, for the broker's persister. Its caller
+/// A request of a group coordinator or a partition leader, for the broker's [`Persister`](crate::broker::Persister).
+/// Its caller
 /// waits for the [`ShareStateResult`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[must_use = "the caller waits for the result"]
@@ -128,6 +129,10 @@ impl ShareStateCall {
         let ShareStateRequest { operation, group_id, partitions } = self.request;
         let results =
             results.into_iter().chain(core::iter::repeat(Err(ErrorCode::UnknownServerError)));
+        // `Err(NONE)` must not look like a success to a caller that passes the code on.
+        let results = results.map(|it| {
+            it.map_err(|code| if code.is_none() { ErrorCode::UnknownServerError } else { code })
+        });
         let partitions = partitions.into_iter().map(|(partition, _)| partition).zip(results);
         ShareStateResult { id: self.id, operation, group_id, partitions: partitions.collect() }
     }

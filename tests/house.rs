@@ -58,7 +58,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules that are state machines. None imports another.
-const STATE_MACHINES: [&str; 11] = [
+const STATE_MACHINES: [&str; 12] = [
     "access",
     "fetch",
     "lifecycle",
@@ -68,6 +68,7 @@ const STATE_MACHINES: [&str; 11] = [
     "kraft",
     "group",
     "quota",
+    "share_coordinator",
     "topology",
     "transaction",
 ];

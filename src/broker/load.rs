@@ -17,11 +17,13 @@ pub(super) struct Load {
     /// The log's offsets when the replay reached its end.
     replayed: Option<ReplayedLog>,
     stall: Stall,
+    /// The shard itself has records deleted, and checks the log start offset.
+    is_pruned: bool,
 }
 
 #[derive(Debug)]
 struct ReplayedLog {
-    /// `None` once a rise of the log start offset has been logged.
+    /// `None` once a rise of the log start offset has been logged, and for a pruned log.
     start_offset: Option<i64>,
     end_offset: i64,
 }
@@ -39,6 +41,11 @@ enum Stall {
 }
 
 impl Load {
+    #[cfg(feature = "share")]
+    pub(super) fn of_pruned_log() -> Self {
+        Self { is_pruned: true, ..Self::default() }
+    }
+
     pub(super) const fn on_batch(&mut self, header: &BatchHeader) {
         self.replayed_end_offset = header.last_offset() + 1;
         self.has_batches = true;
@@ -54,7 +61,10 @@ impl Load {
         let is_replayed = self.replayed_end_offset.max(start_offset) >= end_offset;
         if is_replayed && self.replayed.is_none() {
             self.check_replay(log);
-            self.replayed = Some(ReplayedLog { start_offset: Some(start_offset), end_offset });
+            self.replayed = Some(ReplayedLog {
+                start_offset: (!self.is_pruned).then_some(start_offset),
+                end_offset,
+            });
         }
         // A log start offset above 0 is no loss in itself, since compaction may have emptied the
         // first segments. But compaction never raises it on a leader.
@@ -71,7 +81,10 @@ impl Load {
 
     /// The shard serves in both cases, since a host's own compaction may leave no batch at all.
     fn check_replay(&self, log: &PartitionLog) {
-        if self.has_batches || log.end_offset() == 0 {
+        if self.has_batches
+            || log.end_offset() == 0
+            || self.is_pruned && log.start_offset() == log.end_offset()
+        {
             return;
         }
         if log.start_offset() == log.end_offset() {

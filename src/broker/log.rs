@@ -26,7 +26,12 @@ use crate::topic::TopicPartition;
 use crate::transaction::{ProducerKey, TransactionMarker};
 
 /// The topics that only their coordinators write to.
-const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const COORDINATOR_TOPICS: &[&str] = &[
+    "__consumer_offsets",
+    "__transaction_state",
+    #[cfg(feature = "share")]
+    "__share_group_state",
+];
 
 /// The result of an append: Kafka's `LogAppendInfo`. Respond once the high watermark has reached
 /// the end of `offsets`, or immediately for `acks=1`.

@@ -151,11 +151,19 @@ mod log;
 mod producer_ids;
 mod read;
 mod shard;
+#[cfg(feature = "share")]
+mod share_shard;
 mod topic_config;
 mod topology;
 mod transactions;
 mod validation;
 
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use crate::share_coordinator::{
+    Persister, PersisterOutput, ShareCoordinatorConfig, ShareCoordinatorConfigError,
+    ShareCoordinatorStats, ShareOutput,
+};
 #[cfg(feature = "share")]
 #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
 pub use crate::share_state::{
@@ -178,6 +186,9 @@ pub(crate) use read::{ReadLimits, Selection};
 #[doc(no_inline)]
 pub use replication::*;
 pub use shard::Shard;
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use share_shard::ShareShard;
 pub use topology::{GetCall, PluginCall};
 pub use transactions::TransactionShard;
 pub use validation::{Decompress, LogValidator, RecordCodec, RecordSummary, ValidBatch};

@@ -1,5 +1,4 @@
-//! The common interface of the group and transaction coordinators, so that one event loop in the
-//! host drives both.
+//! The common interface of the coordinators, so that one event loop in the host drives all.
 
 use super::batch::{LogBatch, LogError};
 use super::log::PartitionLog;
@@ -12,10 +11,10 @@ use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse};
 
-/// The coordinator for one partition of an internal topic: a [`GroupShard`] or a
-/// [`TransactionShard`]. The trait is sealed.
+/// The coordinator for one partition of an internal topic: a [`GroupShard`], a
+/// [`TransactionShard`], or with the feature `share` a `ShareShard`. The trait is sealed.
 ///
-/// `examples/broker/coordinator/runtime.rs` has one asynchronous event loop for both types, with a
+/// `examples/broker/coordinator/runtime.rs` has one asynchronous event loop for all types, with a
 /// task for each partition.
 ///
 /// # Mistakes in a load
@@ -25,7 +24,7 @@ use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse}
 /// | level | the host has |
 /// | --- | --- |
 /// | `ERROR` | called `end_replay` without `replay`, for a log that is not empty |
-/// | `ERROR` | raised the log start offset under a loaded shard, or to the log end offset before the load. These logs are compacted, and never deleted by time or size |
+/// | `ERROR` | raised the log start offset under a loaded shard, or to the log end offset before the load. These logs are never deleted by time or size |
 /// | `ERROR` | replayed records into the [coordinator](GroupShard::coordinator) of a `GroupShard`, which closes |
 /// | `WARN` | neither replayed a batch nor raised the high watermark for 30 seconds of a load |
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
@@ -35,6 +34,8 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     type Env<'a>;
     /// An action for the host, as returned by [`poll`](Self::poll).
     type Output;
+    /// The response to a request.
+    type Response;
 
     /// Replays the next stored batch.
     ///
@@ -62,14 +63,14 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
         store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<Self::Output>;
 
-    /// Converts an output that is a response to the host's type for the responses of both
+    /// Converts an output that is a response to the host's type for the responses of all
     /// coordinators, such as `wire::dispatch::Reply`. O(1).
     ///
     /// # Errors
     /// Any other output, unchanged. The host executes it.
-    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
-        output: Self::Output,
-    ) -> Result<(RequestId, R), Self::Output>;
+    fn into_response<R>(output: Self::Output) -> Result<(RequestId, R), Self::Output>
+    where
+        Self::Response: Into<R>;
 
     /// When to call [`handle_timeout`](Self::handle_timeout). O(1).
     fn next_deadline(&self) -> Option<Monotonic>;
@@ -83,12 +84,15 @@ mod sealed {
     pub trait Sealed {}
     impl Sealed for super::GroupShard {}
     impl Sealed for super::TransactionShard {}
+    #[cfg(feature = "share")]
+    impl Sealed for crate::broker::ShareShard {}
 }
 
 impl Shard for GroupShard {
     const TOPIC: &'static str = "__consumer_offsets";
     type Env<'a> = GroupEnv<'a>;
     type Output = GroupOutput;
+    type Response = GroupResponse;
 
     fn replay(
         &mut self,
@@ -111,9 +115,10 @@ impl Shard for GroupShard {
         self.poll(log, env, store)
     }
 
-    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
-        output: GroupOutput,
-    ) -> Result<(RequestId, R), GroupOutput> {
+    fn into_response<R>(output: GroupOutput) -> Result<(RequestId, R), GroupOutput>
+    where
+        GroupResponse: Into<R>,
+    {
         match output {
             GroupOutput::Respond { request, response } => Ok((request, response.into())),
             other => Err(other),
@@ -138,6 +143,7 @@ impl Shard for TransactionShard {
     const TOPIC: &'static str = "__transaction_state";
     type Env<'a> = TransactionEnv<'a>;
     type Output = TransactionOutput;
+    type Response = TransactionResponse;
 
     fn replay(
         &mut self,
@@ -160,9 +166,10 @@ impl Shard for TransactionShard {
         self.poll(log, env, store)
     }
 
-    fn into_response<R: From<GroupResponse> + From<TransactionResponse>>(
-        output: TransactionOutput,
-    ) -> Result<(RequestId, R), TransactionOutput> {
+    fn into_response<R>(output: TransactionOutput) -> Result<(RequestId, R), TransactionOutput>
+    where
+        TransactionResponse: Into<R>,
+    {
         match output {
             TransactionOutput::Respond { request, response } => Ok((request, response.into())),
             other => Err(other),

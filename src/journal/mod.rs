@@ -86,6 +86,22 @@ pub(crate) trait UndoLog {
     fn undo_bytes(&self) -> usize;
 }
 
+/// For a journal whose undo entries cover all state.
+#[cfg(feature = "share")]
+impl UndoLog for () {
+    fn position(&self) -> u32 {
+        0
+    }
+
+    fn commit_to(&mut self, _: u32) {}
+
+    fn roll_back_to(&mut self, _: u32) {}
+
+    fn undo_bytes(&self) -> usize {
+        0
+    }
+}
+
 /// A write that is not committed.
 #[derive(Clone, Debug)]
 struct PendingWrite {

@@ -38,6 +38,10 @@ pub enum CoordinatorType {
     Group,
     /// The transaction coordinator, for a transactional id.
     Transaction,
+    /// The share coordinator, for the key of a share partition.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    Share,
 }
 
 impl CoordinatorType {
@@ -46,12 +50,14 @@ impl CoordinatorType {
         match self {
             Self::Group => "__consumer_offsets",
             Self::Transaction => "__transaction_state",
+            #[cfg(feature = "share")]
+            Self::Share => "__share_group_state",
         }
     }
 }
 
-/// The partition counts of `__consumer_offsets` and `__transaction_state`, which map group ids and
-/// transactional ids to coordinators.
+/// The partition counts of the internal topics, which map group ids, transactional ids and share
+/// partitions to coordinators.
 ///
 /// A broker keeps one instance, and passes each image that it applies to
 /// [`observe`](Self::observe). Group ids and transactional ids then keep their coordinators even if
@@ -64,6 +70,8 @@ impl CoordinatorType {
 pub struct CoordinatorPartitions {
     groups: Option<(TopicId, u32)>,
     transactions: Option<(TopicId, u32)>,
+    #[cfg(feature = "share")]
+    share: Option<(TopicId, u32)>,
 }
 
 impl CoordinatorPartitions {
@@ -71,6 +79,10 @@ impl CoordinatorPartitions {
     pub fn observe(&mut self, image: &ClusterImage) {
         self.groups = self.get(image, CoordinatorType::Group);
         self.transactions = self.get(image, CoordinatorType::Transaction);
+        #[cfg(feature = "share")]
+        {
+            self.share = self.get(image, CoordinatorType::Share);
+        }
     }
 
     /// The id of the internal topic and the partition count for [`partition_of`], if the topic
@@ -81,6 +93,8 @@ impl CoordinatorPartitions {
         let cached = match kind {
             CoordinatorType::Group => self.groups,
             CoordinatorType::Transaction => self.transactions,
+            #[cfg(feature = "share")]
+            CoordinatorType::Share => self.share,
         };
         let current = (topic.id(), topic.partition_count().unsigned_abs());
         Some(cached.filter(|&(id, _)| id == topic.id()).unwrap_or(current))

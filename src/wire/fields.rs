@@ -29,6 +29,8 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+#[cfg(feature = "share")]
+use kafka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponsePartition;
 use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use kafka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -62,6 +64,12 @@ pub(super) const ACK_WHEN_COMMITTED: PrivateTagField =
     PrivateTagField { tag: FIRST_PRIVATE_TAG + 5, default: &[1] };
 pub(super) const IS_CORDONED: PrivateTagField =
     PrivateTagField { tag: FIRST_PRIVATE_TAG + 6, default: &[0] };
+#[cfg(feature = "share")]
+pub(super) const DELIVERY_COMPLETE_COUNT: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 7, default: &[0xff; 4] };
+#[cfg(feature = "share")]
+pub(super) const LAG: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 8, default: &[0xff; 8] };
 
 /// The unknown tagged fields of a structure.
 type TaggedFields = BTreeMap<i32, Bytes>;
@@ -72,12 +80,12 @@ impl PrivateTagField {
     }
 
     /// Returns the value of a fixed-size field.
-    fn get<const N: usize>(&self, tagged: &TaggedFields) -> [u8; N] {
+    pub(super) fn get<const N: usize>(&self, tagged: &TaggedFields) -> [u8; N] {
         let bytes = tagged.get(&self.key()).map_or(self.default, |bytes| bytes);
         bytes.first_chunk().copied().unwrap_or([0; N])
     }
 
-    fn set(&self, tagged: &mut TaggedFields, value: &[u8]) {
+    pub(super) fn set(&self, tagged: &mut TaggedFields, value: &[u8]) {
         if value == self.default {
             tagged.remove(&self.key());
         } else {
@@ -246,6 +254,31 @@ impl IsCordonedField for DescribeLogDirsResult {
 
     fn with_is_cordoned(mut self, is_cordoned: bool) -> Self {
         IS_CORDONED.set(&mut self.unknown_tagged_fields, &[is_cordoned.into()]);
+        self
+    }
+}
+
+/// The `Lag` field of a partition in a `DescribeShareGroupOffsets` response, from version 1 on
+/// (KIP-1226).
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub trait LagField: Sized {
+    /// How many records the group has not finished; -1 if unknown.
+    fn lag(&self) -> i64;
+
+    /// Sets the lag.
+    #[must_use]
+    fn with_lag(self, lag: i64) -> Self;
+}
+
+#[cfg(feature = "share")]
+impl LagField for DescribeShareGroupOffsetsResponsePartition {
+    fn lag(&self) -> i64 {
+        i64::from_be_bytes(LAG.get(&self.unknown_tagged_fields))
+    }
+
+    fn with_lag(mut self, lag: i64) -> Self {
+        LAG.set(&mut self.unknown_tagged_fields, &lag.to_be_bytes());
         self
     }
 }

@@ -37,6 +37,8 @@ mod decode;
 mod encode;
 mod error;
 mod hook;
+#[cfg(feature = "share")]
+mod share_state;
 #[cfg(feature = "access")]
 mod throttle;
 mod validation;

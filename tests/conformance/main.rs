@@ -92,6 +92,11 @@ mod producer_snapshot;
 mod producer_state;
 mod quorum;
 mod runner;
+#[cfg(all(feature = "share", feature = "wire"))]
+mod share_coordinator;
+#[cfg(all(feature = "share", feature = "wire"))]
+#[path = "../support/share_coordinator.rs"]
+mod share_host;
 #[cfg(feature = "share")]
 mod share_partition;
 mod snapshot_file;
@@ -183,6 +188,8 @@ one_test_per_folder! {
     producer_state,
     #[cfg(feature = "share")]
     share_partition,
+    #[cfg(all(feature = "share", feature = "wire"))]
+    share_coordinator,
     streams_assignor,
     topic_hash,
     topic_hash_layout,

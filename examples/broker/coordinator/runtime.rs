@@ -34,7 +34,7 @@ pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
 
 /// A group or transaction coordinator shard, with the broker's state for it.
 pub(super) trait Coordinator: Debug + Send + Sized + 'static {
-    type Shard: Shard;
+    type Shard: Shard<Response: Into<Reply>>;
     /// The configs of all coordinators of this type, and the components that execute their outputs.
     type Shared: Debug + Send + Sync;
     const TYPE: CoordinatorType;

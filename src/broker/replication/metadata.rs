@@ -68,7 +68,7 @@ pub enum MetadataStep {
         /// The epoch of the new shard.
         leader_epoch: i32,
     },
-    /// Pass these changes to each group coordinator, including coordinators that are loading.
+    /// Pass these changes to each group or share coordinator, including those that are loading.
     TopicsChanged(ImageChanges),
 }
 
@@ -260,6 +260,8 @@ impl Replication {
         for kind in [CoordinatorType::Group, CoordinatorType::Transaction] {
             add_coordinator_steps(kind, &local_changes, steps);
         }
+        #[cfg(feature = "share")]
+        add_coordinator_steps(CoordinatorType::Share, &local_changes, steps);
         let topics = update.topics();
         if !topics.is_empty() {
             steps.push(MetadataStep::TopicsChanged(topics));

@@ -143,6 +143,41 @@ impl ControllerConnection {
         })
     }
 
+    /// Encodes a request of the [`Persister`](crate::broker::Persister) to another broker.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    pub fn share_state(
+        &mut self,
+        request: &crate::broker::ShareStateRequest,
+    ) -> Result<Call<crate::broker::ShareStateResponse>, WireError> {
+        match request.into() {
+            RequestKind::InitializeShareGroupState(body) => self.share_state_as(body),
+            RequestKind::ReadShareGroupState(body) => self.share_state_as(body),
+            RequestKind::WriteShareGroupState(body) => self.share_state_as(body),
+            RequestKind::DeleteShareGroupState(body) => self.share_state_as(body),
+            RequestKind::ReadShareGroupStateSummary(body) => self.share_state_as(body),
+            _ => Err(WireError::UnsupportedApi { api_key: -1 }),
+        }
+    }
+
+    #[cfg(feature = "share")]
+    fn share_state_as<R>(
+        &mut self,
+        body: R,
+    ) -> Result<Call<crate::broker::ShareStateResponse>, WireError>
+    where
+        R: Request<Response: Into<kafka_protocol::messages::ResponseKind>> + Into<RequestKind>,
+    {
+        let supported = validation::request_versions(R::KEY).unwrap_or(0..=0);
+        let Call { header_prefix, bytes, .. } =
+            self.request(self.version::<R>(supported)?, body)?;
+        let decode = |header_prefix: Preamble, bytes: &Bytes| {
+            let response = decode::<R>(header_prefix, bytes)?.into();
+            response.try_into().map_err(malformed(R::KEY, header_prefix.api_version))
+        };
+        Ok(Call { header_prefix, bytes, decode })
+    }
+
     /// Returns the latest version in `supported` that the peer supports for this request.
     pub fn version<R: Request>(&self, supported: RangeInclusive<i16>) -> Result<i16, WireError> {
         let (api_key, version) = (R::KEY, *supported.end());

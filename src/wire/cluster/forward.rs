@@ -121,17 +121,27 @@ impl ControllerConnection {
 /// Returns the internal topic of this coordinator type with Kafka's default configs, for
 /// [`ControllerConnection::create_topics`]. Kafka's defaults are 50 partitions and 3 replicas.
 ///
-/// `min.insync.replicas` of `__transaction_state` is 2, or 1 if there is only one replica.
+/// `min.insync.replicas` of `__transaction_state` and `__share_group_state` is 2, or 1 if there is
+/// only one replica.
 pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> CreatableTopic {
-    let coordinator_configs: &[_] = match kind {
-        CoordinatorType::Group => &[("compression.type", "producer")],
-        CoordinatorType::Transaction => &[
-            ("compression.type", "uncompressed"),
-            ("min.insync.replicas", if replicas == 1 { "1" } else { "2" }),
-            ("unclean.leader.election.enable", "false"),
-        ],
+    let min_isr = ("min.insync.replicas", if replicas == 1 { "1" } else { "2" });
+    let (cleanup_policy, coordinator_configs): (_, &[_]) = match kind {
+        CoordinatorType::Group => ("compact", &[("compression.type", "producer")]),
+        CoordinatorType::Transaction => (
+            "compact",
+            &[
+                ("compression.type", "uncompressed"),
+                min_isr,
+                ("unclean.leader.election.enable", "false"),
+            ],
+        ),
+        // An update needs the records before it, so only the coordinator may delete records.
+        #[cfg(feature = "share")]
+        CoordinatorType::Share => {
+            ("delete", &[("compression.type", "producer"), min_isr, ("retention.ms", "-1")])
+        }
     };
-    let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
+    let configs = [("cleanup.policy", cleanup_policy), ("segment.bytes", "104857600")];
     let configs = configs.iter().chain(coordinator_configs).map(|(name, value)| {
         CreatableTopicConfig::default()
             .with_name(str_bytes(name))

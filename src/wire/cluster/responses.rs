@@ -12,6 +12,8 @@ use crate::sort::sort;
 use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
 use crate::wire::dispatch::{add_features, coordinators_response};
 use crate::wire::hook::Hook;
+#[cfg(feature = "share")]
+use crate::wire::share_state::canonical_key;
 use crate::wire::str_bytes;
 use alloc::vec::Vec;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -353,7 +355,7 @@ impl<'a> ClusterView<'a> {
     /// The response to `FindCoordinator`, and the coordinator type whose
     /// [`internal_topic`](super::internal_topic) the broker should ask the controller to create.
     ///
-    /// Share groups have no coordinator.
+    /// Share partitions have coordinators with the feature `share`, if the cluster uses share groups.
     pub fn find_coordinator(
         &self,
         request: &FindCoordinatorRequest,
@@ -362,11 +364,18 @@ impl<'a> ClusterView<'a> {
         let kind = match request.key_type {
             0 => Ok(CoordinatorType::Group),
             1 => Ok(CoordinatorType::Transaction),
+            #[cfg(feature = "share")]
+            2 if version >= 6 && self.has_share_groups() => Ok(CoordinatorType::Share),
             2 if version >= 6 => Err(ErrorCode::CoordinatorNotAvailable),
             _ => Err(ErrorCode::InvalidRequest),
         };
         let mut has_authorized_key = false;
         let response = coordinators_response(request, version, self.authorizer, |key| {
+            #[cfg(feature = "share")]
+            let canonical =
+                (kind == Ok(CoordinatorType::Share)).then(|| canonical_key(key)).transpose()?;
+            #[cfg(feature = "share")]
+            let key = canonical.as_deref().unwrap_or(key);
             has_authorized_key = true;
             let node = self.view.coordinator(kind?, key, &self.coordinator_partitions);
             node.map(|it| (it.id, it.host, it.port)).ok_or(ErrorCode::CoordinatorNotAvailable)
@@ -374,6 +383,14 @@ impl<'a> ClusterView<'a> {
         let is_missing =
             |&kind: &_| self.coordinator_partitions.get(self.view.image(), kind).is_none();
         (response, kind.ok().filter(|kind| has_authorized_key && is_missing(kind)))
+    }
+
+    /// Whether share groups are enabled, or have been and may have left state.
+    #[cfg(feature = "share")]
+    fn has_share_groups(&self) -> bool {
+        let image = self.view.image();
+        image.feature("share.version") > 0
+            || image.topic_by_name(CoordinatorType::Share.topic()).is_some()
     }
 
     /// Adds features to an `ApiVersions` response: the supported features of the broker's

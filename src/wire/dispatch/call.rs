@@ -49,6 +49,10 @@ pub enum Call {
     Commit(CommitCall),
     /// Look up an offset in a partition's log.
     ListOffsets(ListOffsetsCall),
+    /// [Start](ShardCall::start) the call on the shard of a partition of `__share_group_state`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    Share(ShardCall<crate::broker::ShareShard>),
 }
 
 impl Call {

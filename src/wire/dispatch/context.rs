@@ -32,6 +32,8 @@ pub struct Context<'a> {
     pub(super) image: &'a (dyn MetadataImage + Sync),
     pub(super) group_partitions: u32,
     pub(super) transaction_partitions: u32,
+    #[cfg(feature = "share")]
+    pub(super) share_partitions: Option<u32>,
     pub(super) authorizer: Hook<'a>,
     pub(super) is_valid_regex: &'a (dyn Fn(&str) -> bool + Sync),
     pub(super) compile_id_pattern: &'a (dyn Fn(&str) -> Option<IdMatcher> + Sync),
@@ -58,6 +60,8 @@ impl<'a> Context<'a> {
             image,
             group_partitions,
             transaction_partitions,
+            #[cfg(feature = "share")]
+            share_partitions: None,
             authorizer: Hook(None),
             is_valid_regex: &|_| false,
             compile_id_pattern: &|_| None,
@@ -73,6 +77,15 @@ impl<'a> Context<'a> {
         authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
     ) -> Self {
         Self { authorizer: Hook(Some(authorizer)), ..self }
+    }
+
+    /// Serves the APIs of share coordinators, and their key type in `FindCoordinator`. `count` is the
+    /// partition count of `__share_group_state`, as in [`new`](Self::new).
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    #[must_use]
+    pub const fn with_share_partitions(self, count: u32) -> Self {
+        Self { share_partitions: Some(count), ..self }
     }
 
     /// Lets consumers subscribe to the regular expressions that `is_valid` accepts. The host then

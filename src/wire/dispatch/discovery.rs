@@ -108,7 +108,10 @@ pub(in crate::wire) fn add_features<'a>(
         .with_finalized_features(finalized.collect())
 }
 
-/// The response to `FindCoordinator`. Key types other than group and transaction get
+/// The first version of `FindCoordinator` with the key type of share partitions.
+const SHARE_VERSION: i16 = 6;
+
+/// The response to `FindCoordinator`. A key type without coordinators in the `context` gets
 /// `INVALID_REQUEST`, unless authorization fails. O(keys).
 ///
 /// For each authorized key, `leader` is called with a partition of an internal topic, and returns
@@ -124,6 +127,12 @@ pub fn find_coordinator<'a>(
         let (topic, partitions) = match request.key_type {
             0 => (GroupShard::TOPIC, context.group_partitions),
             1 => (TransactionShard::TOPIC, context.transaction_partitions),
+            #[cfg(feature = "share")]
+            2 if context.version() >= SHARE_VERSION => {
+                let partitions = context.share_partitions.ok_or(ErrorCode::InvalidRequest)?;
+                let key = crate::wire::share_state::canonical_key(key)?;
+                return leader(crate::broker::ShareShard::TOPIC, partition_of(&key, partitions));
+            }
             _ => return Err(ErrorCode::InvalidRequest),
         };
         leader(topic, partition_of(key, partitions))
@@ -140,8 +149,6 @@ pub(in crate::wire) fn coordinators_response<'a>(
 ) -> FindCoordinatorResponse {
     /// The first version with several keys.
     const BATCHED_VERSION: i16 = 4;
-    /// The first version with the key type of share partitions.
-    const SHARE_VERSION: i16 = 6;
     let request_authorization = if request.key_type == 2 && version >= SHARE_VERSION {
         authorizer.authorize(Operation::ClusterAction, Resource::Cluster)
     } else {

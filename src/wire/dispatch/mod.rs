@@ -86,6 +86,7 @@
 //! | `StreamsGroupDescribe` | `DESCRIBE` on the group and on the topics of its topology |
 //! | `StreamsGroupTopologyDescriptionUpdate` | `READ` on the group |
 //! | `FindCoordinator` | `DESCRIBE` on the group or the transactional id. For a share partition, `CLUSTER_ACTION` |
+//! | the five APIs of share coordinators | `CLUSTER_ACTION` |
 //!
 //! The feature `access` has an authorizer for Kafka's ACLs. Give the same authorizer to the context
 //! of [`Exchange::into_response`], which omits what the client may not describe. Each denial that
@@ -113,6 +114,8 @@ mod produce;
 #[cfg(all(feature = "access", feature = "cluster"))]
 mod quotas;
 mod repeats;
+#[cfg(feature = "share")]
+mod share_state;
 mod streams;
 mod transactions;
 
@@ -136,6 +139,9 @@ pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
 #[cfg(all(feature = "access", feature = "cluster"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]
 pub use quotas::describe_client_quotas;
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use share_state::SHARE_APIS;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -206,6 +212,9 @@ impl Exchange {
             RequestKind::AddOffsetsToTxn(it) => transactions::add_offsets(&it, context),
             RequestKind::EndTxn(it) => transactions::end_txn(it, context),
             RequestKind::WriteTxnMarkers(it) => transactions::write_markers(&it, context),
+            #[cfg(feature = "share")]
+            other => share_state::exchange(other, context)?,
+            #[cfg(not(feature = "share"))]
             other => return Err(Box::new(other)),
         };
         Ok(exchange.of_request(context))

@@ -12,6 +12,8 @@ mod groups;
 mod offsets;
 mod raft;
 mod replication;
+#[cfg(feature = "share")]
+mod share_state;
 pub(super) mod streams;
 mod transactions;
 mod voters;
@@ -73,6 +75,16 @@ pub(super) const REQUESTS: &[Message] = &[
     voters::ADD_RAFT_VOTER,
     voters::REMOVE_RAFT_VOTER,
     voters::UPDATE_RAFT_VOTER,
+    #[cfg(feature = "share")]
+    share_state::INITIALIZE,
+    #[cfg(feature = "share")]
+    share_state::READ,
+    #[cfg(feature = "share")]
+    share_state::WRITE,
+    #[cfg(feature = "share")]
+    share_state::DELETE,
+    #[cfg(feature = "share")]
+    share_state::READ_SUMMARY,
 ];
 
 /// The responses that this crate decodes, and the responses whose `kafka-protocol` type lacks a
@@ -95,4 +107,16 @@ pub(super) const RESPONSES: &[Message] = &[
     voters::ADD_RAFT_VOTER_RESPONSE,
     voters::REMOVE_RAFT_VOTER_RESPONSE,
     voters::UPDATE_RAFT_VOTER_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::INITIALIZE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::READ_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::WRITE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::DELETE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::READ_SUMMARY_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::DESCRIBE_OFFSETS_RESPONSE,
 ];
