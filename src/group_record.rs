@@ -73,11 +73,27 @@ pub use streams::{
 };
 pub use value::{ConsumerGroupMetadataValue, ShareGroupMetadataValue};
 
-use crate::codec::Reader;
+use alloc::vec::Vec;
+
+use crate::codec::{Flexible, Reader};
 
 /// Reads the version of a value, and checks that it is in `0..=max_version`.
 fn read_version(reader: &mut Reader<'_>, max_version: i16) -> Result<i16, GroupRecordError> {
     let version = reader.int16("version")?;
     let is_known = (0..=max_version).contains(&version);
     if is_known { Ok(version) } else { Err(GroupRecordError::Version { version }) }
+}
+
+/// Reads a value whose only version is 0; `None` for a tombstone.
+pub(crate) fn read_value<T: Flexible>(value: Option<&[u8]>) -> Result<Option<T>, GroupRecordError> {
+    let Some(value) = value else { return Ok(None) };
+    let mut reader = Reader::new(value);
+    read_version(&mut reader, 0)?;
+    Ok(Some(T::read(&mut reader)?))
+}
+
+/// Appends a value whose only version is 0.
+pub(crate) fn put_value(value: &impl Flexible, out: &mut Vec<u8>) {
+    0_i16.put(out);
+    value.put(out);
 }

@@ -152,6 +152,8 @@ mod producer_ids;
 mod read;
 mod shard;
 #[cfg(feature = "share")]
+mod share_groups;
+#[cfg(feature = "share")]
 mod share_shard;
 mod topic_config;
 mod topology;

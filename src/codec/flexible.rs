@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use super::reader::{Malformed, Reader};
 use super::text::Text;
 use super::writer::{put_compact_count, put_compact_string, put_uvarint};
+use crate::topic::TopicId;
 
 /// A type that is encoded as a field of a flexible record or message. A structure reads and writes
 /// its own tagged fields.
@@ -76,6 +77,16 @@ impl Flexible for Option<String> {
     }
 }
 
+impl Flexible for TopicId {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self.as_bytes());
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        reader.array("a topic id").map(Self::from_bytes)
+    }
+}
+
 impl Flexible for bool {
     fn put(&self, out: &mut Vec<u8>) {
         out.push(u8::from(*self));
@@ -106,6 +117,7 @@ macro_rules! flexible_tuple {
 }
 flexible_tuple!(A 0, B 1);
 flexible_tuple!(A 0, B 1, C 2);
+flexible_tuple!(A 0, B 1, C 2, D 3);
 
 /// A nullable structure. A leading byte marks it as null or present.
 pub(crate) trait Nullable: Flexible {}

@@ -301,6 +301,9 @@
 pub mod assignor;
 pub mod offsets;
 pub mod protocol;
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub mod share;
 pub mod streams;
 
 mod classic;

@@ -160,7 +160,7 @@ pub struct ConsumerGroupTargetAssignmentMetadataValue {
 }
 
 impl ConsumerGroupTargetAssignmentMetadataValue {
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_be_bytes());
         out.extend_from_slice(&self.epoch.to_be_bytes());
         let has_tagged_field = self.time != Timestamp::default();
@@ -170,7 +170,7 @@ impl ConsumerGroupTargetAssignmentMetadataValue {
         }
     }
 
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, GroupRecordError> {
         let mut reader = Reader::new(bytes);
         read_version(&mut reader, VERSION)?;
         let mut value = Self { epoch: reader.int32("epoch")?, time: Timestamp::default() };

@@ -50,6 +50,8 @@ mod group_offsets;
 mod group_protocol;
 mod group_records;
 mod group_shard;
+#[cfg(feature = "share")]
+mod group_share;
 mod group_streams;
 mod group_views;
 mod image;
@@ -92,8 +94,13 @@ mod producer_snapshot;
 mod producer_state;
 mod quorum;
 mod runner;
+#[cfg(feature = "share")]
+mod share_assignor;
 #[cfg(all(feature = "share", feature = "wire"))]
 mod share_coordinator;
+#[cfg(feature = "share")]
+#[path = "../support/share_group.rs"]
+mod share_group_host;
 #[cfg(all(feature = "share", feature = "wire"))]
 #[path = "../support/share_coordinator.rs"]
 mod share_host;
@@ -156,6 +163,8 @@ one_test_per_folder! {
     group_moves,
     group_offset_records,
     group_offsets,
+    #[cfg(feature = "share")]
+    group_share,
     group_streams,
     #[cfg(feature = "std")]
     kraft_control_log,
@@ -186,6 +195,8 @@ one_test_per_folder! {
     #[cfg(feature = "std")]
     producer_snapshot,
     producer_state,
+    #[cfg(feature = "share")]
+    share_assignor,
     #[cfg(feature = "share")]
     share_partition,
     #[cfg(all(feature = "share", feature = "wire"))]

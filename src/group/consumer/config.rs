@@ -80,7 +80,7 @@ impl ConsumerConfig {
     }
 }
 
-/// A consumer group's dynamic configs (Kafka's `GroupConfig`), which override the broker's and are
+/// A group's dynamic configs (Kafka's `GroupConfig`), which override the broker's and are
 /// clamped to its bounds. Start from the default, and set its fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -92,4 +92,16 @@ pub struct GroupSettings {
     pub consumer_heartbeat_interval_ms: Option<i32>,
     /// Kafka's `consumer.assignment.interval.ms`.
     pub consumer_assignment_interval_ms: Option<i32>,
+    /// Kafka's `share.session.timeout.ms`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    pub share_session_timeout_ms: Option<i32>,
+    /// Kafka's `share.heartbeat.interval.ms`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    pub share_heartbeat_interval_ms: Option<i32>,
+    /// Kafka's `share.assignment.interval.ms`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    pub share_assignment_interval_ms: Option<i32>,
 }

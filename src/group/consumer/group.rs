@@ -21,6 +21,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
 use crate::group::modern::{
     Change, FIRST_EPOCH, GroupType, Member, MetadataRecord, ModernGroup, ModernGroupMut,
+    SubscribedTopics, names_bytes,
 };
 use crate::group::name_order::compare_names;
 use crate::group::regex::GroupRegexes;
@@ -31,9 +32,6 @@ use crate::group::topic_hash::MetadataHash;
 use crate::group_record::TextTooLong;
 use crate::time::Timestamp;
 use crate::topic::{TopicIdPartition, TopicName};
-
-/// The maximum number of topic changes that are applied to `Subscriptions` incrementally.
-const CHANGED_TOPICS_MAX: usize = 1024;
 
 /// A consumer group (KIP-848).
 pub(in crate::group) type ConsumerGroup = ModernGroup<Consumer>;
@@ -169,15 +167,12 @@ pub(in crate::group) struct Consumer {
     /// Kafka fails to load such a log.
     owners: HashMap<TopicIdPartition, u32, FixedState>,
     /// Per topic, the count of members that subscribe by name plus regexes that match.
-    topics: Counts<TopicName>,
-    /// The names added to or removed from `topics` since `Subscriptions` was updated. `None` if
-    /// there are more than `CHANGED_TOPICS_MAX`.
-    changed_topics: Option<Vec<TopicName>>,
+    topics: SubscribedTopics,
     regex_entries: BTreeMap<Box<str>, RegexEntry>,
     /// The count of resolved regexes per image offset and resolution time. There is at most one
     /// entry, unless a write has failed.
     resolutions: Counts<(i64, Timestamp)>,
-    /// The heap size of `topics` and of `regex_entries`.
+    /// The heap size of `regex_entries`.
     bytes: usize,
     /// The partition counts of all target assignments, and of all current assignments.
     target_partitions: usize,
@@ -189,9 +184,8 @@ pub(in crate::group) struct Consumer {
 
 impl HeapSize for Consumer {
     fn heap_size(&self) -> usize {
-        const ROOT_BYTES: usize =
-            heap::tree::<(TopicName, u32)>(0) + heap::tree::<(Box<str>, RegexEntry)>(0);
-        ROOT_BYTES
+        heap::tree::<(Box<str>, RegexEntry)>(0)
+            + self.topics.heap_size()
             + self.bytes
             + self.protocols.table_bytes()
             + self.peak_partitions * PARTITION_BYTES
@@ -211,7 +205,6 @@ impl GroupType for Consumer {
         Self {
             protocols: ProtocolCounts::new(hash_seed),
             owners: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
-            changed_topics: Some(Vec::new()),
             ..Self::default()
         }
     }
@@ -291,22 +284,16 @@ impl GroupType for Consumer {
     }
 
     fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.topics.iter().map(|(topic, _)| topic)
+        self.topics.iter()
     }
 
-    /// O(log topics) and a memmove for each added or removed topic.
     fn sync_subscription(
         &mut self,
         id: &str,
         subscriptions: &mut Subscriptions,
         retention: HashRetention,
     ) {
-        let Some(changed) = self.changed_topics.replace(Vec::new()) else {
-            return subscriptions.replace(id, self.topics(), retention);
-        };
-        for topic in changed {
-            subscriptions.set_topic(id, &topic, self.topics.count(&topic) > 0, retention);
-        }
+        self.topics.sync(id, subscriptions, retention);
     }
 
     fn metadata_changed(&mut self, member: &ConsumerMember, before: &MemberMetadata) {
@@ -336,7 +323,7 @@ impl GroupType for Consumer {
             }
         }
         if !before.topics.is_shared_with(&new.topics) {
-            self.replace_topics(&before.topics, &new.topics);
+            self.topics.replace(&before.topics, &new.topics);
         }
     }
 
@@ -395,7 +382,7 @@ impl Consumer {
             self.bytes -= previous.heap_size();
             self.resolutions.remove(&(previous.version, previous.time));
         }
-        self.replace_topics(previous.as_ref().map_or(&[], |previous| &previous.topics), &added);
+        self.topics.replace(previous.as_ref().map_or(&[], |previous| &previous.topics), &added);
         previous
     }
 
@@ -413,22 +400,6 @@ impl Consumer {
         if entry.subscribers == 0 && entry.resolution.is_none() {
             self.bytes -= regex_bytes(regex);
             self.regex_entries.remove(regex);
-        }
-    }
-
-    /// Updates the topic counts for a member or regex whose topics change from `before` to `new`.
-    fn replace_topics(&mut self, before: &[TopicName], new: &[TopicName]) {
-        let mut mark_changed = |topic: &TopicName| match &mut self.changed_topics {
-            Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
-            changed => *changed = None,
-        };
-        for topic in new.iter().filter(|&topic| self.topics.add(topic.clone())) {
-            self.bytes += topic_bytes(topic);
-            mark_changed(topic);
-        }
-        for topic in before.iter().filter(|topic| self.topics.remove(topic)) {
-            self.bytes -= topic_bytes(topic);
-            mark_changed(topic);
         }
     }
 }
@@ -456,7 +427,7 @@ impl ConsumerGroup {
     /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
     /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.typed.topics.count(topic) > 0
+        self.typed.topics.contains(topic)
     }
 
     pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
@@ -507,7 +478,7 @@ impl ConsumerGroup {
     pub(super) fn metadata_growth(&self, member_id: &str, metadata: &MemberMetadata) -> Usage {
         let regex = metadata.regex().filter(|regex| self.regex_entry(regex).is_none());
         let bytes = metadata.heap_size()
-            + self.new_topics_bytes(&metadata.topics)
+            + self.typed.topics.growth(&metadata.topics)
             + regex.map_or(0, regex_bytes);
         match self.find(member_id).and_then(|member| self.member(member)) {
             Some(member) => Usage::bytes(bytes.saturating_sub(member.metadata().heap_size())),
@@ -520,12 +491,8 @@ impl ConsumerGroup {
     /// The quota usage that is added if a regex gets this resolution.
     pub(super) fn resolution_growth(&self, regex: &str, resolution: &ResolvedRegex) -> Usage {
         let before = self.regex_entry(regex).and_then(|it| it.resolution.as_ref());
-        let bytes = resolution.heap_size() + self.new_topics_bytes(&resolution.topics);
+        let bytes = resolution.heap_size() + self.typed.topics.growth(&resolution.topics);
         Usage::bytes(bytes.saturating_sub(before.map_or(0, HeapSize::heap_size)))
-    }
-
-    fn new_topics_bytes(&self, topics: &[TopicName]) -> usize {
-        topics.iter().filter(|it| !self.is_subscribed_to(it)).map(|it| topic_bytes(it)).sum()
     }
 }
 
@@ -534,22 +501,9 @@ pub(in crate::group) const PARTITION_BYTES: usize = size_of::<TopicIdPartition>(
     + size_of::<OwnedPartition>()
     + heap::table_entry::<(TopicIdPartition, u32)>();
 
-/// The heap size of a subscribed topic in the group's index and in `Subscriptions`.
-const fn topic_bytes(name: &str) -> usize {
-    2 * heap::allocation(name.len())
-        + heap::tree_entry::<(TopicName, u64)>()
-        + heap::tree::<u32>(1)
-        + heap::queue::<u32>(1)
-}
-
 /// The heap size of a regex in `regex_entries`.
 const fn regex_bytes(regex: &str) -> usize {
     heap::allocation(regex.len()) + heap::tree_entry::<(Box<str>, RegexEntry)>()
-}
-
-fn names_bytes(topics: &[TopicName]) -> usize {
-    let names = topics.iter().map(|topic| heap::allocation(topic.len()));
-    heap::array::<TopicName>(topics.len()) + names.sum::<usize>()
 }
 
 impl HeapSize for ResolvedRegex {
@@ -562,12 +516,6 @@ impl HeapSize for ConsumerRecord {
     fn heap_size(&self) -> usize {
         let Self::Regex(regex, resolution) = self else { return 0 };
         heap::allocation(regex.len()) + resolution.as_ref().map_or(0, HeapSize::heap_size)
-    }
-}
-
-impl HeapSize for SharedList<TopicIdPartition> {
-    fn heap_size(&self) -> usize {
-        heap::array::<TopicIdPartition>(self.len())
     }
 }
 

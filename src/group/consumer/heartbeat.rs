@@ -11,7 +11,6 @@ use super::group::{
     PARTITION_BYTES,
 };
 use super::reconcile::{MemberTarget, OwnedReport, find_owned, may_still_own, reconcile};
-use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 use crate::codec::MAX_STRING_LEN;
 use crate::group::assignor::{
@@ -20,9 +19,8 @@ use crate::group::assignor::{
 use crate::group::member_id::generate_member_id;
 use crate::group::modern::{
     Change, GroupType, JOIN_EPOCH, Member, MemberState, MetadataRecord, ModernError, Removal,
-    Requester, TargetRecord,
+    Requester, sorted_topics, topics_differ,
 };
-use crate::group::name_order::compare_names;
 use crate::group::runtime::{MemberKey, RecordsSize};
 use crate::group::shared_list::SharedList;
 use crate::metadata::{MetadataImage, TopicView};
@@ -433,40 +431,8 @@ fn differs(stored: Option<&str>, sent: Option<&str>) -> bool {
     sent.is_some_and(|sent| Some(sent) != stored)
 }
 
-/// Whether the topics in `sent` differ from the sorted topics in `stored`. `sent` may be unsorted
-/// and have duplicates. Allocates only for more than 16,384 topics that are out of order.
-fn topics_differ(stored: &[TopicName], sent: &[&str]) -> bool {
-    if stored.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
-        return false;
-    }
-    let (mut on_stack, mut on_heap) = ([false; 16_384], Vec::new());
-    let is_sent = on_stack.get_mut(..stored.len()).unwrap_or_else(|| {
-        on_heap.resize(stored.len(), false);
-        &mut on_heap
-    });
-    for name in sent {
-        let index = stored.binary_search_by(|stored| compare_names(stored, name));
-        let Some(is_sent) = index.ok().and_then(|index| is_sent.get_mut(index)) else {
-            return true;
-        };
-        *is_sent = true;
-    }
-    is_sent.contains(&false)
-}
-
 /// A member's target partitions, sorted.
 type Target = SharedList<TopicIdPartition>;
-
-impl TargetRecord for Target {
-    fn record_bytes(&self) -> usize {
-        22 * self.chunk_by(|one, next| one.topic_id == next.topic_id).count() + 4 * self.len()
-    }
-
-    fn without_revoked(&self, next: &Self) -> Option<Self> {
-        let kept: Self = self.iter().copied().filter(|it| next.binary_search(it).is_ok()).collect();
-        (kept.len() < self.len()).then_some(kept)
-    }
-}
 
 /// The input of an assignor. Members and topics are sorted by id.
 ///

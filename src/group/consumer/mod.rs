@@ -27,5 +27,4 @@ pub(super) use group::{
     ConsumerRecord, MemberMetadata, PARTITION_BYTES,
 };
 pub(super) use reconcile::assignment_epoch;
-pub(super) use records::sorted_topics;
 pub(super) use regex::{RegexResolutions, RegexResolver};

@@ -11,8 +11,7 @@ use super::group::{
 use super::reconcile::{CurrentAssignment, OwnedPartition};
 use crate::codec::MAX_STRING_LEN;
 use crate::group::classic::Protocol;
-use crate::group::modern::{Change, MemberState};
-use crate::group::name_order::compare_names;
+use crate::group::modern::{Change, MemberState, sorted_topics};
 use crate::group::runtime::Records;
 use crate::group::shared_list::SharedList;
 use crate::group::topic_hash::MetadataHash;
@@ -23,7 +22,6 @@ use crate::group_record::{
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataValue,
     GroupRecord, GroupRecordError, List, Text, TextTooLong,
 };
-use crate::sort::sort_by;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 impl<'a> Change<'a, Consumer> {
@@ -237,16 +235,6 @@ impl MemberMetadata {
 
 fn record_strings(topics: &[TopicName]) -> Vec<Text<'_>> {
     topics.iter().map(|topic| topic.as_str().into()).collect()
-}
-
-/// Sorts topics in UTF-16 order, and removes duplicates.
-pub(in crate::group) fn sorted_topics(
-    names: impl IntoIterator<Item = impl AsRef<str>>,
-) -> SharedList<TopicName> {
-    let mut topics: Vec<TopicName> = names.into_iter().map(|name| name.as_ref().into()).collect();
-    sort_by(&mut topics, |one, other| compare_names(one, other));
-    topics.dedup();
-    topics.into()
 }
 
 /// Decodes a record's partitions, and sorts them. `default_epoch` is their assignment epoch if the

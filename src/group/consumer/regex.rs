@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use tracing::warn;
 
 use super::group::{ConsumerContext, ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
-use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
 use crate::group::modern::Change;
+use crate::group::modern::sorted_topics;
 use crate::group::regex::{GroupRegexes, NewTopics};
 use crate::group::runtime::{RecordsSize, Usage};
 use crate::request_id::RequestId;

@@ -15,6 +15,8 @@ use crate::group::consumer::Consumer;
 use crate::group::heap;
 use crate::group::modern::GroupType;
 use crate::group::runtime::{GroupEnv, GroupKey, GroupStats};
+#[cfg(feature = "share")]
+use crate::group::share::{Share, ShareGroup};
 use crate::group::streams::{Streams, StreamsGroup, StreamsGroupState};
 use crate::request_id::RequestId;
 
@@ -97,6 +99,8 @@ impl<'a> CommittedGroup<'a> {
             Kind::Classic(group) => ("classic", group.state.name()),
             Kind::Consumer(group) => Consumer::listed(self.state(group)),
             Kind::Streams(group) => Streams::listed(self.state(group)),
+            #[cfg(feature = "share")]
+            Kind::Share(group) => Share::listed(self.state(group)),
             Kind::Unsupported(group) => group.state(),
         };
         let protocol_type = match self.kind {
@@ -147,15 +151,25 @@ impl GroupCoordinator {
             distinct.map(|id| (Box::<str>::from(id), self.may_delete(id))).collect();
         for (id, result) in &results {
             if result.is_ok()
-                && let Some(key) = self.groups.key(id)
+                && let Some((key, kind)) = self.groups.find(id)
+                && !kind.is_share()
             {
-                info!(group = &**id, "deleted a group on request");
-                self.runtime.journal.delete_group_offsets(id);
-                self.delete_group(key);
+                self.delete_on_request(key, id);
             }
+        }
+        // A share group is deleted after its state in the share coordinators.
+        #[cfg(feature = "share")]
+        if results.iter().any(|(id, result)| result.is_ok() && self.groups.key(id).is_some()) {
+            return self.delete_share_groups(request, results, env);
         }
         let response = GroupResponse::DeleteGroups(results);
         self.finish_operation(Some(DeferredEvent::Respond(request, response)), env);
+    }
+
+    pub(super) fn delete_on_request(&mut self, key: GroupKey, id: &str) {
+        info!(group = id, "deleted a group on request");
+        self.runtime.journal.delete_group_offsets(id);
+        self.delete_group(key);
     }
 
     fn may_delete(&self, group_id: &str) -> Result<(), DeleteGroupError> {
@@ -166,6 +180,10 @@ impl GroupCoordinator {
                 let is_stored = self.per_type.streams.may_hold_description(streams);
                 if is_stored { Err(DeleteGroupError::DescriptionStored) } else { Ok(()) }
             }
+            #[cfg(feature = "share")]
+            Kind::Share(share) if share.is_empty() => self
+                .check_no_initialization(group_id)
+                .map_err(|code| DeleteGroupError::Coordinator { code }),
             Kind::Unsupported(group) if group.is_share() => Err(DeleteGroupError::NoSuchGroup),
             Kind::Unsupported(unsupported) if unsupported.is_empty() => Ok(()),
             _ => Err(DeleteGroupError::NotEmpty),
@@ -184,6 +202,8 @@ impl GroupCoordinator {
                 group.typed.on_delete(&mut self.runtime.timers);
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
+            #[cfg(feature = "share")]
+            Kind::Share(_) => ShareGroup::put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Unsupported(_) => {
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }

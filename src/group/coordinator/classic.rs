@@ -143,7 +143,8 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) -> Result<GroupKey, ClassicGroupError> {
         let kind = found.and_then(|key| self.groups.kind(key));
-        if matches!(kind, Some(Kind::Unsupported(it)) if it.is_share() || !it.is_empty())
+        if kind.is_some_and(Kind::is_share)
+            || matches!(kind, Some(Kind::Unsupported(it)) if !it.is_empty())
             || matches!(kind, Some(Kind::Streams(it)) if !it.is_empty())
         {
             return Err(ClassicGroupError::OtherType);

@@ -8,6 +8,8 @@ use crate::group::consumer::{ConsumerConfig, MigrationPolicy, SharedAssignor, na
 use crate::group::modern::BoundedValue;
 use crate::group::offsets::OffsetsConfig;
 use crate::group::regex::RegexRefresh;
+#[cfg(feature = "share")]
+use crate::group::share::ShareGroupConfig;
 use crate::group::streams::StreamsConfig;
 
 /// The configuration of a [`GroupCoordinator`](super::GroupCoordinator). The defaults are Kafka's,
@@ -68,6 +70,9 @@ pub struct GroupConfig {
     pub(super) consumer: ConsumerConfig,
     /// `None` if streams groups are disabled.
     pub(super) streams: Option<StreamsConfig>,
+    /// `None` if share groups are disabled.
+    #[cfg(feature = "share")]
+    pub(super) share: Option<ShareGroupConfig>,
     pub(super) retention_check_interval_ms: i64,
 }
 
@@ -83,6 +88,8 @@ impl Default for GroupConfig {
             },
             consumer: ConsumerConfig::default(),
             streams: None,
+            #[cfg(feature = "share")]
+            share: None,
             retention_check_interval_ms: 600_000,
         }
     }
@@ -319,6 +326,15 @@ impl GroupConfig {
         self.streams.as_ref()
     }
 
+    /// Enables [share groups](crate::group::share). By default they are disabled.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    #[must_use]
+    pub const fn with_share_groups(mut self, config: ShareGroupConfig) -> Self {
+        self.share = Some(config);
+        self
+    }
+
     /// Runs Kafka's startup checks, and checks that no limit is 0. With an invalid config the
     /// coordinator does not panic, but may reject or remove members spuriously.
     ///
@@ -333,6 +349,8 @@ impl GroupConfig {
             ("group.max.session.timeout.ms", max),
         )?;
         self.consumer.validate()?;
+        #[cfg(feature = "share")]
+        self.share.as_ref().map_or(Ok(()), ShareGroupConfig::validate)?;
         self.streams.as_ref().map_or(Ok(()), StreamsConfig::validate)
     }
 }

@@ -99,6 +99,8 @@ impl GroupCoordinator {
             }
             _ if !joins => Err(ConsumerGroupError::NoGroup),
             Some((_, Kind::Streams(_) | Kind::Unsupported(_))) => Err(ConsumerGroupError::NoGroup),
+            #[cfg(feature = "share")]
+            Some((_, Kind::Share(_))) => Err(ConsumerGroupError::NoGroup),
             Some((key, Kind::Classic(group))) if group.is_empty() => {
                 self.replace_classic_group::<Consumer>(key, id);
                 Ok((key, false))

@@ -19,6 +19,13 @@ use crate::group_record::GroupRecordError;
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
 use crate::sort::sort_by_key;
+#[cfg(feature = "share")]
+use {
+    super::table::GroupTable,
+    crate::group::runtime::{TimeoutKind, Timer},
+    crate::group::share::{Share, ShareGroup},
+    crate::time::Monotonic,
+};
 
 impl GroupCoordinator {
     /// Returns the test hooks for replaying traces of Kafka's coordinator.
@@ -160,6 +167,26 @@ impl InspectGroups<'_> {
             let config = self.0.per_type.streams.config(&group.id);
             Some((&*group.id, InspectedStreamsGroup::new(Streams::downcast(&group.kind)?, config)))
         })
+    }
+
+    /// The group id, the member id and the session deadline of each member of a share group.
+    #[cfg(feature = "share")]
+    pub fn share_sessions(&self) -> impl Iterator<Item = (&str, &str, Option<Monotonic>)> {
+        self.0.groups.iter().flat_map(|(_, group)| {
+            let members = Share::downcast(&group.kind).into_iter().flat_map(ShareGroup::members);
+            members.map(|(_, it)| {
+                (&*group.id, it.id(), it.timers.get(TimeoutKind::Session).map(Timer::at))
+            })
+        })
+    }
+
+    /// Fires the earliest timer that is due, even if a write should time out before it.
+    #[cfg(feature = "share")]
+    pub fn fire_timer(&mut self, env: &mut GroupEnv<'_>) {
+        let timers = &mut self.0.runtime.timers;
+        if let Some((_, timer)) = timers.first_due(env.now, &mut self.0.groups, GroupTable::timer) {
+            self.0.timer_fired(timer, env);
+        }
     }
 
     /// The responses that wait for replication.

@@ -65,6 +65,10 @@ impl GroupCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), GroupRecordError> {
+        #[cfg(feature = "share")]
+        if let Some(result) = self.replay_share(key, value) {
+            return result;
+        }
         let record = match GroupRecord::decode(key, value) {
             Ok(record) => record,
             Err(error @ GroupRecordError::KeyType { .. }) => {
@@ -168,6 +172,8 @@ impl GroupCoordinator {
         _ = self.subscriptions.refresh_all(env.image);
         self.start_after_load::<Consumer>(env);
         self.start_after_load::<Streams>(env);
+        #[cfg(feature = "share")]
+        self.start_share_groups(env);
         self.per_type.streams.queue_changed(self.groups.iter().map(|(_, group)| group));
         for id in core::mem::take(&mut self.load_state).downgraded {
             if let Some(key) = self.groups.key(&id) {

@@ -13,6 +13,12 @@ mod modern;
 mod offsets;
 mod output;
 mod rollback;
+#[cfg(feature = "share")]
+mod share;
+#[cfg(feature = "share")]
+mod share_calls;
+#[cfg(feature = "share")]
+mod share_offsets;
 mod streams;
 mod table;
 
@@ -58,6 +64,8 @@ enum DeferredEvent {
     ClassicMember(Box<ClassicMemberResponse>),
     /// Reports the result of `write_description_epochs` with this tag.
     DescriptionEpochsWritten(u64),
+    #[cfg(feature = "share")]
+    Share(share_calls::ShareEvent),
 }
 
 type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
@@ -198,6 +206,8 @@ impl GroupCoordinator {
         self.next_expiration = None;
         self.runtime.close();
         self.complete_deferred(env);
+        #[cfg(feature = "share")]
+        self.close_share_calls();
         self.each_classic_group(env, |handle| {
             let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
             handle.group.fail_awaiting(error, |request, it| handle.runtime.respond(request, it));
@@ -315,6 +325,8 @@ impl GroupCoordinator {
                 DeferredEvent::DescriptionEpochsWritten(tag) => {
                     self.per_type.streams.queue_written(tag, result.map_err(WriteFailure::code));
                 }
+                #[cfg(feature = "share")]
+                DeferredEvent::Share(event) => self.complete_share_event(event, result),
                 DeferredEvent::TimerFired(fired) if is_rejected => self.retry_timer(&fired, env),
                 DeferredEvent::TimerFired(_) => {}
             }

@@ -1,5 +1,5 @@
-//! The coordinator code that consumer and streams ("modern") groups share through [`GroupType`]:
-//! borrowing a group, replaying its records, and fencing its members.
+//! The coordinator code that consumer, streams and share ("modern") groups share through
+//! [`GroupType`]: borrowing a group, replaying its records, and fencing its members.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -10,6 +10,8 @@ use hashbrown::HashMap;
 use super::config::GroupConfig;
 use super::output::GroupOutput;
 use super::rollback::Undo;
+#[cfg(feature = "share")]
+use super::share_calls::ShareCalls;
 use super::streams::StreamsState;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
@@ -18,6 +20,8 @@ use crate::group::modern::{
     Change, FiredTimer, GroupType, ModernGroup, ModernGroupMut, ModernSettings, ModernUndo, Removal,
 };
 use crate::group::runtime::{GroupEnv, GroupIdentity, GroupKey, MemberKey, TimeoutKind};
+#[cfg(feature = "share")]
+use crate::group::share::{Share, ShareContext};
 use crate::group::streams::{EffectiveConfig, Streams};
 use crate::group::subscriptions::HashRetention;
 use crate::metadata::ImageChanges;
@@ -105,13 +109,44 @@ impl SupportedType for Streams {
     }
 }
 
+#[cfg(feature = "share")]
+impl SupportedType for Share {
+    variant_methods!(Share);
+
+    fn context<'c>(
+        group_id: &str,
+        config: &'c GroupConfig,
+        per_type: &'c mut PerType,
+        _: &'c mut VecDeque<GroupOutput>,
+    ) -> (ModernSettings, ShareContext<'c>) {
+        let share = config.share.unwrap_or_default();
+        let overrides = per_type.consumer_overrides.get(group_id).copied().unwrap_or_default();
+        let settings = share.modern.with_overrides(
+            overrides.share_session_timeout_ms,
+            overrides.share_heartbeat_interval_ms,
+            overrides.share_assignment_interval_ms,
+        );
+        let context = ShareContext {
+            max_size: share.modern.max_size,
+            retry_interval_ms: share
+                .initialize_retry_interval_ms
+                .max(config.offsets.commit_timeout_ms),
+            loaded_at: per_type.share.loaded_at,
+            deletions: &per_type.share.delete_calls,
+        };
+        (settings, context)
+    }
+}
+
 /// The coordinator-wide state of each group type.
 #[derive(Clone, Debug)]
 pub(super) struct PerType {
-    /// The per-group config overrides of consumer groups, by group id.
+    /// The per-group config overrides of consumer and share groups, by group id.
     pub(super) consumer_overrides: HashMap<Box<str>, GroupSettings, FixedState>,
     pub(super) resolutions: RegexResolutions,
     pub(super) streams: StreamsState,
+    #[cfg(feature = "share")]
+    pub(super) share: ShareCalls,
 }
 
 impl PerType {
@@ -121,6 +156,8 @@ impl PerType {
             consumer_overrides: HashMap::with_hasher(FixedState::with_seed(hash_seed)),
             resolutions: RegexResolutions::default(),
             streams: StreamsState::new(config),
+            #[cfg(feature = "share")]
+            share: ShareCalls::default(),
         }
     }
 }
@@ -235,15 +272,23 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let removal = Removal::Timeout(timeout);
-        let fired = if let Some(mut handle) = self.modern::<Streams>(group, env) {
-            let fired = handle.fire_timer(member, timeout);
-            fired.map(|it| (it.is_outdated || handle.remove(member, removal).is_ok(), it))
-        } else {
-            let fired = self
-                .modern::<Consumer>(group, env)
-                .and_then(|mut it| it.fire_timer(member, timeout));
-            let mut remove = || self.remove_consumers(group, &[member], removal, None, env);
-            fired.map(|it| (it.is_outdated || remove().is_ok(), it))
+        let fired = match self.groups.kind(group) {
+            Some(Kind::Streams(_)) => self.modern::<Streams>(group, env).and_then(|mut handle| {
+                let fired = handle.fire_timer(member, timeout);
+                fired.map(|it| (it.is_outdated || handle.remove(member, removal).is_ok(), it))
+            }),
+            #[cfg(feature = "share")]
+            Some(Kind::Share(_)) => self.modern::<Share>(group, env).and_then(|mut handle| {
+                let fired = handle.fire_timer(member, timeout);
+                fired.map(|it| (handle.remove(member, removal).is_ok(), it))
+            }),
+            _ => {
+                let fired = self
+                    .modern::<Consumer>(group, env)
+                    .and_then(|mut it| it.fire_timer(member, timeout));
+                let mut remove = || self.remove_consumers(group, &[member], removal, None, env);
+                fired.map(|it| (it.is_outdated || remove().is_ok(), it))
+            }
         };
         match fired {
             Some((true, fired)) => {
@@ -264,11 +309,16 @@ impl GroupCoordinator {
         } else if let Some(mut handle) = self.find_modern::<Streams>(&fired.group, env) {
             handle.retry_timer(fired);
         }
+        #[cfg(feature = "share")]
+        if let Some(mut handle) = self.find_modern::<Share>(&fired.group, env) {
+            handle.retry_timer(fired);
+        }
     }
 
     /// Reports a metadata image change; `env` has the new image. Consumer and streams groups that
     /// subscribe to a changed topic check at their next heartbeat whether they need a new
-    /// assignment. Call it for each change. O(changed topics and their subscribed groups).
+    /// assignment. Call it for each change. O(changed topics and their subscribed groups), and
+    /// with share groups O(groups) if a topic is deleted.
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
         self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
         self.last_write_before_image = self.runtime.journal.last_write();
@@ -278,9 +328,13 @@ impl GroupCoordinator {
             match self.groups.get_mut(key).map(|group| &mut group.kind) {
                 Some(Kind::Consumer(group)) => group.metadata.request_refresh(),
                 Some(Kind::Streams(group)) => group.metadata.request_refresh(),
+                #[cfg(feature = "share")]
+                Some(Kind::Share(group)) => group.metadata.request_refresh(),
                 Some(Kind::Classic(_) | Kind::Unsupported(_)) | None => {}
             }
         }
         self.delete_topics(changes.deleted(), env);
+        #[cfg(feature = "share")]
+        self.drop_share_topics(changes.deleted(), env);
     }
 }

@@ -466,6 +466,8 @@ impl GroupCoordinator {
             Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
             // Only a coordinator that supports this group type may delete the group.
             Some(Kind::Unsupported(_)) => false,
+            #[cfg(feature = "share")]
+            Some(Kind::Share(_)) => false,
             Some(Kind::Classic(_) | Kind::Consumer(_)) | None => true,
         };
         let journal = &mut self.runtime.journal;
@@ -543,6 +545,8 @@ fn with_view<R>(
             };
             with_modern_view(group, member_id, topics, epoch, with)
         }
+        #[cfg(feature = "share")]
+        Some(Kind::Share(_)) => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) => {
             // Deviation: the members of a streams group and their topics are not known here. No

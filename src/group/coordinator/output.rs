@@ -15,8 +15,14 @@ use crate::group::classic::{
 use crate::group::consumer::{ConsumerGroupError, ConsumerHeartbeatAnswer};
 use crate::group::offsets::{OffsetsAnswer, OffsetsError};
 use crate::group::runtime::{GroupWrite, WriteFailure};
+#[cfg(feature = "share")]
+use crate::group::share::{ShareGroupError, ShareHeartbeatResponse, ShareTopicOffsets};
 use crate::group::streams::{StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse};
 use crate::request_id::RequestId;
+#[cfg(feature = "share")]
+use crate::share_state::ShareStateCall;
+#[cfg(feature = "share")]
+use crate::topic::TopicPartition;
 
 /// An action for the host, from [`poll`](GroupCoordinator::poll). Execute outputs in order.
 ///
@@ -47,6 +53,23 @@ pub enum GroupOutput {
         group_id: Box<str>,
         /// All regular expressions that the group's members subscribe to.
         regexes: Vec<Box<str>>,
+    },
+    /// Give this call of a share group to the persister, and its result to
+    /// [`share_state_completed`](crate::broker::GroupShard::share_state_completed). Some requests of
+    /// the group are rejected until then.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    ShareState(ShareStateCall),
+    /// Ask the leaders of these partitions for their high watermarks, as `ListOffsets` does for the
+    /// latest offset. Then call [`end_offsets_found`](crate::broker::GroupShard::end_offsets_found),
+    /// with `LEADER_NOT_AVAILABLE` for a partition without a leader.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    FindEndOffsets {
+        /// The `DescribeShareGroupOffsets` request that waits for them.
+        request: RequestId,
+        /// The partitions.
+        partitions: Vec<TopicPartition>,
     },
 }
 
@@ -80,6 +103,15 @@ pub enum GroupResponse {
         /// The error message.
         message: Option<String>,
     },
+    /// To `ShareGroupHeartbeat`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    ShareGroupHeartbeat(Result<ShareHeartbeatResponse, ShareGroupError>),
+    /// To `AlterShareGroupOffsets`, `DeleteShareGroupOffsets`, and one group of
+    /// `DescribeShareGroupOffsets`.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    ShareGroupOffsets(Result<Vec<ShareTopicOffsets>, ShareGroupError>),
 }
 
 impl From<ClassicResponse> for GroupResponse {
@@ -116,6 +148,10 @@ impl GroupResponse {
             Self::StreamsGroupTopologyDescriptionUpdate { .. } => {
                 Self::StreamsGroupTopologyDescriptionUpdate { code, message: None }
             }
+            #[cfg(feature = "share")]
+            Self::ShareGroupHeartbeat(_) => Self::ShareGroupHeartbeat(Err(code.into())),
+            #[cfg(feature = "share")]
+            Self::ShareGroupOffsets(_) => Self::ShareGroupOffsets(Err(code.into())),
             Self::Offsets(response) => {
                 Self::Offsets(response.failed(OffsetsError::NotWritten { code }))
             }
@@ -142,6 +178,8 @@ impl GroupResponse {
             Self::StreamsGroupHeartbeat(_)
             | Self::StreamsGroupDescribe(_)
             | Self::StreamsGroupTopologyDescriptionUpdate { .. } => return None,
+            #[cfg(feature = "share")]
+            Self::ShareGroupHeartbeat(_) | Self::ShareGroupOffsets(_) => return None,
         })
     }
 }
@@ -221,6 +259,12 @@ impl GroupCoordinator {
                 }
                 GroupOutput::ResolveRegexes { request, group_id, regexes } => {
                     GroupEffect::Resolve { request, group: group_id, expressions: regexes }
+                }
+                // Only a `GroupShard` serves share groups, and it polls its coordinator itself.
+                #[cfg(feature = "share")]
+                GroupOutput::ShareState(_) | GroupOutput::FindEndOffsets { .. } => {
+                    debug_assert!(false, "calls of share groups come from poll");
+                    continue;
                 }
             });
         }

@@ -13,6 +13,8 @@ use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};
 use crate::group::runtime::{GroupEnv, GroupKey, GroupWriteId, MemberKey, Rollback};
+#[cfg(feature = "share")]
+use crate::group::share::Share;
 use crate::group::streams::Streams;
 use crate::group::subscriptions::HashRetention;
 use crate::sort::sort_by_key;
@@ -30,6 +32,8 @@ pub(super) enum Undo {
     },
     Consumer(ModernUndo<Consumer>),
     Streams(ModernUndo<Streams>),
+    #[cfg(feature = "share")]
+    Share(ModernUndo<Share>),
 }
 
 impl Undo {
@@ -38,6 +42,8 @@ impl Undo {
             Self::Group { key, .. } => *key,
             Self::Consumer(undo) => undo.group,
             Self::Streams(undo) => undo.group,
+            #[cfg(feature = "share")]
+            Self::Share(undo) => undo.group,
         }
     }
 
@@ -45,7 +51,7 @@ impl Undo {
     fn before<'a>(&'a self, group: Option<CommittedGroup<'a>>) -> Option<CommittedGroup<'a>> {
         match self {
             Self::Group { before, .. } => before.as_deref().map(CommittedGroup::new),
-            Self::Consumer(_) | Self::Streams(_) => group.map(|mut group| {
+            _ => group.map(|mut group| {
                 group.undo_log.push(self);
                 group
             }),
@@ -60,6 +66,8 @@ impl HeapSize for Undo {
             Self::Group { before: Some(group), .. } => heap::array::<Group>(1) + group.heap_size(),
             Self::Consumer(undo) => undo.heap_size(),
             Self::Streams(undo) => undo.heap_size(),
+            #[cfg(feature = "share")]
+            Self::Share(undo) => undo.heap_size(),
         }
     }
 }
@@ -106,6 +114,8 @@ impl GroupCoordinator {
             match &mut group.kind {
                 Kind::Consumer(group) => group.inherit_timers(key, &dropped, timers),
                 Kind::Streams(group) => group.inherit_timers(key, &dropped, timers),
+                #[cfg(feature = "share")]
+                Kind::Share(group) => group.inherit_timers(key, &dropped, timers),
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
         }
@@ -127,6 +137,10 @@ impl GroupCoordinator {
                 Some(Kind::Streams(_)) => {
                     self.restore_transient_state::<Streams>(key, summary, has_new_image, env);
                 }
+                #[cfg(feature = "share")]
+                Some(Kind::Share(_)) => {
+                    self.restore_transient_state::<Share>(key, summary, has_new_image, env);
+                }
                 Some(Kind::Unsupported(_)) | None => {}
             }
         }
@@ -141,6 +155,8 @@ impl GroupCoordinator {
             match undo {
                 Undo::Group { .. } => summary.is_whole_group = true,
                 Undo::Streams(undo) => summary.add(undo),
+                #[cfg(feature = "share")]
+                Undo::Share(undo) => summary.add(undo),
                 Undo::Consumer(undo) => {
                     summary.add(undo);
                     if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.entry {
@@ -203,6 +219,8 @@ impl GroupCoordinator {
                 Undo::Group { key, before } => self.roll_back_group(key, before),
                 Undo::Consumer(undo) => dropped.extend(self.roll_back_record(undo)),
                 Undo::Streams(undo) => dropped.extend(self.roll_back_record(undo)),
+                #[cfg(feature = "share")]
+                Undo::Share(undo) => dropped.extend(self.roll_back_record(undo)),
             }
         }
         let (subscriptions, kept) = (&mut self.subscriptions, HashRetention::Kept);
@@ -211,6 +229,8 @@ impl GroupCoordinator {
             match kind {
                 Kind::Consumer(group) => group.typed.sync_subscription(id, subscriptions, kept),
                 Kind::Streams(group) => group.typed.sync_subscription(id, subscriptions, kept),
+                #[cfg(feature = "share")]
+                Kind::Share(group) => group.typed.sync_subscription(id, subscriptions, kept),
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
             self.groups.recount(key);
@@ -237,6 +257,8 @@ impl GroupCoordinator {
             Kind::Classic(classic) => classic.resume_timers(key, &mut self.runtime.timers),
             Kind::Consumer(consumer) => consumer.resume_timers(key, &mut self.runtime.timers),
             Kind::Streams(streams) => streams.resume_timers(key, &mut self.runtime.timers),
+            #[cfg(feature = "share")]
+            Kind::Share(share) => share.resume_timers(key, &mut self.runtime.timers),
             Kind::Unsupported(_) => {}
         }
         group.subscribe(&mut self.subscriptions);

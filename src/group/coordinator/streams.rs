@@ -82,6 +82,8 @@ impl StreamsState {
                     self.queue_changed(with_new_epochs);
                 }
                 Undo::Consumer(_) => {}
+                #[cfg(feature = "share")]
+                Undo::Share(_) => {}
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The groups of a coordinator, with running totals of their members and memory. Share groups, and
-//! streams groups while disabled, are not served, but their group ids stay reserved.
+//! The groups of a coordinator, with running totals of their members and memory. Share and streams
+//! groups that are disabled are not served, but their group ids stay reserved.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -12,6 +12,8 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::InlineString;
 use crate::group::modern::{Backoff, GroupType};
 use crate::group::runtime::{Charge, GroupKey, ListedState, Timer, TimerKey, Totals, Usage};
+#[cfg(feature = "share")]
+use crate::group::share::ShareGroup;
 use crate::group::streams::StreamsGroup;
 use crate::group::subscriptions::Subscriptions;
 use crate::slab::{Named, NamedSlab};
@@ -39,7 +41,21 @@ pub(super) enum Kind {
     Classic(ClassicGroup),
     Consumer(ConsumerGroup),
     Streams(StreamsGroup),
+    #[cfg(feature = "share")]
+    Share(ShareGroup),
     Unsupported(UnsupportedGroup),
+}
+
+impl Kind {
+    /// Whether this is a share group, served or not.
+    pub(super) const fn is_share(&self) -> bool {
+        match self {
+            #[cfg(feature = "share")]
+            Self::Share(_) => true,
+            Self::Unsupported(group) => group.is_share(),
+            _ => false,
+        }
+    }
 }
 
 impl Group {
@@ -67,6 +83,8 @@ impl Group {
             }
             Kind::Consumer(group) => group.current_charge(&self.id),
             Kind::Streams(group) => group.current_charge(&self.id),
+            #[cfg(feature = "share")]
+            Kind::Share(group) => group.current_charge(&self.id),
             Kind::Unsupported(it) => Charge::new(&self.id, it.state(), (0, 0), it.heap_size()),
         }
     }
@@ -77,6 +95,8 @@ impl Group {
         match &self.kind {
             Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.typed.topics()),
             Kind::Streams(group) => subscriptions.subscribe(&self.id, group.typed.topics()),
+            #[cfg(feature = "share")]
+            Kind::Share(group) => subscriptions.subscribe(&self.id, group.typed.topics()),
             Kind::Classic(_) | Kind::Unsupported(_) => subscriptions.remove(&self.id),
         }
     }
@@ -133,6 +153,8 @@ impl GroupTable {
             Kind::Classic(group) => group.members.is_consistent(),
             Kind::Consumer(group) => group.is_consistent(),
             Kind::Streams(group) => group.is_consistent(),
+            #[cfg(feature = "share")]
+            Kind::Share(group) => group.is_consistent(),
             Kind::Unsupported(_) => true,
         };
         self.groups.slot_count() > DEBUG_CHECK_MAX_LEN
@@ -229,6 +251,12 @@ impl GroupTable {
                 group.timer(member, timeout)
             }
             (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.typed.initial_delay),
+            #[cfg(feature = "share")]
+            (Kind::Share(group), TimerKey::Member(_, member, timeout)) => {
+                group.timer(member, timeout)
+            }
+            #[cfg(feature = "share")]
+            (Kind::Share(_), TimerKey::Group(_)) => None,
             (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
         }
     }

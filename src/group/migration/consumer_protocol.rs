@@ -3,8 +3,9 @@
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use crate::group::consumer::{MemberMetadata, sorted_topics};
+use crate::group::consumer::MemberMetadata;
 use crate::group::modern::MetadataRecord;
+use crate::group::modern::sorted_topics;
 use crate::group::protocol::{Assignment, HIGHEST_VERSION, Subscription, TopicPartitions};
 use crate::group_record::{List, Text};
 use crate::metadata::{MetadataImage, TopicView};

@@ -1,4 +1,5 @@
-//! The code shared by the group types with server-side assignment (KIP-848): consumer and streams.
+//! The code shared by the group types with server-side assignment (KIP-848): consumer, streams
+//! and share.
 //!
 //! Each member has three records: its metadata, its part of the target assignment, and its current
 //! assignment. A [`ModernGroup`] holds them, and a [`ModernGroupMut`] changes it for one operation.
@@ -10,6 +11,7 @@ mod handle;
 mod members;
 mod rollback;
 mod timers;
+mod topics;
 
 pub use members::{MemberState, UnknownMemberState};
 
@@ -21,6 +23,7 @@ pub(super) use members::{
 };
 pub(super) use rollback::ModernUndo;
 pub(super) use timers::{ClassicTimeouts, DroppedTimers, FiredTimer};
+pub(super) use topics::{SubscribedTopics, names_bytes, sorted_topics, topics_differ};
 
 use alloc::vec::Vec;
 use core::fmt;

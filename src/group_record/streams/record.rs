@@ -10,7 +10,7 @@ use super::member::{
 use super::topology::StreamsTopology;
 use crate::codec::{Flexible, Reader, Text, TextTooLong, try_put_string};
 use crate::group_record::{
-    ConsumerGroupTargetAssignmentMetadataValue, GroupRecordError, read_version,
+    ConsumerGroupTargetAssignmentMetadataValue, GroupRecordError, put_value, read_value,
 };
 
 /// The record types, which are the first field of a key.
@@ -20,9 +20,6 @@ const TARGET_ASSIGNMENT_METADATA: i16 = 20;
 const TARGET_ASSIGNMENT_MEMBER: i16 = 21;
 const CURRENT_MEMBER_ASSIGNMENT: i16 = 22;
 const TOPOLOGY: i16 = 23;
-
-/// The only version of these values.
-const VERSION: i16 = 0;
 
 /// The metadata of a streams group's target assignment. The format is the same as for a consumer
 /// group.
@@ -142,16 +139,4 @@ impl<'a> StreamsGroupRecord<'a> {
         }
         true
     }
-}
-
-fn read_value<T: Flexible>(value: Option<&[u8]>) -> Result<Option<T>, GroupRecordError> {
-    let Some(value) = value else { return Ok(None) };
-    let mut reader = Reader::new(value);
-    read_version(&mut reader, VERSION)?;
-    Ok(Some(T::read(&mut reader)?))
-}
-
-fn put_value(value: &impl Flexible, out: &mut Vec<u8>) {
-    VERSION.put(out);
-    value.put(out);
 }

@@ -82,6 +82,9 @@
 //! | `EndTxn` | `WRITE` on the transactional id |
 //! | `WriteTxnMarkers` | `ALTER` or `CLUSTER_ACTION` on the cluster |
 //! | `DescribeTransactions`, `ListTransactions` | `DESCRIBE` on each transactional id, and on each topic to include in the response |
+//! | `ShareGroupHeartbeat`, `ShareGroupDescribe` | as for consumer groups |
+//! | `DescribeShareGroupOffsets` | `DESCRIBE` on the group and on each topic |
+//! | `AlterShareGroupOffsets`, `DeleteShareGroupOffsets` | `READ` and `DELETE`, respectively, on the group; `READ` on each topic |
 //! | `StreamsGroupHeartbeat` | `READ` on the group, `DESCRIBE` on the topics of its topology. Creating internal topics needs `CREATE` on the cluster or on every topic to create |
 //! | `StreamsGroupDescribe` | `DESCRIBE` on the group and on the topics of its topology |
 //! | `StreamsGroupTopologyDescriptionUpdate` | `READ` on the group |
@@ -115,6 +118,8 @@ mod produce;
 mod quotas;
 mod repeats;
 #[cfg(feature = "share")]
+mod share_groups;
+#[cfg(feature = "share")]
 mod share_state;
 mod streams;
 mod transactions;
@@ -147,7 +152,7 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
-use kafka_protocol::messages::{RequestKind, ResponseKind};
+use kafka_protocol::messages::{RequestKind, ResponseKind, TopicName};
 
 use super::group::{error_response, lacks_protocol};
 use crate::error_code::ErrorCode;
@@ -197,6 +202,18 @@ impl Exchange {
             RequestKind::Heartbeat(it) => members::heartbeat(it, context),
             RequestKind::LeaveGroup(it) => members::leave_group(it, context),
             RequestKind::ConsumerGroupHeartbeat(it) => members::consumer_heartbeat(it, context),
+            #[cfg(feature = "share")]
+            RequestKind::ShareGroupHeartbeat(it) => share_groups::heartbeat(it, context),
+            #[cfg(feature = "share")]
+            RequestKind::ShareGroupDescribe(it) => share_groups::describe(&it, context),
+            #[cfg(feature = "share")]
+            RequestKind::AlterShareGroupOffsets(it) => share_groups::alter_offsets(it, context),
+            #[cfg(feature = "share")]
+            RequestKind::DeleteShareGroupOffsets(it) => share_groups::delete_offsets(it, context),
+            #[cfg(feature = "share")]
+            RequestKind::DescribeShareGroupOffsets(it) => {
+                share_groups::describe_offsets(it, context)
+            }
             RequestKind::OffsetCommit(it) => offsets::commit(it, context),
             RequestKind::TxnOffsetCommit(it) => offsets::commit_in_transaction(it, context),
             RequestKind::OffsetFetch(it) => offsets::fetch(it, context),
@@ -303,6 +320,13 @@ impl<R> fmt::Debug for Exchange<R> {
 /// Runs the authorization checks that fail a single-group request as a whole.
 fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), ErrorCode> {
     let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
+    let subscribe = |group_id, topics: &Option<Vec<TopicName>>| {
+        read(group_id)?;
+        topics
+            .iter()
+            .flatten()
+            .try_for_each(|it| context.authorize(Operation::Describe, Resource::Topic(it)))
+    };
     match request {
         RequestKind::JoinGroup(it) => read(&it.group_id),
         // As in Kafka, this check comes before authorization.
@@ -314,9 +338,15 @@ fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), E
         RequestKind::LeaveGroup(it) => read(&it.group_id),
         RequestKind::OffsetCommit(it) => read(&it.group_id),
         RequestKind::ConsumerGroupHeartbeat(it) => {
-            read(&it.group_id)?;
-            let mut topics = it.subscribed_topic_names.iter().flatten();
-            topics.try_for_each(|it| context.authorize(Operation::Describe, Resource::Topic(it)))
+            subscribe(&it.group_id, &it.subscribed_topic_names)
+        }
+        #[cfg(feature = "share")]
+        RequestKind::ShareGroupHeartbeat(it) => subscribe(&it.group_id, &it.subscribed_topic_names),
+        #[cfg(feature = "share")]
+        RequestKind::AlterShareGroupOffsets(it) => read(&it.group_id),
+        #[cfg(feature = "share")]
+        RequestKind::DeleteShareGroupOffsets(it) => {
+            context.authorize(Operation::Delete, Resource::Group(&it.group_id))
         }
         RequestKind::TxnOffsetCommit(it) => {
             context.authorize(Operation::Write, Resource::TransactionalId(&it.transactional_id))?;

@@ -18,7 +18,7 @@ use crate::group::{ClassicGroupError, ConsumerGroupError};
 
 /// The response to a request that the host rejects without calling a coordinator: this broker is
 /// not the group's coordinator, or authorization failed. `None` if the request is not of a group or
-/// offset API.
+/// offset API. With the feature `share`, the five APIs of share groups and their offsets count too.
 ///
 /// As in Kafka, a classic `Heartbeat` gets no error while the coordinator is loading.
 ///
@@ -82,6 +82,9 @@ pub fn error_response(
             });
             DeleteGroupsResponse::default().with_results(results.collect()).into()
         }
+        #[cfg(feature = "share")]
+        other => return super::share::error_response(other, error),
+        #[cfg(not(feature = "share"))]
         _ => return None,
     })
 }

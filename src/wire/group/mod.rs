@@ -138,6 +138,8 @@ mod consumer;
 mod errors;
 mod fetch;
 mod requested_topics;
+#[cfg(feature = "share")]
+pub(super) mod share;
 
 pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
 pub use classic::{

@@ -13,6 +13,8 @@ mod offsets;
 mod raft;
 mod replication;
 #[cfg(feature = "share")]
+mod share_groups;
+#[cfg(feature = "share")]
 mod share_state;
 pub(super) mod streams;
 mod transactions;
@@ -72,6 +74,10 @@ pub(super) const REQUESTS: &[Message] = &[
     groups::CONSUMER_GROUP_DESCRIBE,
     configs::LIST_CONFIG_RESOURCES,
     cluster::DESCRIBE_TOPIC_PARTITIONS,
+    #[cfg(feature = "share")]
+    share_groups::HEARTBEAT,
+    #[cfg(feature = "share")]
+    share_groups::DESCRIBE,
     voters::ADD_RAFT_VOTER,
     voters::REMOVE_RAFT_VOTER,
     voters::UPDATE_RAFT_VOTER,
@@ -85,6 +91,12 @@ pub(super) const REQUESTS: &[Message] = &[
     share_state::DELETE,
     #[cfg(feature = "share")]
     share_state::READ_SUMMARY,
+    #[cfg(feature = "share")]
+    share_groups::DESCRIBE_OFFSETS,
+    #[cfg(feature = "share")]
+    share_groups::ALTER_OFFSETS,
+    #[cfg(feature = "share")]
+    share_groups::DELETE_OFFSETS,
 ];
 
 /// The responses that this crate decodes, and the responses whose `kafka-protocol` type lacks a
