@@ -21,6 +21,9 @@ mod consumer;
 mod expiration;
 mod group_hash;
 mod offsets;
+mod share;
+#[path = "../../tests/support/share_group.rs"]
+mod share_group_host;
 mod streams;
 #[path = "../../tests/support/streams_group.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
@@ -40,6 +43,7 @@ fn main() {
     classic::bench(&mut criterion);
     consumer::bench(&mut criterion);
     streams::bench(&mut criterion);
+    share::bench(&mut criterion);
     assignors::bench(&mut criterion);
     task_assignor::bench(&mut criterion);
     criterion.final_summary();

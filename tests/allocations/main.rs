@@ -28,6 +28,11 @@ mod producer;
 #[path = "../support/random.rs"]
 mod random;
 mod replica;
+#[cfg(feature = "share")]
+mod share_group;
+#[cfg(feature = "share")]
+#[path = "../support/share_group.rs"]
+mod share_group_host;
 #[path = "../support/steady_state.rs"]
 #[allow(clippy::indexing_slicing, reason = "a test program, which fails by panicking")]
 mod steady_state;

@@ -38,9 +38,17 @@ mod refresh;
 mod regex;
 mod reported_cases;
 mod scenarios;
+#[cfg(feature = "share")]
+#[path = "../support/seed.rs"]
+mod seed;
 #[cfg(feature = "serde")]
 #[path = "../support/serde_check.rs"]
 mod serde_check;
+#[cfg(feature = "share")]
+#[path = "../support/share_group.rs"]
+mod share_group_host;
+#[cfg(feature = "share")]
+mod share_groups;
 mod streams_groups;
 #[path = "../support/streams_group.rs"]
 mod streams_host;

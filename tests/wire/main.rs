@@ -29,6 +29,9 @@ mod replication;
 mod sample_requests;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "share")]
+#[path = "../support/share_group.rs"]
+mod share_group_host;
 mod streams;
 mod topic_requests;
 mod transactions;

@@ -1,5 +1,6 @@
 //! Requests of every API and version, with every field set and every array non-empty.
 
+use crate::altered;
 use crate::{quorum, raft, replication, topic_requests};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::fields::{IntendedNodeFields, TopicIdField, TransactionVersionField};
@@ -196,6 +197,7 @@ fn body(key: ApiKey, v: i16) -> RequestKind {
         ApiKey::ConsumerGroupHeartbeat => {
             RequestKind::ConsumerGroupHeartbeat(consumer_heartbeat(v))
         }
+        _ if matches!(key as i16, 76..=79 | 83..=87 | 90..=92) => altered::original_request(key, v),
         other => panic!("{other:?} has no sample request: add one"),
     }
 }

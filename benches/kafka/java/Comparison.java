@@ -66,6 +66,8 @@ public final class Comparison {
             "ConsumerGroups.heartbeat", "group", "consumer/heartbeat/#", 1_000),
         new Operation("heartbeat in a streams group of # members",
             "StreamsGroups.heartbeat", "group", "streams/heartbeat/#", 10, 500),
+        new Operation("heartbeat in a share group of # members",
+            "ShareGroups.heartbeat", "group", "share/heartbeat/#", 10, 100),
         new Operation("heartbeat of a classic member, # groups",
             "ClassicGroups.heartbeat", "group", "classic/heartbeat/#", 1_000),
         new Operation("rebalance of 100 classic members, # groups",

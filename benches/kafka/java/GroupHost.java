@@ -82,6 +82,7 @@ final class GroupHost {
         // Compute assignments within the heartbeat, not on another thread.
         GroupCoordinatorConfig config = GroupCoordinatorConfig.fromProps(Map.of(
             "group.consumer.assignor.offload.enable", false,
+            "group.share.assignment.interval.ms", 0,
             "group.streams.assignor.offload.enable", false,
             "group.streams.initial.rebalance.delay.ms", 0,
             "group.streams.assignment.interval.ms", 0,

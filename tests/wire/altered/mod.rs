@@ -100,6 +100,13 @@ fn check_vectors(
     );
 }
 
+/// The request of this API and version as Kafka has written it.
+pub(crate) fn original_request(key: ApiKey, version: i16) -> RequestKind {
+    let prefix = format!("{} {version} ", key as i16);
+    let hex = REQUESTS.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap();
+    decode_request(from_hex(hex).into()).unwrap().1
+}
+
 #[test]
 fn altered_requests_are_decoded_as_in_kafka() {
     check_vectors(REQUESTS, request_versions, |_, _, bytes| {

@@ -10,6 +10,8 @@ mod rebalance_reasons;
 #[cfg(feature = "cluster")]
 mod replicated;
 mod requests;
+#[cfg(feature = "share")]
+mod share_groups;
 mod streams;
 mod verification;
 
