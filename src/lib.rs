@@ -149,11 +149,19 @@ mod base64_id;
 mod codec;
 mod coordinator;
 mod error_code;
+mod heap;
+mod journal;
 mod leader_epoch;
 #[cfg(feature = "cluster")]
 mod log_directory;
 mod random;
 mod request_id;
+#[cfg(feature = "share")]
+mod share_coordinator;
+#[cfg(all(feature = "share", feature = "wire"))]
+mod share_partition;
+#[cfg(feature = "share")]
+mod share_state;
 mod slab;
 mod sort;
 mod time;

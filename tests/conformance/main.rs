@@ -50,6 +50,8 @@ mod group_offsets;
 mod group_protocol;
 mod group_records;
 mod group_shard;
+#[cfg(feature = "share")]
+mod group_share;
 mod group_streams;
 mod group_views;
 mod image;
@@ -92,6 +94,18 @@ mod producer_snapshot;
 mod producer_state;
 mod quorum;
 mod runner;
+#[cfg(feature = "share")]
+mod share_assignor;
+#[cfg(all(feature = "share", feature = "wire"))]
+mod share_coordinator;
+#[cfg(feature = "share")]
+#[path = "../support/share_group.rs"]
+mod share_group_host;
+#[cfg(all(feature = "share", feature = "wire"))]
+#[path = "../support/share_coordinator.rs"]
+mod share_host;
+#[cfg(feature = "share")]
+mod share_partition;
 mod snapshot_file;
 #[path = "../support/stored_log.rs"]
 mod stored_log;
@@ -110,6 +124,12 @@ mod topology_service;
 mod transaction_records;
 mod transactions;
 mod value;
+
+// What the source of a share partition, which `share_partition` compiles, imports from the root.
+#[cfg(feature = "share")]
+extern crate alloc;
+#[cfg(feature = "share")]
+use kafka_coordination::{ErrorCode, Monotonic, broker as share_state};
 
 /// Defines one test per folder, and the list of folder names.
 macro_rules! one_test_per_folder {
@@ -143,6 +163,8 @@ one_test_per_folder! {
     group_moves,
     group_offset_records,
     group_offsets,
+    #[cfg(feature = "share")]
+    group_share,
     group_streams,
     #[cfg(feature = "std")]
     kraft_control_log,
@@ -173,6 +195,12 @@ one_test_per_folder! {
     #[cfg(feature = "std")]
     producer_snapshot,
     producer_state,
+    #[cfg(feature = "share")]
+    share_assignor,
+    #[cfg(feature = "share")]
+    share_partition,
+    #[cfg(all(feature = "share", feature = "wire"))]
+    share_coordinator,
     streams_assignor,
     topic_hash,
     topic_hash_layout,

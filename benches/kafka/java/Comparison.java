@@ -66,6 +66,8 @@ public final class Comparison {
             "ConsumerGroups.heartbeat", "group", "consumer/heartbeat/#", 1_000),
         new Operation("heartbeat in a streams group of # members",
             "StreamsGroups.heartbeat", "group", "streams/heartbeat/#", 10, 500),
+        new Operation("heartbeat in a share group of # members",
+            "ShareGroups.heartbeat", "group", "share/heartbeat/#", 10, 100),
         new Operation("heartbeat of a classic member, # groups",
             "ClassicGroups.heartbeat", "group", "classic/heartbeat/#", 1_000),
         new Operation("rebalance of 100 classic members, # groups",
@@ -98,6 +100,12 @@ public final class Comparison {
             "Partitions.lagCheck", "partition", "leader/lag check/#", 10_000),
         new Operation("usage recorded under a quota, # clients",
             "ClientQuotas.record", "quota", "quota/bytes/#", 1_000),
+        new Operation("share partition: acquire and accept # records",
+            "SharePartitions.accept", "share_partition", "share partition/accept/#", 500),
+        new Operation("share partition: acquire # records, reject one",
+            "SharePartitions.rejectOne", "share_partition", "share partition/reject one/#", 500),
+        new Operation("share partition: acquire and accept one record of a batch of #",
+            "SharePartitions.oneRecord", "share_partition", "share partition/one record/#", 500),
         new Operation("one voter more than #",
             "Voters.add", "kraft", "voters/add/#", 3),
         new Operation("# voters to the bytes of a record",
@@ -171,7 +179,7 @@ public final class Comparison {
     /** Runs the bench, and returns its time for the case. `--list` skips the Criterion measurements. */
     private static double crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
-        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster", "--bench",
+        Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "access,cluster,share", "--bench",
             operation.bench, "--", "--list", "--exact", name)
             .redirectError(ProcessBuilder.Redirect.INHERIT)
             .start();

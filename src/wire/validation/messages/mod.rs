@@ -13,6 +13,10 @@ mod offsets;
 mod raft;
 mod replication;
 mod sasl;
+#[cfg(feature = "share")]
+mod share_groups;
+#[cfg(feature = "share")]
+mod share_state;
 pub(super) mod streams;
 mod transactions;
 mod voters;
@@ -74,9 +78,29 @@ pub(super) const REQUESTS: &[Message] = &[
     groups::CONSUMER_GROUP_DESCRIBE,
     configs::LIST_CONFIG_RESOURCES,
     cluster::DESCRIBE_TOPIC_PARTITIONS,
+    #[cfg(feature = "share")]
+    share_groups::HEARTBEAT,
+    #[cfg(feature = "share")]
+    share_groups::DESCRIBE,
     voters::ADD_RAFT_VOTER,
     voters::REMOVE_RAFT_VOTER,
     voters::UPDATE_RAFT_VOTER,
+    #[cfg(feature = "share")]
+    share_state::INITIALIZE,
+    #[cfg(feature = "share")]
+    share_state::READ,
+    #[cfg(feature = "share")]
+    share_state::WRITE,
+    #[cfg(feature = "share")]
+    share_state::DELETE,
+    #[cfg(feature = "share")]
+    share_state::READ_SUMMARY,
+    #[cfg(feature = "share")]
+    share_groups::DESCRIBE_OFFSETS,
+    #[cfg(feature = "share")]
+    share_groups::ALTER_OFFSETS,
+    #[cfg(feature = "share")]
+    share_groups::DELETE_OFFSETS,
 ];
 
 /// The responses that this crate decodes, and the responses whose `kafka-protocol` type lacks a
@@ -99,4 +123,16 @@ pub(super) const RESPONSES: &[Message] = &[
     voters::ADD_RAFT_VOTER_RESPONSE,
     voters::REMOVE_RAFT_VOTER_RESPONSE,
     voters::UPDATE_RAFT_VOTER_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::INITIALIZE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::READ_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::WRITE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::DELETE_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::READ_SUMMARY_RESPONSE,
+    #[cfg(feature = "share")]
+    share_state::DESCRIBE_OFFSETS_RESPONSE,
 ];
