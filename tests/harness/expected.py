@@ -161,6 +161,10 @@ PROVOKED_IN_CLUSTER = {
         r"shutting down: (the cluster has ACLs|broker 30 was unregistered)",
         r"the next start will fail: broker 12 has the listener EXTERNAL",
     ],
+    # Kafka logs three of its denials as errors.
+    "secured": [
+        r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
+    ],
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "migration": [*RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR],
 }
@@ -168,7 +172,7 @@ PROVOKED_IN_CLUSTER = {
 
 def of_cluster(scenario: str) -> list[str]:
     """The scenarios that come before any broker stops expect no failed connection."""
-    stopped = [] if scenario in ("metadata", "partitions") else STOPPED_BROKERS
+    stopped = [] if scenario in ("metadata", "partitions", "secured") else STOPPED_BROKERS
     return [*KAFKA_NODES, *METADATA_CHANGES, *stopped, *PROVOKED_IN_CLUSTER.get(scenario, [])]
 
 

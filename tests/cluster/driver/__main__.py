@@ -26,6 +26,7 @@ from partitions import partitions
 from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
+from secured import secured, secured_cluster
 
 Scenario = Callable[[Report, Cluster], None]
 
@@ -105,6 +106,7 @@ def main() -> int:
     scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})
+    run(partial(secured_cluster, program), {"secured": secured})
     report.close()
     return 1 if report.failed or not report.passed else 0
 

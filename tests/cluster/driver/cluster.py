@@ -46,6 +46,9 @@ class Cluster:
         """Starts brokers with these ids."""
         added: list[Broker] = [KafkaBroker(self.site, node_id) for node_id in kafka]
         added += [ExampleBroker(self.site, node_id, self.program) for node_id in ours]
+        return self.start(added)
+
+    def start(self, added: list[Broker]) -> list[Broker]:
         for broker in added:
             broker.start()
         for broker in added:
@@ -77,11 +80,14 @@ class Cluster:
         file.write_text(json.dumps(content))
         return file
 
+    def metadata_of(self, broker: Broker) -> wire.Metadata:
+        return wire.metadata(broker.port)
+
     def metadata(self) -> wire.Metadata:
         """The metadata, once all brokers report the same."""
 
         def agreed() -> wire.Metadata | None:
-            first, *others = (wire.metadata(broker.port) for broker in self.brokers)
+            first, *others = map(self.metadata_of, self.brokers)
             return first if all(other == first for other in others) else None
 
         return wait("all brokers have the same metadata", agreed)

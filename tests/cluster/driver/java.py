@@ -47,7 +47,7 @@ def install() -> None:
     is_current = CLASSPATH.exists() and CLASSPATH.stat().st_mtime >= pom.stat().st_mtime
     if not (is_current and all(Path(jar).exists() for jar in CLASSPATH.read_text().split(":"))):
         run("mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={CLASSPATH}")
-    sources = [CLIENTS / "Tools.java", Path(__file__).parents[1] / "java" / "Load.java"]
+    sources = [CLIENTS / "Tools.java", *sorted((Path(__file__).parents[1] / "java").glob("*.java"))]
     compiled = [CLASSES / f"{source.stem}.class" for source in sources]
     if any(not it.exists() or it.stat().st_mtime < max(s.stat().st_mtime for s in sources) for it in compiled):
         options = "-Xlint:all,-processing", "-Werror", "-cp", CLASSPATH.read_text(), "-d", str(CLASSES)

@@ -37,16 +37,28 @@ def encoded(string: str) -> bytes:
     return struct.pack(">h", len(string)) + string.encode()
 
 
-def call(port: int, api_key: int, version: int, body: bytes, seconds: float = 10) -> bytes:
-    """Sends a request, and returns the response without its correlation id and throttle time."""
-    request = struct.pack(">hhih", api_key, version, 0, -1) + body
-    with socket.create_connection(("127.0.0.1", port), seconds) as connection, connection.makefile("rb") as stream:
-        connection.sendall(struct.pack(">i", len(request)) + request)
+def request(api_key: int, version: int, body: bytes) -> bytes:
+    return struct.pack(">hhih", api_key, version, 0, -1) + body
+
+
+def exchange(connection: socket.socket, content: bytes) -> bytes:
+    """Sends a request with its header, and returns the response with its header."""
+    connection.sendall(struct.pack(">i", len(content)) + content)
+    with connection.makefile("rb") as stream:
         length = int.from_bytes(stream.read(4), "big")
-        content = stream.read(length)
-    if length == 0 or len(content) < length:
+        response = stream.read(length)
+    if length == 0 or len(response) < length:
         raise ConnectionResetError("the response is incomplete")
-    return content[8:]
+    return response
+
+
+def call(to: int | socket.socket, api_key: int, version: int, body: bytes, seconds: float = 10) -> bytes:
+    """Sends a request to a port, or on a connection that it then closes.
+
+    Returns the response without its correlation id and throttle time.
+    """
+    with socket.create_connection(("127.0.0.1", to), seconds) if isinstance(to, int) else to as connection:
+        return exchange(connection, request(api_key, version, body))[8:]
 
 
 def set_topic_config(port: int, topic: str, name: str, value: object, seconds: float) -> int:
@@ -56,10 +68,10 @@ def set_topic_config(port: int, topic: str, name: str, value: object, seconds: f
     return struct.unpack_from(">ih", response)[1]
 
 
-def metadata(port: int, create: str | None = None) -> Metadata:
+def metadata(to: int | socket.socket, create: str | None = None) -> Metadata:
     """Sends Metadata version 7, for all topics or for one topic to auto-create."""
     topics = struct.pack(">i", -1) if create is None else struct.pack(">i", 1) + encoded(create)
-    response = io.BytesIO(call(port, 3, 7, topics + bytes([create is not None])))
+    response = io.BytesIO(call(to, 3, 7, topics + bytes([create is not None])))
 
     def number(size: int = 4) -> int:
         return int.from_bytes(response.read(size), "big", signed=True)
