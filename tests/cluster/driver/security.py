@@ -113,7 +113,7 @@ class SecuredCluster(Cluster):
         self.secrets = Secrets(directory, users)
         security = self.secrets.node_configs()
         self.site, self.program = Site(new_uuid(), directory, configs | security), program
-        own = {"sasl.enabled.mechanisms": "PLAIN", "auto.leader.rebalance.enable": "false"}
+        own = {"listener.name.controller.sasl.enabled.mechanisms": "PLAIN", "auto.leader.rebalance.enable": "false"}
         controller = SecuredController(self.site, 1, security | own)
         self.controllers, self.brokers = [controller], []
         self.site.controllers = controller.address
