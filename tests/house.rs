@@ -58,7 +58,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules that are state machines. None imports another.
-const STATE_MACHINES: [&str; 12] = [
+const STATE_MACHINES: [&str; 13] = [
     "access",
     "fetch",
     "lifecycle",
@@ -69,6 +69,7 @@ const STATE_MACHINES: [&str; 12] = [
     "group",
     "quota",
     "share_coordinator",
+    "share_partition",
     "topology",
     "transaction",
 ];

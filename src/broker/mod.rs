@@ -193,6 +193,8 @@ pub use shard::Shard;
 pub use share_shard::ShareShard;
 pub use topology::{GetCall, PluginCall};
 pub use transactions::TransactionShard;
+#[cfg(all(feature = "share", feature = "wire"))]
+pub(crate) use validation::with_records;
 pub use validation::{Decompress, LogValidator, RecordCodec, RecordSummary, ValidBatch};
 #[cfg(feature = "wire")]
 pub(crate) use validation::{DetachedBatch, MAX_RECORD_ERRORS};

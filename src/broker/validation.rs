@@ -57,7 +57,7 @@ const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 pub type Decompress<'a> = &'a mut dyn FnMut(Compression, &[u8]) -> Option<Vec<u8>>;
 
 /// Calls `read` with the records of a batch, compressed or not.
-pub(super) fn with_records<T>(
+pub(crate) fn with_records<T>(
     batch: &RecordBatch<'_>,
     decompress: Decompress<'_>,
     read: impl FnOnce(Records<'_>) -> Result<T, LogError>,

@@ -9,6 +9,7 @@
 //! | [`error_message`](ErrorMessageField::error_message) | a result of `DeleteGroups` | 3 |
 //! | [`ack_when_committed`](AckWhenCommittedField::ack_when_committed) | `AddRaftVoter` | 1 |
 //! | [`is_cordoned`](IsCordonedField::is_cordoned) | a directory of `DescribeLogDirs` | 5 |
+//! | `share_acquire_mode`, `is_renew_ack`, `acquisition_lock_timeout_ms` (feature `share`) | `ShareFetch`, `ShareAcknowledge` | 2 |
 //!
 //! ```
 //! use kafka_coordination::wire::fields::TransactionVersionField;
@@ -24,6 +25,15 @@
 //! [`encode_request`](super::encode_request) and [`encode_response`](super::encode_response) write
 //! the field at its position in Kafka's schema, and omit it at versions that lack it. If
 //! `kafka-protocol` encodes the struct directly, it writes a tagged field, which Kafka skips.
+
+#[cfg(feature = "share")]
+mod share_fetch;
+
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use share_fetch::{AcquireModeField, LockTimeoutField, RenewAckField};
+#[cfg(feature = "share")]
+pub(super) use share_fetch::{IS_RENEW_ACK, LOCK_TIMEOUT, SHARE_ACQUIRE_MODE};
 
 use alloc::collections::BTreeMap;
 use bytes::Bytes;

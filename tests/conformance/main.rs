@@ -104,8 +104,14 @@ mod share_group_host;
 #[cfg(all(feature = "share", feature = "wire"))]
 #[path = "../support/share_coordinator.rs"]
 mod share_host;
+#[cfg(all(feature = "cluster", feature = "share", feature = "wire"))]
+#[path = "../support/share_leader.rs"]
+#[allow(dead_code, reason = "each program of tests uses a part of it")]
+mod share_leader;
 #[cfg(feature = "share")]
 mod share_partition;
+#[cfg(all(feature = "cluster", feature = "share", feature = "wire"))]
+mod share_sessions;
 mod snapshot_file;
 #[path = "../support/stored_log.rs"]
 mod stored_log;
@@ -201,6 +207,8 @@ one_test_per_folder! {
     share_partition,
     #[cfg(all(feature = "share", feature = "wire"))]
     share_coordinator,
+    #[cfg(all(feature = "cluster", feature = "share", feature = "wire"))]
+    share_sessions,
     streams_assignor,
     topic_hash,
     topic_hash_layout,

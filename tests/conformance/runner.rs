@@ -3,6 +3,7 @@
 use crate::fields::Fields;
 use crate::pins::{self, FilePin, Recording};
 use serde_json::Value;
+use std::cell::RefCell;
 use std::fmt;
 use std::fs;
 use std::io::Write;
@@ -163,7 +164,14 @@ fn replay_file(
     pin
 }
 
+thread_local! {
+    /// The text of the scenario that this thread is replaying. Its `Value` has lost the order of
+    /// members.
+    pub(crate) static LINE: RefCell<String> = RefCell::default();
+}
+
 fn replay_line(line: &str, suite: &VectorSuite) -> (String, Result<Outcome, String>) {
+    LINE.with_borrow_mut(|text| line.clone_into(text));
     let value: Value = match serde_json::from_str(line) {
         Ok(value) => value,
         Err(error) => return (String::from("?"), Err(error.to_string())),

@@ -29,9 +29,12 @@ mod replication;
 mod sample_requests;
 #[path = "../support/seed.rs"]
 mod seed;
+mod share_fetch;
 #[cfg(feature = "share")]
 #[path = "../support/share_group.rs"]
 mod share_group_host;
+#[path = "../support/share_leader.rs"]
+mod share_leader;
 mod streams;
 mod topic_requests;
 mod transactions;

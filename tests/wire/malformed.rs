@@ -30,7 +30,7 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
         assert_eq!(decoded, Ok((header, body)), "{key:?} v{version}");
         count += 1;
     }
-    assert_eq!(count, 259);
+    assert_eq!(count, 263);
 }
 
 /// An ordinary request is decoded directly from the received bytes, without a rewritten copy.

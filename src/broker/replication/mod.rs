@@ -227,7 +227,7 @@ impl Replication {
     }
 
     /// Copies the partition's state into its log. Returns whether a shard has to be polled.
-    fn copy_state_to(&self, log: &mut PartitionLog) -> bool {
+    pub(crate) fn copy_state_to(&self, log: &mut PartitionLog) -> bool {
         let Some(OpenReplica { segment_bytes, .. }) = log.replica else { return false };
         let before = (log.leader_epoch(), log.high_watermark());
         let partition = self.partition(log);

@@ -14,6 +14,8 @@ use super::{Call, Context, Exchange, Operation, Reply, Resource};
 use crate::broker::{IsolationLevel, PartitionLog};
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
+#[cfg(feature = "share")]
+use crate::share_partition::ShareOffsetReset;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicName, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -160,6 +162,50 @@ impl ListOffsetsCall {
     ) -> Reply {
         let timestamp = found.map_or(-1, |(timestamp, _)| timestamp.as_millis());
         Reply::value(offset.map(|offset| Listed { partition: self.partition, timestamp, offset }))
+    }
+}
+
+#[cfg(feature = "share")]
+impl ListOffsetsCall {
+    /// The lookup of the offset at which a share group starts.
+    pub(super) const fn of_reset(
+        topic_id: TopicId,
+        partition: TopicPartition,
+        reset: ShareOffsetReset,
+        now: Timestamp,
+    ) -> Self {
+        let timestamp = match reset {
+            ShareOffsetReset::Earliest => EARLIEST_TIMESTAMP,
+            ShareOffsetReset::Latest => LATEST_TIMESTAMP,
+            ShareOffsetReset::ByDuration { millis } => match now.as_millis().saturating_sub(millis)
+            {
+                ..0 => 0,
+                timestamp => timestamp,
+            },
+        };
+        Self {
+            partition,
+            topic_id,
+            #[cfg(feature = "cluster")]
+            version: i16::MAX,
+            replica_id: CONSUMER_REPLICA_ID,
+            isolation: IsolationLevel::ReadUncommitted,
+            current_leader_epoch: None,
+            timestamp,
+        }
+    }
+}
+
+#[cfg(feature = "share")]
+impl Reply {
+    /// The offset in the reply to a [`ListOffsetsCall`] for `expected`.
+    pub(super) fn into_offset(self, expected: &TopicPartition) -> Result<i64, ErrorCode> {
+        let Listed { partition, offset, .. } = self.into_value()?;
+        if partition != *expected {
+            tracing::error!(?partition, "a call was completed with the reply to another");
+            return Err(ErrorCode::UnknownServerError);
+        }
+        offset.map(|it| it.offset).ok_or(ErrorCode::OffsetNotAvailable)
     }
 }
 

@@ -6,7 +6,8 @@
 //! that embeds this crate) runs the calls and passes back each [`Reply`]. The `Exchange` then
 //! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
 //! [`ProduceExchange`] and [`Exchange::list_offsets`] serve `Produce` and `ListOffsets` in the same
-//! way. [`FetchExchange`] serves `Fetch`, and has its own example.
+//! way. [`FetchExchange`] serves `Fetch`, and has its own example. With the feature `share`,
+//! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -75,6 +76,7 @@
 //! | --- | --- |
 //! | `Produce` | `WRITE` on each topic, and on the transactional id if a batch is transactional |
 //! | `Fetch` | `READ` on each topic. From a follower, `CLUSTER_ACTION` instead |
+//! | `ShareFetch`, `ShareAcknowledge` | `READ` on the group and on each topic |
 //! | `ListOffsets` | `DESCRIBE` on each topic |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
@@ -118,6 +120,8 @@ mod produce;
 mod quotas;
 mod repeats;
 #[cfg(feature = "share")]
+mod share_fetch;
+#[cfg(feature = "share")]
 mod share_groups;
 #[cfg(feature = "share")]
 mod share_state;
@@ -144,6 +148,12 @@ pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
 #[cfg(all(feature = "access", feature = "cluster"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]
 pub use quotas::describe_client_quotas;
+#[cfg(feature = "share")]
+#[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+pub use share_fetch::{
+    DeadLetters, ShareEffect, ShareEnv, ShareManagerConfig, ShareManagerStats, ShareOffsetReset,
+    ShareOutcome, SharePartitionConfig, SharePartitionManager, ShareRead,
+};
 #[cfg(feature = "share")]
 #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
 pub use share_state::SHARE_APIS;

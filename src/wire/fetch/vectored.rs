@@ -30,13 +30,22 @@ pub(in crate::wire) fn encode_response_vectored<'a>(
     records: impl ExactSizeIterator<Item = &'a [Bytes]>,
 ) -> Result<Vec<Bytes>, WireError> {
     let Preamble { api_key, api_version: version, .. } = request;
-    let malformed = malformed(api_key, version);
     if api_key != ApiKey::Fetch as i16 {
-        return Err(malformed("the request is not a Fetch"));
+        return Err(malformed(api_key, version)("the request is not a Fetch"));
     }
     let mut encoded = BytesMut::new();
     encode_response_with(request, &mut encoded, |out, version| response.encode(out, version))?;
-    // The schema of a fetch response has no other byte strings than the records.
+    splice_records(request, encoded, version >= FLEXIBLE_VERSION, records)
+}
+
+/// Puts `records` into an encoded response whose schema has no other byte strings.
+pub(in crate::wire) fn splice_records<'a>(
+    Preamble { api_key, api_version: version, .. }: Preamble,
+    encoded: BytesMut,
+    is_flexible: bool,
+    records: impl ExactSizeIterator<Item = &'a [Bytes]>,
+) -> Result<Vec<Bytes>, WireError> {
+    let malformed = malformed(api_key, version);
     let fields = validation::byte_fields_of_response(&encoded, api_key, version)?;
     if fields.len() != records.len() {
         return Err(malformed("each partition needs one entry of records"));
@@ -53,7 +62,7 @@ pub(in crate::wire) fn encode_response_vectored<'a>(
             return Err(malformed("the records of a partition are too long"));
         }
         let mut length = Vec::new();
-        if version >= FLEXIBLE_VERSION {
+        if is_flexible {
             put_compact_count(Some(size), &mut length);
         } else {
             put_count(size, &mut length);

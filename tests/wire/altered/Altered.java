@@ -60,12 +60,14 @@ public final class Altered {
         ApiKeys.DELETE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE_SUMMARY, ApiKeys.DESCRIBE_SHARE_GROUP_OFFSETS,
         ApiKeys.ALTER_SHARE_GROUP_OFFSETS, ApiKeys.DELETE_SHARE_GROUP_OFFSETS, ApiKeys.SHARE_GROUP_HEARTBEAT,
         ApiKeys.SHARE_GROUP_DESCRIBE,
+        ApiKeys.SHARE_FETCH, ApiKeys.SHARE_ACKNOWLEDGE,
     };
     private static final ApiKeys[] MORE_RESPONSES = {
         ApiKeys.ALTER_PARTITION,
         ApiKeys.ADD_PARTITIONS_TO_TXN, ApiKeys.ALLOCATE_PRODUCER_IDS, ApiKeys.DESCRIBE_LOG_DIRS,
         ApiKeys.INITIALIZE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE, ApiKeys.WRITE_SHARE_GROUP_STATE,
         ApiKeys.DELETE_SHARE_GROUP_STATE, ApiKeys.READ_SHARE_GROUP_STATE_SUMMARY, ApiKeys.DESCRIBE_SHARE_GROUP_OFFSETS,
+        ApiKeys.SHARE_FETCH, ApiKeys.SHARE_ACKNOWLEDGE,
     };
     /** Alterations of a message, beside one that adds bytes and one that takes some away. */
     private static final int ALTERATIONS = 160;

@@ -14,6 +14,8 @@ mod raft;
 mod replication;
 mod sasl;
 #[cfg(feature = "share")]
+mod share_fetch;
+#[cfg(feature = "share")]
 mod share_groups;
 #[cfg(feature = "share")]
 mod share_state;
@@ -82,6 +84,10 @@ pub(super) const REQUESTS: &[Message] = &[
     share_groups::HEARTBEAT,
     #[cfg(feature = "share")]
     share_groups::DESCRIBE,
+    #[cfg(feature = "share")]
+    share_fetch::SHARE_FETCH,
+    #[cfg(feature = "share")]
+    share_fetch::SHARE_ACKNOWLEDGE,
     voters::ADD_RAFT_VOTER,
     voters::REMOVE_RAFT_VOTER,
     voters::UPDATE_RAFT_VOTER,
@@ -120,6 +126,10 @@ pub(super) const RESPONSES: &[Message] = &[
     replication::ALTER_PARTITION_RESPONSE,
     raft::FETCH_SNAPSHOT_RESPONSE,
     transactions::ALLOCATE_PRODUCER_IDS_RESPONSE,
+    #[cfg(feature = "share")]
+    share_fetch::SHARE_FETCH_RESPONSE,
+    #[cfg(feature = "share")]
+    share_fetch::SHARE_ACKNOWLEDGE_RESPONSE,
     voters::ADD_RAFT_VOTER_RESPONSE,
     voters::REMOVE_RAFT_VOTER_RESPONSE,
     voters::UPDATE_RAFT_VOTER_RESPONSE,

@@ -1,0 +1,125 @@
+//! Dead-letter queues.
+
+use super::{REJECT, a, fetch, fill, leader, send, serve, settle, with_ack};
+use crate::events::events;
+use crate::share_leader::{Leader, TIME, topic_id};
+use kafka_coordination::{ErrorCode, TopicIdPartition};
+use kafka_protocol::records::{Record, RecordBatchDecoder};
+
+const ARCHIVING: i8 = 3;
+const ARCHIVED: i8 = 4;
+
+/// A broker whose group has the queue `name`.
+fn with_queue(name: &str) -> Leader {
+    let mut leader = leader();
+    leader.set_topic("dlq.a", 2);
+    leader.set_topic("other", 1);
+    leader.env.config.dead_letter_topic = Some(name.into());
+    leader
+}
+
+/// Runs the effects, and returns the states that were written.
+fn written(leader: &mut Leader) -> Vec<i8> {
+    settle(leader).iter().flat_map(|it| &it.batches).map(|it| it.delivery_state).collect()
+}
+
+/// Fetches partition 2, and rejects the offsets from 1 to `last`.
+fn reject(leader: &mut Leader, last: i64) -> Vec<i8> {
+    serve(leader, fetch("m", 0, &[2]));
+    send(leader, 1, with_ack(fetch("m", 1, &[]), 2, (1, last), REJECT));
+    written(leader)
+}
+
+/// Sends the next produce request. Returns its records and its backoff.
+fn produce(leader: &mut Leader, result: Result<(), ErrorCode>) -> (Vec<Record>, u32) {
+    let mut letters = leader.dead_letters.pop_front().unwrap();
+    assert_eq!(letters.destination(), TopicIdPartition::new(topic_id("dlq.a"), 0));
+    assert_eq!(letters.source_read(&leader.log(a(1)).state), None);
+    let log = leader.log(a(2));
+    let read = letters.source_read(&log.state);
+    let source = read.into_iter().flat_map(|it| log.batches.range(it.offsets.start..).take(2));
+    let request = letters.request(source.map(|it| it.1.clone()), &mut |_, _| None, TIME);
+    let mut bytes = request.topic_data[0].partition_data[0].records.clone().unwrap();
+    assert!(request.acks == -1 && bytes.len() <= leader.env.max_message_bytes);
+    let backoff_ms = letters.backoff_ms();
+    leader.manager.dead_letters_produced(letters, result, &leader.env);
+    leader.run();
+    (RecordBatchDecoder::decode(&mut bytes).unwrap().records, backoff_ms)
+}
+
+#[test]
+fn a_dead_letter_names_its_record() {
+    let leader = &mut with_queue("dlq.a");
+    fill(leader, 2, 1, 3, 10);
+    assert_eq!(reject(leader, 2), [ARCHIVING]);
+    let (records, _) = produce(leader, Ok(()));
+    let [_, record] = &records[..] else { panic!("{records:?}") };
+    assert_eq!((&record.key, &record.value, record.timestamp), (&None, &None, TIME.as_millis()));
+    let headers = record.headers.iter().map(|(name, value)| {
+        format!("{}={}", name.as_str(), String::from_utf8_lossy(value.as_ref().unwrap()))
+    });
+    let expected = [
+        "topic=a",
+        "partition=2",
+        "offset=2",
+        "group=g",
+        "delivery.count=1",
+        "message=Offset rejected by client.",
+    ];
+    assert_eq!(headers.collect::<Vec<_>>(), expected.map(|it| format!("__dlq.errors.{it}")));
+    assert_eq!(written(leader), [ARCHIVED]);
+}
+
+#[test]
+fn dead_letters_copy_records_within_the_size_limit() {
+    let leader = &mut with_queue("dlq.a");
+    (leader.env.config.dead_letter_copy_record, leader.env.max_message_bytes) = (true, 1_500);
+    fill(leader, 2, 3, 3, 100);
+    fill(leader, 2, 1, 1, 2_000);
+    fill(leader, 2, 2, 3, 100);
+    assert_eq!(reject(leader, 13), [ARCHIVING]);
+    // Compaction removes the offsets 3 to 5.
+    leader.log(a(2)).batches.remove(&5);
+    let mut keys = Vec::new();
+    while !leader.dead_letters.is_empty() {
+        assert!(written(leader).is_empty());
+        for Record { key, value, .. } in produce(leader, Ok(())).0 {
+            assert_eq!(value.map(|it| it.len()), key.as_ref().map(|_| 100));
+            keys.push(key.map_or("-".into(), |it| String::from_utf8(it.into()).unwrap()));
+        }
+    }
+    assert_eq!(keys.join(" "), "1 2 - - - 6 7 8 - 10 11 12 13");
+    assert_eq!(written(leader), [ARCHIVED]);
+}
+
+#[test]
+fn dead_letters_get_five_attempts() {
+    let leader = &mut with_queue("dlq.a");
+    fill(leader, 2, 1, 2, 10);
+    reject(leader, 1);
+    let backoffs = [(); 5].map(|()| produce(leader, Err(ErrorCode::NotEnoughReplicas)).1);
+    assert_eq!(backoffs, [0, 1_000, 2_000, 4_000, 8_000]);
+    assert_eq!((leader.dead_letters.len(), written(leader)), (0, vec![ARCHIVED]));
+}
+
+#[test]
+fn records_are_archived_with_a_warning_if_the_queue_cannot_be_used() {
+    for name in ["other", "dlq.missing"] {
+        let leader = &mut with_queue(name);
+        fill(leader, 2, 1, 2, 10);
+        let events = events(|| assert_eq!(reject(leader, 1), [ARCHIVING, ARCHIVED]));
+        assert!(
+            events.iter().any(|it| it.contains("missed their dead-letter queue")),
+            "{events:?}"
+        );
+        assert!(leader.dead_letters.is_empty());
+    }
+}
+
+#[test]
+fn share_version_1_has_no_queues() {
+    let leader = &mut with_queue("dlq.a");
+    leader.manager.set_share_version(1);
+    fill(leader, 2, 1, 2, 10);
+    assert_eq!((reject(leader, 1), leader.dead_letters.len()), (vec![ARCHIVED], 0));
+}
