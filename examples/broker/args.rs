@@ -7,7 +7,6 @@ use crate::config::file::ConfigFile;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
-use crate::metadata::MISSING_FEATURES;
 use crate::net::Listeners;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
@@ -218,9 +217,9 @@ pub(crate) struct ClusterArgs {
     /// cannot use the partitions that this broker leads
     #[arg(long, help_heading = CLUSTER_HEADING, verbatim_doc_comment, requires = "has_controllers")]
     pub(crate) ignore_listeners: bool,
-    /// Claim support for a missing feature
-    #[arg(long = "ignore-feature", help_heading = CLUSTER_HEADING, value_name = "NAME")]
-    #[arg(requires = "has_controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
+    /// Has no effect, since the broker has share groups
+    #[arg(long = "ignore-feature", hide = true, value_name = "NAME")]
+    #[arg(requires = "has_controllers", value_parser = PossibleValuesParser::new(["share.version"]))]
     pub(crate) ignored_features: Vec<String>,
 
     /// Set if the config file has `authorizer.class.name`.

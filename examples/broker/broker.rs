@@ -115,7 +115,8 @@ impl Broker {
 
     /// Runs the replication timer and the background tasks.
     pub(crate) async fn run_tasks(self: Arc<Self>) {
-        tokio::join!(self.replicas.run_timer(), self.tasks.run());
+        let persister = self.coordinators.run_persister(&self.metadata_source);
+        tokio::join!(self.replicas.run_timer(), self.tasks.run(), persister);
     }
 
     /// Serves clients, with a socket for each listener. The ports are closed before a shutdown

@@ -73,7 +73,7 @@ STOPPED_BROKERS = [
     r"Error when sending leader epoch request" + LOST_IN_JAVA,
     r"AddPartitionsToTxnRequest failed for node .* with a network exception",
     r"cannot fetch from broker \d+: " + LOST_IN_RUST,
-    r"broker \d+ gets no requests for transactions: " + LOST_IN_RUST,
+    r"broker \d+ gets no requests for (transactions|share groups): " + LOST_IN_RUST,
     RETRIED + r"(Disconnect|Timeout|Network)Exception",
     # This line has no cause, which one of the lines above states.
     r"fetch request failed leader=",

@@ -9,6 +9,7 @@ use crate::pattern::{Alphabet, Pattern};
 use crate::storage::Priority;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::wire::dispatch::{Context, Exchange, IdMatcher};
 use kafka_coordination::wire::group::error_response;
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
@@ -65,6 +66,7 @@ pub(super) fn context<'a>(
 ) -> Context<'a> {
     requester
         .context(topics, header)
+        .with_share_partitions(topics.coordinator_partition_count(CoordinatorType::Share))
         .with_topic_regexes(&is_valid_regex)
         .with_id_patterns(&compile_id_pattern)
 }
@@ -88,6 +90,15 @@ fn check_request(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode
         {
             Err(ErrorCode::UnsupportedVersion)
         }
+        RequestKind::ShareGroupHeartbeat(_)
+        | RequestKind::ShareGroupDescribe(_)
+        | RequestKind::DescribeShareGroupOffsets(_)
+        | RequestKind::AlterShareGroupOffsets(_)
+        | RequestKind::DeleteShareGroupOffsets(_)
+            if topics.image().feature("share.version") < 1 =>
+        {
+            Err(ErrorCode::UnsupportedVersion)
+        }
         _ => Ok(()),
     }
 }
@@ -102,6 +113,11 @@ const fn needs_offsets_topic(request: &RequestKind) -> bool {
             | RequestKind::WriteTxnMarkers(_)
             | RequestKind::DescribeTransactions(_)
             | RequestKind::ListTransactions(_)
+            | RequestKind::InitializeShareGroupState(_)
+            | RequestKind::ReadShareGroupState(_)
+            | RequestKind::WriteShareGroupState(_)
+            | RequestKind::DeleteShareGroupState(_)
+            | RequestKind::ReadShareGroupStateSummary(_)
     )
 }
 
@@ -111,8 +127,12 @@ fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind)
     let is_cleanup = match request {
         // Before its tombstones, deleting a streams group writes a record that marks the epoch of
         // its stored topology description as uncertain (KIP-1331).
-        RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
+        RequestKind::LeaveGroup(_)
+        | RequestKind::EndTxn(_)
+        | RequestKind::DeleteGroups(_)
+        | RequestKind::DeleteShareGroupState(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
+        RequestKind::ShareGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
         // `InitProducerId` aborts the open transaction of the previous producer epoch.
         RequestKind::InitProducerId(init) => { init.transactional_id.as_ref() }
             .is_some_and(|id| coordinators.has_open_transaction(topics, id)),

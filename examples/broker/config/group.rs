@@ -171,12 +171,15 @@ fn int_override(overrides: &ConfigOverrides, name: &str) -> Option<i32> {
     overrides.get(name)?.trim().parse().ok()
 }
 
-/// The configs of a consumer group that the coordinator applies.
+/// The configs of a consumer or share group that the coordinator applies.
 pub(crate) fn consumer_settings(overrides: &ConfigOverrides) -> GroupSettings {
     let mut configs = GroupSettings::default();
     configs.consumer_assignment_interval_ms = int_override(overrides, ASSIGNMENT_INTERVAL);
     configs.consumer_heartbeat_interval_ms = int_override(overrides, HEARTBEAT_INTERVAL);
     configs.consumer_session_timeout_ms = int_override(overrides, SESSION_TIMEOUT);
+    configs.share_assignment_interval_ms = int_override(overrides, "share.assignment.interval.ms");
+    configs.share_heartbeat_interval_ms = int_override(overrides, "share.heartbeat.interval.ms");
+    configs.share_session_timeout_ms = int_override(overrides, "share.session.timeout.ms");
     configs
 }
 

@@ -191,6 +191,12 @@ pub(crate) fn internal_topic_overrides(name: &str) -> ConfigOverrides {
             ("min.insync.replicas", "1"),
             ("unclean.leader.election.enable", "false"),
         ],
+        "__share_group_state" => &[
+            ("cleanup.policy", "delete"),
+            ("compression.type", "producer"),
+            ("min.insync.replicas", "1"),
+            ("retention.ms", "-1"),
+        ],
         _ => &[],
     };
     overrides.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()

@@ -5,6 +5,7 @@
 
 use super::definitions::{DEFINITIONS, find};
 use super::group::heartbeat_bounds;
+use kafka_coordination::group::share::ShareGroupConfig;
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
 use kafka_coordination::log::ConfigDefinition;
@@ -56,6 +57,10 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("group.max.session.timeout.ms", POSITIVE_INT, "1800000"),
     broker_config("group.max.size", POSITIVE_INT, "2147483647"),
     broker_config("group.min.session.timeout.ms", POSITIVE_INT, "6000"),
+    broker_config("group.share.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("group.share.heartbeat.interval.ms", POSITIVE_INT, "5000"),
+    broker_config("group.share.max.size", Int(1, 1_000), "200"),
+    broker_config("group.share.session.timeout.ms", POSITIVE_INT, "45000"),
     broker_config("initial.broker.registration.timeout.ms", POSITIVE_INT, "60000"),
     broker_config("group.streams.assignment.interval.ms", Int(0, 15_000), "1000"),
     broker_config("group.streams.heartbeat.interval.ms", POSITIVE_INT, "5000"),
@@ -88,6 +93,14 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("replica.fetch.wait.max.ms", NON_NEGATIVE_INT, "500"),
     broker_config("replica.lag.time.max.ms", Long(2), "30000"),
     broker_config("replica.selector.class", OneOf(&[RACK_AWARE_SELECTOR]), ""),
+    broker_config("share.coordinator.cold.partition.snapshot.interval.ms", POSITIVE_INT, "300000"),
+    broker_config("share.coordinator.snapshot.update.records.per.snapshot", Int(0, 500), "500"),
+    broker_config("share.coordinator.state.topic.min.isr", REPLICATION_FACTOR, "2"),
+    broker_config("share.coordinator.state.topic.num.partitions", POSITIVE_INT, "50"),
+    broker_config("share.coordinator.state.topic.prune.interval.ms", POSITIVE_INT, "300000"),
+    broker_config("share.coordinator.state.topic.replication.factor", REPLICATION_FACTOR, "3"),
+    broker_config("share.coordinator.state.topic.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("share.coordinator.write.timeout.ms", POSITIVE_INT, "5000"),
     broker_config("transaction.max.timeout.ms", POSITIVE_INT, "900000"),
     broker_config(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
@@ -256,10 +269,25 @@ impl StaticConfig {
                 _ => MigrationPolicy::Bidirectional,
             })
         });
+        config = config.with_share_groups(self.share_groups());
         config.with_streams_groups(self.streams()).with_session_timeouts_ms(
             self.get("group.min.session.timeout.ms").unwrap_or(6_000),
             self.get("group.max.session.timeout.ms").unwrap_or(1_800_000),
         )
+    }
+
+    fn share_groups(&self) -> ShareGroupConfig {
+        let mut config = ShareGroupConfig::default();
+        config = self.with(config, "group.share.assignment.interval.ms", |config, ms| {
+            config.with_assignment_interval_ms(ms, (0, 15_000))
+        });
+        config = self.with(config, "group.share.heartbeat.interval.ms", |config, ms| {
+            config.with_heartbeat_interval_ms(ms, heartbeat_bounds(ms))
+        });
+        config = self.with(config, "group.share.session.timeout.ms", |config, ms: i32| {
+            config.with_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
+        });
+        self.with(config, "group.share.max.size", ShareGroupConfig::with_max_size)
     }
 
     fn streams(&self) -> StreamsConfig {

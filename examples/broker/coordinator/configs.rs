@@ -2,6 +2,7 @@
 
 use crate::args::Args;
 use crate::config::group::heartbeat_bounds;
+use kafka_coordination::broker::{ShareCoordinatorConfig, ShareCoordinatorConfigError};
 use kafka_coordination::group::{GroupConfig, GroupConfigError};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
@@ -49,5 +50,23 @@ pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, Transaction
         .static_config()
         .transactions(TransactionConfig::default())
         .with_ids_max(MAX_TRANSACTIONAL_IDS);
+    config.validate().map(|()| config)
+}
+
+/// The config of the share coordinators, which together get `bytes_max`.
+pub(super) fn shares(
+    args: &Args,
+    bytes_max: usize,
+) -> Result<ShareCoordinatorConfig, ShareCoordinatorConfigError> {
+    let (static_config, mut config) = (args.static_config(), ShareCoordinatorConfig::default());
+    config.bytes_max = bytes_max;
+    for (name, value) in [
+        ("cold.partition.snapshot.interval.ms", &mut config.cold_snapshot_interval_ms),
+        ("snapshot.update.records.per.snapshot", &mut config.updates_per_snapshot),
+        ("state.topic.prune.interval.ms", &mut config.prune_interval_ms),
+        ("write.timeout.ms", &mut config.write_timeout_ms),
+    ] {
+        *value = static_config.get(&format!("share.coordinator.{name}")).unwrap_or(*value);
+    }
     config.validate().map(|()| config)
 }

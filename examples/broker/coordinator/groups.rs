@@ -2,13 +2,18 @@
 
 use super::configs::bytes_per_coordinator;
 use super::descriptions::Descriptions;
+use super::end_offsets;
+use super::persister::Persister;
 use super::plugin::{Plugin, StallPoint};
 use super::regexes;
 use super::runtime::{Coordinator, CoordinatorContext};
 use crate::access::Requester;
 use crate::config::{group, overrides_in};
+use crate::peers::BrokerPool;
 use crate::random::SystemRandom;
 use crate::storage::Priority;
+use crate::tasks::Spawner;
+use crate::topics::MetadataCache;
 use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::broker::GroupShard;
 use kafka_coordination::group::{
@@ -33,6 +38,11 @@ pub(super) struct Shared {
     /// The plugin of a single node. In a cluster each coordinator has its own.
     pub(super) plugin: Option<Plugin>,
     pub(super) stall: Option<StallPoint>,
+    /// What the outputs of share groups need.
+    pub(super) persister: Arc<Persister>,
+    pub(super) brokers: Arc<BrokerPool>,
+    pub(super) cache: Arc<MetadataCache>,
+    pub(super) spawner: Spawner,
 }
 
 /// The group coordinator of one partition of `__consumer_offsets`.
@@ -149,14 +159,14 @@ impl Coordinator for GroupShardState {
 /// A regex matches only the topics that the client of its heartbeat may describe. If that client is
 /// unknown, the resolution fails, and a later heartbeat starts another.
 pub(super) fn execute_for(
-    context: &CoordinatorContext<GroupShardState>,
+    context: &Arc<CoordinatorContext<GroupShardState>>,
     client: Option<(RequestId, Requester<'_>)>,
     outputs: Vec<GroupOutput>,
 ) -> Vec<GroupOutput> {
     let mut new_outputs = Vec::new();
     for output in outputs {
         let GroupOutput::ResolveRegexes { request, group_id, regexes } = output else {
-            error!(?output, "the group coordinator's output is not executed");
+            execute_later(Arc::clone(context), output);
             continue;
         };
         let Some(image) = context.with(|state| state.image.clone()) else { break };
@@ -181,4 +191,23 @@ pub(super) fn execute_for(
         );
     }
     new_outputs
+}
+
+/// Starts an output of a share group, whose result another task reports.
+fn execute_later(context: Arc<CoordinatorContext<GroupShardState>>, output: GroupOutput) {
+    let shared = Arc::clone(&context.shared);
+    match output {
+        // The records that follow complete a change that has begun, so they may use the reserve.
+        GroupOutput::ShareState(call) => shared.persister.call(call, move |result| {
+            context.update(Priority::Cleanup, |state| {
+                state.with_env(|shard, env| shard.share_state_completed(result, env));
+            });
+        }),
+        GroupOutput::FindEndOffsets { request, partitions } => shared.spawner.spawn(async move {
+            let Shared { cache, brokers, .. } = &*context.shared;
+            let offsets = end_offsets::find(cache, brokers, &partitions).await;
+            context.update(Priority::Normal, |it| it.shard.end_offsets_found(request, offsets));
+        }),
+        _ => error!(?output, "the group coordinator's output is not executed"),
+    }
 }

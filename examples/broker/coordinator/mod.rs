@@ -1,11 +1,13 @@
-//! The group and transaction coordinators: one for each partition of `__consumer_offsets` and
-//! `__transaction_state` that this broker leads.
+//! The group, transaction and share coordinators: one for each partition of `__consumer_offsets`,
+//! `__transaction_state` and `__share_group_state` that this broker leads.
 //!
 //! `kafka_coordination` has the coordinator logic, and turns requests into [`Call`]s. This module
 //! adds locks, tasks and waiting:
 //!
-//! - [`runtime`] elects, loads, polls and resigns both types of coordinator;
-//! - [`groups`] and [`transactions`] supply the environment and execute the outputs of each type;
+//! - [`runtime`] elects, loads, polls and resigns all types of coordinator;
+//! - [`groups`], [`transactions`] and [`share`] supply the environment and execute the outputs of
+//!   each type;
+//! - [`persister`] calls share coordinators, and [`end_offsets`] finds the lag of share groups;
 //! - [`markers`] sends transaction markers to partition leaders, and [`verification`] sends
 //!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
 //! - [`configs`] has the coordinators' static configs, and [`regexes`] resolves regex
@@ -16,12 +18,15 @@
 
 mod configs;
 mod descriptions;
+mod end_offsets;
 mod groups;
 mod markers;
 mod migration;
+mod persister;
 mod plugin;
 mod regexes;
 mod runtime;
+mod share;
 mod transactions;
 mod verification;
 
@@ -29,7 +34,7 @@ use crate::access::Requester;
 use crate::args::Args;
 use crate::memory::Limits;
 use crate::partition::ReplicationWait;
-use crate::peers::TransactionChannels;
+use crate::peers::{BrokerPool, TransactionChannels};
 use crate::producer_ids::ProducerIds;
 use crate::storage::{Priority, Store};
 use crate::tasks::Spawner;
@@ -41,10 +46,12 @@ use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, 
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, partition_of};
 use markers::MarkerRouter;
+pub(crate) use persister::Persister;
 use plugin::Plugin;
 pub(crate) use plugin::StallPoint;
 pub(crate) use regexes::is_valid_regex;
 use runtime::CoordinatorRuntime;
+use share::ShareShardState;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -62,6 +69,10 @@ const MAX_DESCRIPTION_READS: usize = 4;
 pub(crate) struct Coordinators {
     groups: Arc<CoordinatorRuntime<GroupShardState>>,
     transactions: Arc<CoordinatorRuntime<TransactionShardState>>,
+    shares: Arc<CoordinatorRuntime<ShareShardState>>,
+    pub(crate) persister: Arc<Persister>,
+    persister_calls: persister::Calls,
+    pub(crate) brokers: Arc<BrokerPool>,
     channels: Arc<TransactionChannels<markers::CoordinatorRef>>,
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
@@ -81,6 +92,8 @@ impl Coordinators {
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let directory = args.data_dir.as_ref().map(|it| it.join(TOPOLOGY_DESCRIPTIONS_DIR));
         let plugin = (!args.is_clustered()).then(|| Plugin::open(directory, args.stall_plugin));
+        let (persister, persister_calls) = Persister::new();
+        let brokers = Arc::new(BrokerPool::new(Arc::clone(&cache)));
         let shared = groups::Shared {
             plugin: plugin.transpose()?,
             stall: args.stall_plugin,
@@ -88,6 +101,10 @@ impl Coordinators {
             topology: configs::topology(args),
             bytes_max: limits.groups,
             log_bytes_max: limits.group_log,
+            persister: Arc::clone(&persister),
+            brokers: Arc::clone(&brokers),
+            cache: Arc::clone(&cache),
+            spawner: spawner.clone(),
         };
         let groups = CoordinatorRuntime::new(shared, clock, spawner.clone());
         let channels = Arc::new(TransactionChannels::new(Arc::clone(&cache), spawner.clone()));
@@ -103,10 +120,16 @@ impl Coordinators {
             },
         };
         let transactions = CoordinatorRuntime::new(shared, clock, spawner.clone());
+        let config = configs::shares(args, limits.share_state)?;
+        let shares = CoordinatorRuntime::new(config, clock, spawner.clone());
         let description_read_permits = Semaphore::new(MAX_DESCRIPTION_READS);
         Ok(Self {
             groups,
             transactions,
+            shares,
+            persister,
+            persister_calls,
+            brokers,
             channels,
             cache,
             producer_ids,
@@ -120,6 +143,8 @@ impl Coordinators {
     pub(crate) fn elect(&self, kind: CoordinatorType, partition: u32, epoch: i32) {
         if kind == CoordinatorType::Transaction {
             self.transactions.elect(&self.cache.topics(), partition, epoch);
+        } else if kind == CoordinatorType::Share {
+            self.shares.elect(&self.cache.topics(), partition, epoch);
         } else if let Some(context) = self.groups.elect(&self.cache.topics(), partition, epoch) {
             self.groups.spawner.spawn(descriptions::run(context, Arc::clone(&self.cache)));
         }
@@ -130,15 +155,20 @@ impl Coordinators {
     pub(crate) fn resign(&self, kind: CoordinatorType, partition: u32, epoch: Option<i32>) {
         if kind == CoordinatorType::Transaction {
             self.transactions.resign(partition, epoch);
+        } else if kind == CoordinatorType::Share {
+            self.shares.resign(partition, epoch);
         } else {
             self.groups.resign(partition, epoch);
         }
     }
 
-    /// Passes the changed topics of an update to each group coordinator.
+    /// Passes the changed topics of an update to each group and share coordinator.
     pub(crate) fn topics_changed(&self, image: &ClusterImage, changes: &ImageChanges) {
         for context in self.groups.all() {
             context.update(Priority::Normal, |groups| groups.set_image(image, changes));
+        }
+        for context in self.shares.all() {
+            context.update(Priority::Cleanup, |share| share.set_image(image, changes));
         }
     }
 
@@ -173,6 +203,7 @@ impl Coordinators {
         // Groups first: a transaction in `PrepareCommit` or `PrepareAbort` may have pending offsets
         // in a group.
         self.groups.load_all()?;
+        self.shares.load_all()?;
         if let Some(store) = store {
             migration::import_transactions(self, store, self.clock.timestamp(), ensure_topic)?;
         }
@@ -246,6 +277,10 @@ impl Coordinators {
                 .start_with(call, priority, |context, id, outputs| {
                     groups::execute_for(context, Some((id, requester)), outputs)
                 })
+                .map_or_else(PendingReply::error, PendingReply::Shard),
+            Call::Share(call) => self
+                .shares
+                .start(call, priority)
                 .map_or_else(PendingReply::error, PendingReply::Shard),
             Call::NewProducerId => {
                 PendingReply::Ready(Reply::producer_id(self.producer_ids.next()))

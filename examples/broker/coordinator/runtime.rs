@@ -1,4 +1,4 @@
-//! The lifecycle of a group or transaction coordinator: election, load, calls, timers and
+//! The lifecycle of a coordinator: election, load, calls, timers and
 //! resignation.
 //!
 //! A coordinator runs under a mutex, on whichever task has input for it: a request, a metadata
@@ -32,7 +32,7 @@ use tracing::{error, info};
 pub(super) type Env<'a, C> = <<C as Coordinator>::Shard as Shard>::Env<'a>;
 pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
 
-/// A group or transaction coordinator shard, with the broker's state for it.
+/// A coordinator shard, with the broker's state for it.
 pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     type Shard: Shard<Response: Into<Reply>>;
     /// The configs of all coordinators of this type, and the components that execute their outputs.
@@ -72,7 +72,7 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     ) -> Vec<Output<Self>>;
 }
 
-/// All group coordinators, or all transaction coordinators, of this broker.
+/// All coordinators of one type on this broker.
 #[derive(Debug)]
 pub(super) struct CoordinatorRuntime<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
@@ -89,7 +89,7 @@ pub(super) struct CoordinatorContext<C: Coordinator> {
     runtime: Weak<CoordinatorRuntime<C>>,
     partition_index: u32,
     epoch: i32,
-    partition: Arc<Partition>,
+    pub(super) partition: Arc<Partition>,
     /// `None` once the coordinator has resigned.
     state: Mutex<Option<CoordinatorState<C>>>,
     /// Wakes the coordinator's task on an earlier deadline or on resignation.
@@ -207,7 +207,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         &self,
         call: ShardCall<C::Shard>,
         priority: Priority,
-        execute: impl FnOnce(&CoordinatorContext<C>, RequestId, Vec<Output<C>>) -> Vec<Output<C>>,
+        execute: impl FnOnce(&Arc<CoordinatorContext<C>>, RequestId, Vec<Output<C>>) -> Vec<Output<C>>,
     ) -> Result<Receiver<Reply>, ErrorCode> {
         let context = self.get(call.partition())?;
         let ((sender, receiver), mut request) = (oneshot::channel(), RequestId(0));

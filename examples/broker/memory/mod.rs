@@ -35,6 +35,8 @@ pub(crate) struct Limits {
     pub(crate) groups: usize,
     pub(crate) transactions: usize,
     pub(crate) sessions: usize,
+    /// The state of the share coordinators.
+    pub(crate) share_state: usize,
     /// The number of connections.
     pub(crate) connections: usize,
     /// The size of each pool: for incoming requests, requests being handled, and responses. Each
@@ -61,6 +63,7 @@ impl Limits {
             groups: share(8, 3),
             transactions: share(32, 1),
             sessions: share(32, 1),
+            share_state: share(32, 1),
             connections: args.connections.min(share(64, 6) / CONNECTION_BYTES),
             pool_bytes: share(16, 4),
             small_reservations: share(256, 1),

@@ -12,9 +12,6 @@ use std::io;
 use thiserror::Error;
 use tracing::warn;
 
-/// The features that the broker lacks. It advertises them only with `--ignore-feature`.
-pub(crate) const MISSING_FEATURES: &[&str] = &["share.version"];
-
 #[derive(Debug, Error)]
 pub(crate) enum MembershipError {
     #[error(
@@ -49,12 +46,6 @@ pub(crate) enum MembershipError {
          that with --ignore-acls"
     )]
     Acls,
-    #[error(
-        "the cluster has {name} {level}, and this broker lacks that feature. Turn it off with \
-         `kafka-features.sh --bootstrap-controller {address} disable --feature {name}`, or pass \
-         --ignore-feature {name}: groups of that type then fail where this broker coordinates them"
-    )]
-    MissingFeature { name: String, level: i16, address: String },
     #[error(
         "the cluster has {name} {level}, which this broker does not support. \
          `kafka-features.sh --bootstrap-controller {address} describe` lists the levels, and its \
@@ -104,12 +95,7 @@ pub(super) fn check_cluster(
         return Err(MembershipError::ControllerId { id: own_id });
     }
     if let Some(&(name, level)) = registration.unsupported_features(image).first() {
-        let (is_missing, name) = (MISSING_FEATURES.contains(&name), name.to_owned());
-        return Err(if is_missing && !args.ignored_features.contains(&name) {
-            MembershipError::MissingFeature { name, level, address }
-        } else {
-            MembershipError::FeatureLevel { name, level, address }
-        });
+        return Err(MembershipError::FeatureLevel { name: name.to_owned(), level, address });
     }
     let (listed, registered) = (args.controllers.len(), image.controllers().count());
     if listed < registered {

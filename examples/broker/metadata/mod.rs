@@ -24,10 +24,9 @@ use crate::storage::{Identity, Store};
 use crate::topics::{MetadataCache, Node};
 pub(crate) use journal::Journal;
 use kafka_coordination::lifecycle::{BrokerState, DirectoryAssignment, kafka_features};
-use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader, SupportedFeature};
+use kafka_coordination::metadata::{MetadataImage as _, MetadataLoader};
 use kafka_coordination::{ErrorCode, Monotonic};
 pub(crate) use local::LocalController;
-pub(crate) use membership_error::MISSING_FEATURES;
 pub(crate) use publisher::Publisher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -76,7 +75,7 @@ pub(crate) struct Quorum {
 impl StoredMetadata {
     /// Reads the metadata, and with it the broker's identity.
     pub(crate) fn open(args: &Args, store: Option<&Arc<Store>>) -> io::Result<(Self, Node)> {
-        let ClusterArgs { id, cluster_id, listener, ignored_features, .. } = &args.cluster;
+        let ClusterArgs { id, cluster_id, listener, .. } = &args.cluster;
         let mut random = SystemRandom::new();
         let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
             let new_id = format!("{:032x}", random.next_u128());
@@ -86,16 +85,12 @@ impl StoredMetadata {
             return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id, args.listeners())));
         };
         let identity = Identity::open(root, cluster_id, id, &mut random)?;
-        let mut features = kafka_features();
-        features.retain(|SupportedFeature { name, .. }| {
-            !MISSING_FEATURES.contains(&&**name) || ignored_features.iter().any(|it| **it == **name)
-        });
         let node = Node {
             id,
             cluster_id: cluster_id.clone(),
             listener: listener.clone(),
             listeners: args.listeners(),
-            features,
+            features: kafka_features(),
         };
         Ok((Self::Clustered(identity), node))
     }

@@ -132,6 +132,7 @@ fn internal_topic_config_prefix(name: &str) -> Option<(CoordinatorType, &'static
     [
         (CoordinatorType::Group, "offsets.topic"),
         (CoordinatorType::Transaction, "transaction.state.log"),
+        (CoordinatorType::Share, "share.coordinator.state.topic"),
     ]
     .into_iter()
     .find(|(kind, _)| kind.topic() == name)
@@ -169,7 +170,7 @@ fn creatable_topic(quorum: &Quorum, name: &str) -> CreatableTopic {
     for config in &mut topic.configs {
         let configured = match config.name.as_str() {
             "segment.bytes" => static_config.get(&format!("{prefix}.segment.bytes")),
-            "min.insync.replicas" => static_config.get("transaction.state.log.min.isr"),
+            "min.insync.replicas" => static_config.get(&format!("{prefix}.min.isr")),
             _ => None,
         };
         config.value = configured.map(StrBytes::from_string).or_else(|| config.value.take());

@@ -2,7 +2,7 @@
 
 use super::{Partition, Replicas};
 use crate::console::RateLimitedWarning;
-use crate::internal::is_internal;
+use crate::internal::{SHARE_STATE_TOPIC, is_internal};
 use crate::log::{self, Log, StoreBatch};
 use crate::records::compression::{self, invalid};
 use crate::storage::Priority;
@@ -116,6 +116,9 @@ impl Replicas {
     /// in a full log.
     pub(crate) fn reclaim(&self, priority: Option<Priority>) {
         for partition in self.internal_partitions() {
+            if partition.topic.as_str() == SHARE_STATE_TOPIC {
+                continue;
+            }
             block_if_large(usize::MAX, || {
                 // The write also waits for a scheduled compaction in progress, which may free
                 // space.

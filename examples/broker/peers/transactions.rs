@@ -5,6 +5,7 @@
 //! request carries whatever was queued meanwhile.
 
 use super::PeerConnection;
+use super::pool::unless_fenced;
 use crate::console::RateLimitedWarning;
 use crate::sync::lock;
 use crate::tasks::Spawner;
@@ -21,12 +22,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::sleep;
 
 /// Kafka's `request.timeout.ms`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a request in flight checks whether its broker has been fenced.
-const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
@@ -172,21 +170,10 @@ impl<S: MarkerSource> Channel<S> {
         request: R,
     ) -> Option<R::Response> {
         let Self { node_id, cache, .. } = self;
-        let address = || {
-            let topics = cache.topics();
-            let node = topics.image().on_listener(&cache.node.listener).alive_node(*node_id)?;
-            Some((node.host.to_owned(), node.port))
+        let call = |(host, port): (String, u16)| async move {
+            connection.call((&host, port), versions, REQUEST_TIMEOUT, |_| request).await
         };
-        let (host, port) = address()?;
-        let fenced = async {
-            while address().is_some() {
-                sleep(FENCE_CHECK_INTERVAL).await;
-            }
-        };
-        let result = tokio::select! {
-            result = connection.call((&host, port), versions, REQUEST_TIMEOUT, |_| request) => result,
-            () = fenced => return None,
-        };
+        let result = unless_fenced(cache, *node_id, call).await?;
         let warn_unreachable = |error: &_| {
             UNREACHABLE_WARNING
                 .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));

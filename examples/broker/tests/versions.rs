@@ -18,11 +18,16 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         .with_client_software_version(name);
     for version in 0..=4 {
         let response = client.call(version, &request_for_version(version, &request)).await?;
-        let ok = response.error_code == 0 && response.api_keys.len() == 48;
+        let ok = response.error_code == 0 && response.api_keys.len() == 58;
         checks.that(ok, format_args!("ApiVersions {version} lists the supported APIs"));
         let features = response.finalized_features.iter();
         let levels: Vec<_> = features.map(|it| (&*it.name, it.max_version_level)).collect();
-        let expected = [("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
+        let expected = [
+            ("group.version", 1),
+            ("share.version", 2),
+            ("streams.version", 1),
+            ("transaction.version", 2),
+        ];
         let expected = if version < 3 { &[][..] } else { &expected };
         checks.equal(&levels[..], expected, "the finalized features are listed from version 3 on");
     }

@@ -21,8 +21,10 @@ def new_uuid() -> str:
 
 def small_internal_topics(replicas: int) -> Configs:
     """The broker configs for internal topics of three partitions."""
-    configs: Configs = {"transaction.state.log.min.isr": min(replicas, 2)}
-    for prefix in ("offsets.topic", "transaction.state.log"):
+    configs: Configs = {}
+    for prefix in ("transaction.state.log", "share.coordinator.state.topic"):
+        configs[f"{prefix}.min.isr"] = min(replicas, 2)
+    for prefix in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
         configs |= {f"{prefix}.num.partitions": 3, f"{prefix}.replication.factor": replicas}
     return configs
 

@@ -30,7 +30,6 @@ def refusals(report: Report, cluster: Cluster) -> None:
         added.start()
         check_exit(what, *named)
 
-    refused("share groups", [], "--ignore-feature share.version", "kafka-features.sh")
     refused("a wrong cluster id", [*usual, f"--cluster-id={new_uuid()}"], "--cluster-id", "kafka-cluster.sh")
     refused("a controller's id", [*usual, "--id=1"], "is a controller", "--id")
     refused("another listener", [*usual, "--listener=inner"], "PLAINTEXT", "--listener")
@@ -60,11 +59,10 @@ def refusals(report: Report, cluster: Cluster) -> None:
     report.check("with --ignore-acls a broker stays", len(cluster.await_in_sync().brokers) == len(cluster.brokers))
     cluster.tools("acls", *controllers, "--remove", "--force", *acl)
 
-    cluster.tools("features", *controllers, "disable", "--feature", "share.version")
-    added.options = []
+    added.options = ["--ignore-feature", "share.version"]
     added.start()
     added.wait_started()
-    report.check("without share groups it joins", wait("it is listed", lambda: added.id in cluster.metadata().brokers))
+    report.check("--ignore-feature is accepted", wait("it is listed", lambda: added.id in cluster.metadata().brokers))
     cluster.tool("cluster", "unregister", "--id", added.id)
     check_exit("it is unregistered", "was unregistered")
 

@@ -162,7 +162,7 @@ class ExampleBroker(Broker):
         super().__init__(site, node_id)
         self._program = program
         # Extra options, which come last on the command line and so override the others.
-        self.options = ["--ignore-feature", "share.version"]
+        self.options: list[str] = []
 
     def command(self) -> list[str]:
         site = self.site

@@ -30,8 +30,12 @@ use tracing::info;
 const NODE_ID: i32 = 1;
 const REPLICAS: &[i32] = &[NODE_ID];
 /// The finalized features that clients check, with their levels.
-const FEATURES: &[(&str, i16)] =
-    &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
+const FEATURES: &[(&str, i16)] = &[
+    ("group.version", 1),
+    ("share.version", 2),
+    ("streams.version", 1),
+    ("transaction.version", 2),
+];
 
 /// The size limit for all group configs: enough for about 20,000 groups with one config each.
 const MAX_GROUP_CONFIG_BYTES: usize = 4 << 20;

@@ -16,12 +16,12 @@ fn api_versions_request(name: &str) -> ApiVersionsRequest {
 #[tokio::test]
 async fn features_with_level_0_are_omitted_before_version_4() {
     let mut client = start().await;
-    for (version, supported) in [(3, &[][..]), (4, &[(0, 1), (0, 1), (0, 2)])] {
+    for (version, supported) in [(3, &[][..]), (4, &[(0, 1), (0, 2), (0, 1), (0, 2)])] {
         let response = client.call(version, &api_versions_request("client")).await.unwrap();
         let ranges = response.supported_features.iter().map(|it| (it.min_version, it.max_version));
         assert_eq!(ranges.collect::<Vec<_>>(), supported);
         let min_levels = response.finalized_features.iter().map(|it| it.min_version_level);
-        assert_eq!(min_levels.collect::<Vec<_>>(), [1, 1, 2]);
+        assert_eq!(min_levels.collect::<Vec<_>>(), [1, 2, 1, 2]);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Coordinators on replicated partitions, and transactions that span brokers.
 
 mod descriptions;
+mod share;
 
 use super::cluster::{Cluster, partition_change, topic_records, wait_until};
 use super::{BOTH_REPLICAS, LOW_MEMORY_ON_BROKER_1, MINUTE_MS, TWO_BROKERS, record, send};

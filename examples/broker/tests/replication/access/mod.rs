@@ -91,7 +91,7 @@ impl Secured {
         let (name, host) = ("PLAINTEXT".into(), "127.0.0.1".into());
         let listeners = [EndpointEntry { name, host, port, ..EndpointEntry::default() }];
         let end_points = (&listeners).into();
-        let features = ["group.version", "streams.version"]
+        let features = ["group.version", "share.version", "streams.version"]
             .map(|name| FeatureLevelRecord { name: name.into(), feature_level: 1 }.into());
         let broker = RegisterBrokerRecord { end_points, ..Default::default() }.into();
         assert!(self.loader.load_records(0, features.into_iter().chain([broker])).is_empty());

@@ -2,20 +2,25 @@
 
 use super::str_bytes;
 use bytes::{Bytes, BytesMut};
+use kafka_coordination::broker::{ShareState, ShareStateOperation, ShareStateRequest};
 use kafka_coordination::wire::streams::{
     self, DescriptionUpdateRequest, StreamsApi, StreamsRequest,
 };
 use kafka_coordination::wire::{Preamble, encode_request};
+use kafka_coordination::{TopicId, TopicIdPartition};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use kafka_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, AlterConfigsRequest, AlterReplicaLogDirsRequest, ApiKey,
-    DescribeAclsRequest, DescribeClusterRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, RequestHeader, RequestKind,
+    AddPartitionsToTxnRequest, AlterConfigsRequest, AlterReplicaLogDirsRequest,
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest, DescribeAclsRequest,
+    DescribeClusterRequest, DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest,
+    ListConfigResourcesRequest, RequestHeader, RequestKind, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest,
 };
 use serde_json::Value;
 use std::sync::LazyLock;
@@ -93,12 +98,41 @@ fn sample(key: i16, version: i16) -> Option<Bytes> {
             AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]).into()
         }
         ApiKey::ListConfigResources => ListConfigResourcesRequest::default().into(),
+        ApiKey::ShareGroupHeartbeat => ShareGroupHeartbeatRequest::default()
+            .with_group_id(str_bytes(GROUP))
+            .with_member_id(str_bytes("member"))
+            .with_subscribed_topic_names(Some(vec![str_bytes(TOPIC)]))
+            .into(),
+        ApiKey::ShareGroupDescribe => {
+            ShareGroupDescribeRequest::default().with_group_ids(vec![str_bytes(GROUP)]).into()
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            let group =
+                DescribeShareGroupOffsetsRequestGroup::default().with_group_id(str_bytes(GROUP));
+            DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]).into()
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            AlterShareGroupOffsetsRequest::default().with_group_id(str_bytes(GROUP)).into()
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            DeleteShareGroupOffsetsRequest::default().with_group_id(str_bytes(GROUP)).into()
+        }
+        ApiKey::InitializeShareGroupState => share_state(ShareStateOperation::Initialize),
+        ApiKey::ReadShareGroupState => share_state(ShareStateOperation::Read),
+        ApiKey::WriteShareGroupState => share_state(ShareStateOperation::Write),
+        ApiKey::DeleteShareGroupState => share_state(ShareStateOperation::Delete),
+        ApiKey::ReadShareGroupStateSummary => share_state(ShareStateOperation::ReadSummary),
         ApiKey::AlterConfigs => AlterConfigsRequest::default().into(),
         ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::default().into(),
         _ => return None,
     };
     encode_request(&header, &request, &mut bytes).unwrap();
     Some(bytes.freeze())
+}
+
+fn share_state(operation: ShareStateOperation) -> RequestKind {
+    let partitions = vec![(TopicIdPartition::new(TopicId::from_u128(1), 0), ShareState::default())];
+    (&ShareStateRequest { operation, group_id: GROUP.into(), partitions }).into()
 }
 
 fn add_partitions(version: i16) -> AddPartitionsToTxnRequest {
