@@ -42,8 +42,8 @@ pub(crate) enum MembershipError {
     Unregistered { id: i32 },
     #[error(
         "the cluster has ACLs, and this broker has no authorizer: every client could read and write \
-         its partitions. Set authorizer.class.name in --config-file as on the other brokers, or accept \
-         that with --ignore-acls"
+         its partitions. Set authorizer.class.name in --config-file as on the other brokers, remove \
+         the ACLs with `kafka-acls.sh --remove`, or accept that with --ignore-acls"
     )]
     Acls,
     #[error(

@@ -1,6 +1,7 @@
 //! Client quotas. Their limits are so low that a throttle time outlasts the test.
 
 use super::{Secured, str_bytes};
+use crate::metrics;
 use crate::self_test::client::{Client, TestTopic, batch, encode, produce};
 use crate::tests::fake_controller::FakeController;
 use kafka_coordination::metadata::record::{ClientQuotaRecord, EntityEntry};
@@ -84,6 +85,7 @@ async fn a_fetch_is_cut_to_the_quota_and_beyond_it_gets_no_records() {
 
     let response = client.call(12, &fetch(&topic, 3)).await.unwrap();
     assert!(response.throttle_time_ms > HOUR_MS && response.responses.is_empty(), "{response:?}");
+    assert!(metrics::render(&secured.broker).contains("\nkafka_throttled_requests_total 1\n"));
     assert_muted(&secured, client).await;
 }
 
