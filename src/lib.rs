@@ -32,7 +32,7 @@
 //! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
 //! | [`log`] | when a segment rolls; its offset and time indexes; what retention deletes and compaction keeps | [`Segment`](log::Segment), [`CleaningPlan`](log::CleaningPlan) | `LogSegment`, `UnifiedLog`, `Cleaner` |
 //! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
-//! | [`group`] | the members of classic, consumer and streams groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
+//! | [`group`] | the members of classic, consumer, streams and share groups, their assignments and committed offsets, and when a metadata change rebalances a group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
 //! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
 //! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
 #![cfg_attr(
@@ -107,6 +107,9 @@
 //! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
 //!   also [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases can
 //!   read the output of earlier releases.
+//! - `share`: share groups (KIP-932), with `group::share`, `broker::ShareShard` and
+//!   `broker::Persister`. These work without `std`. With `wire` also
+//!   `wire::dispatch::SharePartitionManager`, which serves their records.
 //! - `wire`: `wire::dispatch`, and conversions to and from the crate `kafka-protocol` 0.18. A host
 //!   with another codec passes raw frames to `wire::decode_request`, and sends the bytes of
 //!   `wire::encode_response`. Without the feature it constructs the request types itself.

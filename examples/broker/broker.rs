@@ -16,7 +16,9 @@ use crate::net::server::Server;
 use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
 use crate::random::SystemRandom;
+use crate::records::Codec;
 use crate::scheduler::Scheduler;
+use crate::share::SharePartitions;
 use crate::stats::{GroupAndSessionStats, Stats};
 use crate::storage::Store;
 use crate::tasks::Tasks;
@@ -39,6 +41,7 @@ pub(crate) struct Broker {
     pub(crate) logs: Arc<LogManager>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) shares: Arc<SharePartitions>,
     pub(crate) publisher: Arc<Publisher>,
     pub(crate) metadata_source: MetadataSource,
     pub(crate) internal_topics: Arc<InternalTopicCreator>,
@@ -76,6 +79,14 @@ impl Broker {
             clock,
             &spawner,
         )?);
+        let shares = SharePartitions::new(
+            &args.static_config(),
+            Arc::clone(&cache),
+            &coordinators,
+            Codec(limits.decompression),
+            spawner.clone(),
+            clock,
+        );
         let access = Arc::new(Access::new(&args, clock)?);
         let publisher = Arc::new(Publisher {
             access: Arc::clone(&access),
@@ -102,6 +113,7 @@ impl Broker {
             logs,
             replicas,
             coordinators,
+            shares,
             publisher,
             metadata_source,
             tasks,
@@ -116,7 +128,12 @@ impl Broker {
     /// Runs the replication timer and the background tasks.
     pub(crate) async fn run_tasks(self: Arc<Self>) {
         let persister = self.coordinators.run_persister(&self.metadata_source);
-        tokio::join!(self.replicas.run_timer(), self.tasks.run(), persister);
+        tokio::join!(
+            self.replicas.run_timer(),
+            self.shares.run_timer(),
+            self.tasks.run(),
+            persister
+        );
     }
 
     /// Serves clients, with a socket for each listener. The ports are closed before a shutdown

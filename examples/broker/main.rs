@@ -57,6 +57,7 @@ mod random;
 mod records;
 mod scheduler;
 mod self_test;
+mod share;
 mod signals;
 mod stats;
 mod storage;

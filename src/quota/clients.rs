@@ -139,6 +139,24 @@ impl ClientQuotas {
         self.finish_request(client, for_time.max(for_bytes))
     }
 
+    /// Like [`record_fetch`](Self::record_fetch), for a `ShareFetch` (feature `share`). Its records
+    /// are locked for the client, so they are sent and counted even if it is throttled.
+    #[cfg(feature = "share")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
+    #[must_use = "the client is not throttled unless its connection is paused"]
+    pub fn record_share_fetch(
+        &mut self,
+        client: Client<'_>,
+        bytes: u64,
+        time: Duration,
+        now: Monotonic,
+    ) -> i32 {
+        self.expire(EXPIRATIONS_PER_REQUEST, now);
+        let for_time = self.record_time(client, time);
+        let for_bytes = self.record(QuotaType::Fetch, client, bytes, |_| true);
+        self.finish_request(client, for_time.max(for_bytes))
+    }
+
     /// Records a request of any other API, even if it is denied or forwarded. The throttle time is
     /// at most [one sample](QuotaConfig::window_size_seconds).
     #[must_use = "the client is not throttled unless its connection is paused"]

@@ -2,11 +2,11 @@
 //!
 //! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
 //! Kafka's APIs, including the producer, consumer, group, transaction, topic and quorum APIs. SASL
-//! and share groups are not supported, and streams groups are in [`streams`]. Decoding
-//! accepts the same input as Apache Kafka 4.4.0, and its memory use is bounded by the size of the
-//! request. [`encode_response`] encodes the response at the request's version. [`decode_response`]
-//! and [`encode_request`] are for clients. [`fields`] adds the fields that the types of
-//! `kafka-protocol` lack.
+//! is not supported, share groups need the feature `share`, and streams groups are in [`streams`].
+//! Decoding accepts the same input as Apache Kafka 4.4.0, and its memory use is bounded by the size
+//! of the request. [`encode_response`] encodes the response at the request's version.
+//! [`decode_response`] and [`encode_request`] are for clients. [`fields`] adds the fields that the
+//! types of `kafka-protocol` lack.
 //!
 //! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
 //! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.

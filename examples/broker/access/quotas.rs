@@ -149,6 +149,12 @@ impl Meter<'_> {
         self.record(|quotas, client, time, now| quotas.record_fetch(client, bytes, time, now))
     }
 
+    /// Records a `ShareFetch`, whose response has its records even if it is throttled.
+    #[must_use]
+    pub(crate) fn record_share_fetch(&self, bytes: u64) -> i32 {
+        self.record(|quotas, client, time, now| quotas.record_share_fetch(client, bytes, time, now))
+    }
+
     /// Records a request of any other API.
     #[must_use]
     pub(crate) fn record_request(&self) -> i32 {

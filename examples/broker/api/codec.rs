@@ -47,6 +47,6 @@ pub(super) fn encode_fetch(outcome: &FetchOutcome) -> RequestOutcome {
     frame(outcome.encode())
 }
 
-fn frame(buffers: Result<Vec<Bytes>, WireError>) -> RequestOutcome {
+pub(super) fn frame(buffers: Result<Vec<Bytes>, WireError>) -> RequestOutcome {
     buffers.ok().and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
 }

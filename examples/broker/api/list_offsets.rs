@@ -26,7 +26,7 @@ pub(super) fn handle(
     exchange.into_response(&context)
 }
 
-fn find_offset(topics: &Topics, call: ListOffsetsCall) -> Result<Reply, ErrorCode> {
+pub(crate) fn find_offset(topics: &Topics, call: ListOffsetsCall) -> Result<Reply, ErrorCode> {
     let partition = topics.partition(&call.partition().topic, call.partition().partition)?;
     let found = match call.search() {
         Some(RecordSearch::AtOrAfter(timestamp)) => partition.find_timestamp(Some(timestamp))?,

@@ -96,13 +96,15 @@ impl Handler for Broker {
             working_memory = peer.working_memory.take().map(|(reservation, _)| reservation);
             outcome
         } else {
-            // `JoinGroup` and `SyncGroup` wait for the group's other members. They free their
-            // buffers before that, so the reservation is released after the first poll.
-            let awaits_rebalance = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
+            // `JoinGroup` and `SyncGroup` wait for the group's other members, and `ShareFetch` for
+            // records. They free their buffers before that, so the reservation is released after
+            // the first poll.
+            let waits =
+                matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::ShareFetch));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
                 let polled = outcome.as_mut().poll(context);
-                working_memory.take_if(|_| awaits_rebalance);
+                working_memory.take_if(|_| waits);
                 polled
             })
             .await
@@ -121,6 +123,10 @@ impl Handler for Broker {
 
     async fn api_versions(&self, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
         super::route_unauthenticated(self, peer, frame).await
+    }
+
+    fn disconnected(&self, connection_id: u64) {
+        self.shares.disconnected(connection_id);
     }
 
     fn credentials(&self) -> Credentials {

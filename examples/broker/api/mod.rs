@@ -22,6 +22,7 @@ mod partitions;
 mod produce;
 mod scram;
 pub(crate) mod served;
+mod share;
 mod streams;
 mod topics;
 
@@ -41,6 +42,7 @@ use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
+pub(crate) use list_offsets::find_offset;
 use produce::ProduceHandler;
 use served::Rule;
 use std::fmt::Display;
@@ -161,6 +163,10 @@ async fn decode_and_respond(
         let outcome = fetch_handler(broker).handle(peer, requester, &header, request, encode).await;
         peer.client.record_api_call(api_key, version);
         return outcome;
+    }
+    if let RequestKind::ShareFetch(_) | RequestKind::ShareAcknowledge(_) = request {
+        peer.client.record_api_call(api_key, version);
+        return share::handle(broker, peer, requester, &header, request).await;
     }
     let mut must_close = false;
     let response = match request {

@@ -69,8 +69,6 @@ const LOCAL_CONTROLLER_APIS: [i16; 5] = [
 pub(crate) fn all(is_clustered: bool) -> impl Iterator<Item = Api> {
     let dispatched =
         dispatch::DATA_APIS.into_iter().chain(dispatch::APIS).chain(dispatch::SHARE_APIS);
-    let dispatched =
-        dispatched.filter(|(key, _)| !matches!(key, ApiKey::ShareFetch | ApiKey::ShareAcknowledge));
     let dispatched = dispatched.map(|(key, versions)| (key as i16, versions));
     let streams = StreamsApi::ALL.iter().map(|&api| (api as i16, api.versions()));
     let own = OWN_APIS.iter().cloned();

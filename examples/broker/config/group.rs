@@ -1,7 +1,6 @@
 //! The definitions of the group configs of Apache Kafka 4.4.0.
 //!
-//! The configs of consumer groups and streams groups are passed to the group coordinator. Share
-//! group configs are validated and described, but have no effect: the broker has no share groups.
+//! They are passed to the group coordinator, and to the share partitions that the broker leads.
 
 use super::definitions::find;
 use super::{BrokerDefaults, ConfigOverrides};
@@ -9,11 +8,13 @@ use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
 use kafka_coordination::log::ConfigDefinition;
 use kafka_coordination::log::ConfigType::{AnyString, Boolean, Int, ListOf, OneOf};
+use kafka_coordination::wire::dispatch::{ShareOffsetReset, SharePartitionConfig};
 
 pub(super) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
+const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const REBALANCE_DELAY: &str = "streams.initial.rebalance.delay.ms";
 const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -24,7 +25,7 @@ pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
 /// `group.consumer.max.heartbeat.interval.ms`.
 const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
 
-const SHARE_GROUP_DOC: &str = "For share groups, which this broker does not have.";
+const SHARE_GROUP_DOC: &str = "For share groups.";
 
 /// A config whose default is the broker's config of the same name with the prefix `group.`.
 macro_rules! with_group_synonym {
@@ -142,7 +143,12 @@ pub(crate) fn validate(
         let definition =
             find(DEFINITIONS, name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
         let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
-        let kind = if name == HEARTBEAT_INTERVAL { Int(min, max) } else { definition.kind };
+        let min_lock_ms = defaults.static_config.get("group.share.min.record.lock.duration.ms");
+        let kind = match (name.as_str(), definition.kind) {
+            (HEARTBEAT_INTERVAL, _) => Int(min, max),
+            (LOCK_DURATION, Int(min, max)) => Int(min_lock_ms.unwrap_or(min), max),
+            (_, kind) => kind,
+        };
         kind.check(name, value).map_err(|error| match (kind, int_override(overrides, name)) {
             // Kafka has this message for the bounds that it takes from broker configs.
             (Int(min, max), Some(_)) if name != REBALANCE_DELAY && name != STANDBY_REPLICAS => {
@@ -151,10 +157,8 @@ pub(crate) fn validate(
             _ => error.to_string(),
         })?;
     }
-    // Of a duration only the leading `P` is checked.
-    let is_reset =
-        |it: &str| matches!(it, "earliest" | "latest") || it.starts_with("by_duration:P");
-    if let Some(reset) = overrides.get(OFFSET_RESET).map(|it| it.trim()).filter(|it| !is_reset(it))
+    if let Some(reset) =
+        overrides.get(OFFSET_RESET).map(|it| it.trim()).filter(|it| offset_reset(it).is_none())
     {
         return Err(format!(
             "Invalid value {reset} for configuration {OFFSET_RESET}: The value must be either \
@@ -197,4 +201,85 @@ pub(crate) fn streams_settings(overrides: &ConfigOverrides) -> StreamsSettings {
     configs.session_timeout_ms = int_override(overrides, "streams.session.timeout.ms");
     configs.standby_replicas = int_override(overrides, STANDBY_REPLICAS);
     configs
+}
+
+/// The configs of a share group that a partition leader applies.
+pub(crate) fn share_partition_config<'a>(
+    mut config: SharePartitionConfig,
+    overrides: impl Iterator<Item = (&'a str, &'a str)>,
+) -> SharePartitionConfig {
+    fn set<T>(field: &mut T, value: Option<T>) {
+        if let Some(value) = value {
+            *field = value;
+        }
+    }
+    for (name, value) in overrides {
+        let value = value.trim();
+        let is_true = value.eq_ignore_ascii_case("true");
+        match name {
+            LOCK_DURATION => set(&mut config.lock_duration_ms, value.parse().ok()),
+            "share.delivery.count.limit" => {
+                set(&mut config.delivery_count_limit, value.parse().ok())
+            }
+            "share.partition.max.record.locks" => {
+                set(&mut config.max_record_locks, value.parse().ok())
+            }
+            OFFSET_RESET => set(&mut config.offset_reset, offset_reset(value)),
+            "share.isolation.level" => {
+                config.read_committed = value.eq_ignore_ascii_case("read_committed")
+            }
+            "share.renew.acknowledge.enable" => config.renew_acknowledge = is_true,
+            DEAD_LETTER_TOPIC if !value.is_empty() => config.dead_letter_topic = Some(value.into()),
+            "errors.deadletterqueue.copy.record.enable" => config.dead_letter_copy_record = is_true,
+            _ => {}
+        }
+    }
+    config
+}
+
+/// Parses `share.auto.offset.reset`.
+fn offset_reset(value: &str) -> Option<ShareOffsetReset> {
+    match value {
+        "earliest" => Some(ShareOffsetReset::Earliest),
+        "latest" => Some(ShareOffsetReset::Latest),
+        _ => Some(ShareOffsetReset::ByDuration {
+            millis: duration_ms(value.strip_prefix("by_duration:")?)?,
+        }),
+    }
+}
+
+/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS` that is not negative, as Java does.
+fn duration_ms(text: &str) -> Option<i64> {
+    let text = text.to_ascii_uppercase();
+    let text = text.strip_prefix('+').unwrap_or(&text).strip_prefix('P')?;
+    let (days, time) = text.split_once('T').unwrap_or((text, ""));
+    let (mut parts, mut total) = ([days, time], 0_i64);
+    for (part, unit, unit_ms) in
+        [(0, 'D', 86_400_000), (1, 'H', 3_600_000), (1, 'M', 60_000), (1, 'S', 1_000)]
+    {
+        let Some((number, rest)) = parts[part].split_once(unit) else { continue };
+        let with_fraction = number.split_once(['.', ',']).filter(|_| unit == 'S');
+        let (whole, fraction) = with_fraction.unwrap_or((number, ""));
+        let fraction = i64::from(format!("0{fraction:0<9}").parse::<u32>().ok()?) / 1_000_000;
+        let fraction = if whole.starts_with('-') { -fraction } else { fraction };
+        let ms = whole.parse::<i64>().ok()?.saturating_mul(unit_ms).saturating_add(fraction);
+        (total, parts[part]) = (total.saturating_add(ms), rest);
+    }
+    (parts == ["", ""] && text.ends_with(['D', 'H', 'M', 'S']) && total >= 0).then_some(total)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::duration_ms;
+
+    #[test]
+    fn durations_of_share_groups_are_parsed_as_in_java() {
+        for (text, ms) in [("P1DT2H3M4.5S", 93_784_500), ("pt1m", 60_000), ("PT1H-1M", 3_540_000)] {
+            assert_eq!(duration_ms(text), Some(ms), "{text}");
+        }
+        for text in ["", "P", "P1DT", "PT1D", "PT1.5H", "PT1M1H", "-PT1S", "PT-1S", "PT1.xS", "P1Y"]
+        {
+            assert_eq!(duration_ms(text), None, "{text}");
+        }
+    }
 }

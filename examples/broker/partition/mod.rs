@@ -10,12 +10,14 @@
 //! | [`coordinator`] | a coordinator's access to its partition |
 //! | [`follower`] | a follower's appends and truncations |
 //! | [`retention`] | moving the log start offset, and compaction |
+//! | [`share`] | reads for share groups |
 //! | [`replicas`] | the `Replication` state machine, its effects and its deadlines |
 
 mod coordinator;
 mod follower;
 mod replicas;
 mod retention;
+mod share;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 

@@ -4,6 +4,7 @@
 use super::Partition;
 use crate::fetch::Sessions;
 use crate::internal::is_internal;
+use crate::share::SharePartitions;
 use crate::sync::lock;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
@@ -18,7 +19,7 @@ use kafka_coordination::{
 };
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -28,6 +29,8 @@ use tokio::time::timeout;
 pub(crate) struct Replicas {
     state: Mutex<State>,
     pub(crate) sessions: Sessions,
+    /// Set by the first request of a share consumer, so that appends cost no more without one.
+    pub(crate) shares: OnceLock<Weak<SharePartitions>>,
     /// Wakes the task that [sends](Self::next_request) requests.
     has_requests: Notify,
     /// Wakes the timer when there is an earlier deadline.
@@ -127,7 +130,14 @@ impl Replicas {
             #[cfg(test)]
             lock_count: 0,
         });
-        Arc::new(Self { state, sessions, has_requests: Notify::new(), timer: Notify::new(), clock })
+        Arc::new(Self {
+            state,
+            sessions,
+            shares: OnceLock::new(),
+            has_requests: Notify::new(),
+            timer: Notify::new(),
+            clock,
+        })
     }
 
     pub(crate) fn now(&self) -> Monotonic {
@@ -336,7 +346,12 @@ impl Replicas {
         drop(state);
         for notification in notifications.drain(..) {
             match notification {
-                Notification::Changed(change) => self.sessions.partition_changed(&change),
+                Notification::Changed(change) => {
+                    self.sessions.partition_changed(&change);
+                    if let Some(shares) = self.shares.get().and_then(Weak::upgrade) {
+                        shares.partition_changed(&change);
+                    }
+                }
                 // Sending fails if the client has disconnected.
                 Notification::Completed(sender, outcome) => _ = sender.send(outcome),
             }

@@ -20,6 +20,7 @@ mod resource_limits;
 mod restart;
 mod retention;
 mod security;
+mod share_fetch;
 mod share_state;
 mod small_limits;
 mod topics;

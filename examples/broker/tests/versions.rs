@@ -18,7 +18,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         .with_client_software_version(name);
     for version in 0..=4 {
         let response = client.call(version, &request_for_version(version, &request)).await?;
-        let ok = response.error_code == 0 && response.api_keys.len() == 58;
+        let ok = response.error_code == 0 && response.api_keys.len() == 60;
         checks.that(ok, format_args!("ApiVersions {version} lists the supported APIs"));
         let features = response.finalized_features.iter();
         let levels: Vec<_> = features.map(|it| (&*it.name, it.max_version_level)).collect();

@@ -170,6 +170,17 @@ fn a_damaged_batch_fails_its_partition_after_the_batches_before_it() {
 }
 
 #[test]
+fn a_host_may_lower_max_bytes() {
+    let leader = &mut leader();
+    fill(leader, 0, 4, 1, 1_000);
+    let mut read = pending_read(leader);
+    read.set_max_bytes(2_500);
+    leader.read_logs(&mut read);
+    finish(leader, read);
+    assert_eq!(acquired(&response(leader, 1)), [(0, 0, 1, 1)]);
+}
+
+#[test]
 fn a_rewound_read_starts_again() {
     let leader = &mut leader();
     fill(leader, 0, 1, 3, 1);

@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod coordinators;
 mod fetches;
+mod share_fetch;
 
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_from, produce};
 use crate::self_test::fetcher::Fetcher;

@@ -47,6 +47,13 @@ impl ShareRead {
         Self { reads, index: 0, log: None, step: None, record_bytes: 0, records: 0 }
     }
 
+    /// Lowers the limit on the record bytes of the response, for a client with a quota or a broker
+    /// that is short of memory. Call it before the first read. O(1).
+    pub fn set_max_bytes(&mut self, max_bytes: usize) {
+        let part = max_bytes / self.reads.partitions.len().max(1);
+        self.reads.partition_max_bytes = self.reads.partition_max_bytes.min(part);
+    }
+
     /// The partition to read next, or `None` once all are read. It may be the same as before. O(1).
     pub fn partition(&self) -> Option<TopicIdPartition> {
         Some(self.reads.partitions.get(self.index)?.id)

@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
     ApiVersionsRequest, CreateTopicsRequest, DescribeClientQuotasRequest, FetchRequest,
-    ListGroupsRequest, WriteTxnMarkersRequest,
+    ListGroupsRequest, ShareFetchRequest, WriteTxnMarkersRequest,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -113,5 +113,16 @@ async fn the_throttle_time_of_the_controller_mutes_the_client() {
     let topic = CreatableTopic::default().with_name(str_bytes(FakeController::THROTTLED_TOPIC));
     let response = client.call(7, &CreateTopicsRequest::default().with_topics(vec![topic])).await;
     assert_eq!(response.unwrap().throttle_time_ms, i32::MAX);
+    assert_muted(&secured, client).await;
+}
+
+#[tokio::test]
+async fn a_throttled_share_fetch_counts_against_the_quota() {
+    let (mut secured, _, mut client) = start("share-quota").await;
+    quota(&mut secured, ("client-id", Some("self-test")), "consumer_byte_rate", 0.01);
+    let request = ShareFetchRequest::default();
+    let first = client.call(1, &request).await.unwrap().throttle_time_ms;
+    let second = secured.client().await.call(1, &request).await.unwrap().throttle_time_ms;
+    assert!(first > HOUR_MS && second > first + HOUR_MS, "{first} {second}");
     assert_muted(&secured, client).await;
 }

@@ -19,8 +19,8 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AlterConfigsRequest, AlterReplicaLogDirsRequest,
     AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest, DescribeAclsRequest,
     DescribeClusterRequest, DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, RequestHeader, RequestKind, ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest,
+    ListConfigResourcesRequest, RequestHeader, RequestKind, ShareAcknowledgeRequest,
+    ShareFetchRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
 };
 use serde_json::Value;
 use std::sync::LazyLock;
@@ -102,6 +102,14 @@ fn sample(key: i16, version: i16) -> Option<Bytes> {
             .with_group_id(str_bytes(GROUP))
             .with_member_id(str_bytes("member"))
             .with_subscribed_topic_names(Some(vec![str_bytes(TOPIC)]))
+            .into(),
+        ApiKey::ShareFetch => ShareFetchRequest::default()
+            .with_group_id(Some(str_bytes(GROUP)))
+            .with_member_id(Some(str_bytes("member")))
+            .into(),
+        ApiKey::ShareAcknowledge => ShareAcknowledgeRequest::default()
+            .with_group_id(Some(str_bytes(GROUP)))
+            .with_member_id(Some(str_bytes("member")))
             .into(),
         ApiKey::ShareGroupDescribe => {
             ShareGroupDescribeRequest::default().with_group_ids(vec![str_bytes(GROUP)]).into()

@@ -1,0 +1,76 @@
+//! Producing to a dead-letter queue, on this broker or on another.
+
+use super::SharePartitions;
+use crate::records::compression::decompress;
+use crate::tasks::block_if_large;
+use crate::topics::Topics;
+use kafka_coordination::wire::dispatch::{
+    Call, Context, DeadLetters, ProduceExchange, ProduceOutcome,
+};
+use kafka_coordination::{Clock, ErrorCode, TopicIdPartition};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
+use std::io::Read as _;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+use tokio::time::sleep;
+
+impl SharePartitions {
+    pub(super) async fn produce(&self, letters: &mut DeadLetters) -> Result<(), ErrorCode> {
+        sleep(Duration::from_millis(letters.backoff_ms().into())).await;
+        let _permit = self.dead_letter_permits.acquire().await;
+        let (topics, id) = (self.cache.topics(), letters.destination());
+        let registration = topics.image().partition(id.topic_id, id.partition);
+        let leader = registration.ok_or(ErrorCode::UnknownTopicOrPartition)?.leader();
+        let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
+        let cost = letters.source().map_or(0, |_| usize::MAX);
+        let request = block_if_large(cost, || self.request(letters, &topics));
+        let response = if leader == self.cache.node.id {
+            self.produce_locally(request, id, &topics).await?
+        } else {
+            self.brokers.call(leader, 9..=13, request).await?
+        };
+        let partition = response.responses.first().and_then(|it| it.partition_responses.first());
+        match partition.and_then(|it| ErrorCode::from_code(it.error_code)) {
+            Some(ErrorCode::None) => Ok(()),
+            error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
+        }
+    }
+
+    fn request(&self, letters: &mut DeadLetters, topics: &Topics) -> ProduceRequest {
+        let source = letters.source().and_then(|id| topics.partition_by_id(id));
+        let batches = source.and_then(|it| it.dead_letter_source(letters));
+        let limit = self.codec.0;
+        let decompress = &mut |compression, bytes: &[u8]| {
+            let (decoder, mut records) = (decompress(bytes, compression, limit), Vec::new());
+            let size = decoder.take(limit as u64 + 1).read_to_end(&mut records).ok()?;
+            (size <= limit).then_some(records)
+        };
+        letters.request(batches, decompress, self.clock.timestamp())
+    }
+
+    /// Serves the broker's own request without the network, and without authorization.
+    async fn produce_locally(
+        &self,
+        request: ProduceRequest,
+        id: TopicIdPartition,
+        topics: &Topics,
+    ) -> Result<ProduceResponse, ErrorCode> {
+        let topic = topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let (partition, mut codec) = (topic.partition(id.partition)?, self.codec);
+        let header = RequestHeader::default().with_request_api_version(13);
+        let context = Context::new(&header, Ipv4Addr::LOCALHOST.into(), topics.image(), 0, 0);
+        let mut exchange = ProduceExchange::new(request, &context);
+        if let Some((id, Call::Append(call))) = exchange.next_call() {
+            let (validator, now) = (&topic.config.validator, self.clock.timestamp());
+            let appended = partition.append(call.validate_with(validator, now, &mut codec));
+            exchange.complete(id, appended.reply);
+            if let Some(wait) = appended.replication_wait {
+                exchange.replicated(id, wait.outcome().await.0);
+            }
+        }
+        match exchange.into_response(&context, 0) {
+            ProduceOutcome::Respond(response) => Ok(response),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+}
