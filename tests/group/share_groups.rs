@@ -264,7 +264,8 @@ impl Model {
                 "invariant 2"
             );
         }
-        let committed = &self.host.records[..self.host.log.high_watermark() as usize];
+        let committed =
+            &self.host.records[..usize::try_from(self.host.log.high_watermark()).unwrap()];
         for log in [committed.to_vec(), compacted(committed)] {
             let mut loaded = Host::new(config());
             loaded.reload(log);

@@ -147,7 +147,7 @@ impl Host {
     /// Adds partitions to a topic, which gets this id if it is new.
     pub(crate) fn add_partitions(&mut self, id: u128, name: &str, count: i32) {
         let (mut delta, topic) = (self.delta(), self.image.topic_by_name(name));
-        let id = topic.map_or(TopicId::from_u128(id), TopicView::id);
+        let id = topic.map_or_else(|| TopicId::from_u128(id), TopicView::id);
         if topic.is_none() {
             delta.create_topic(id, name);
         }
