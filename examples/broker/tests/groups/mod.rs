@@ -7,6 +7,7 @@ mod offsets;
 mod persistence;
 mod resource_limits;
 mod samples;
+mod share;
 pub(super) mod streams;
 mod versions;
 
