@@ -219,14 +219,14 @@ pub(crate) fn share_partition_config<'a>(
         match name {
             LOCK_DURATION => set(&mut config.lock_duration_ms, value.parse().ok()),
             "share.delivery.count.limit" => {
-                set(&mut config.delivery_count_limit, value.parse().ok())
+                set(&mut config.delivery_count_limit, value.parse().ok());
             }
             "share.partition.max.record.locks" => {
-                set(&mut config.max_record_locks, value.parse().ok())
+                set(&mut config.max_record_locks, value.parse().ok());
             }
             OFFSET_RESET => set(&mut config.offset_reset, offset_reset(value)),
             "share.isolation.level" => {
-                config.read_committed = value.eq_ignore_ascii_case("read_committed")
+                config.read_committed = value.eq_ignore_ascii_case("read_committed");
             }
             "share.renew.acknowledge.enable" => config.renew_acknowledge = is_true,
             DEAD_LETTER_TOPIC if !value.is_empty() => config.dead_letter_topic = Some(value.into()),
@@ -252,20 +252,20 @@ fn offset_reset(value: &str) -> Option<ShareOffsetReset> {
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('+').unwrap_or(&text).strip_prefix('P')?;
-    let (days, time) = text.split_once('T').unwrap_or((text, ""));
-    let (mut parts, mut total) = ([days, time], 0_i64);
-    for (part, unit, unit_ms) in
-        [(0, 'D', 86_400_000), (1, 'H', 3_600_000), (1, 'M', 60_000), (1, 'S', 1_000)]
-    {
-        let Some((number, rest)) = parts[part].split_once(unit) else { continue };
+    let (mut days, mut time) = text.split_once('T').unwrap_or((text, ""));
+    let mut total = 0_i64;
+    for (unit, unit_ms) in [('D', 86_400_000), ('H', 3_600_000), ('M', 60_000), ('S', 1_000)] {
+        let part = if unit == 'D' { &mut days } else { &mut time };
+        let Some((number, rest)) = part.split_once(unit) else { continue };
         let with_fraction = number.split_once(['.', ',']).filter(|_| unit == 'S');
         let (whole, fraction) = with_fraction.unwrap_or((number, ""));
         let fraction = i64::from(format!("0{fraction:0<9}").parse::<u32>().ok()?) / 1_000_000;
         let fraction = if whole.starts_with('-') { -fraction } else { fraction };
         let ms = whole.parse::<i64>().ok()?.saturating_mul(unit_ms).saturating_add(fraction);
-        (total, parts[part]) = (total.saturating_add(ms), rest);
+        (total, *part) = (total.saturating_add(ms), rest);
     }
-    (parts == ["", ""] && text.ends_with(['D', 'H', 'M', 'S']) && total >= 0).then_some(total)
+    let is_whole = days.is_empty() && time.is_empty() && text.ends_with(['D', 'H', 'M', 'S']);
+    (is_whole && total >= 0).then_some(total)
 }
 
 #[cfg(test)]

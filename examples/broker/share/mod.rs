@@ -173,7 +173,9 @@ impl SharePartitions {
         match effect {
             // Sending fails if the client has disconnected.
             ShareEffect::Respond(id, outcome) => {
-                _ = state.requests.remove(&id).map(|it| it.send(Step::Respond(outcome)));
+                if let Some(task) = state.requests.remove(&id) {
+                    _ = task.send(Step::Respond(outcome));
+                }
             }
             ShareEffect::Read(id, read) => {
                 let unsent = state.requests.get(&id).and_then(|it| it.send(Step::Read(read)).err());

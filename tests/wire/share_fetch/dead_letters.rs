@@ -85,7 +85,7 @@ fn dead_letters_copy_records_within_the_size_limit() {
         assert!(written(leader).is_empty());
         for Record { key, value, .. } in produce(leader, Ok(())).0 {
             assert_eq!(value.map(|it| it.len()), key.as_ref().map(|_| 100));
-            keys.push(key.map_or("-".into(), |it| String::from_utf8(it.into()).unwrap()));
+            keys.push(key.map_or_else(|| "-".into(), |it| String::from_utf8(it.into()).unwrap()));
         }
     }
     assert_eq!(keys.join(" "), "1 2 - - - 6 7 8 - 10 11 12 13");

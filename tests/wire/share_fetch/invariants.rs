@@ -158,7 +158,9 @@ impl Run {
             // The logs are read now, and the result arrives later.
             12 => {
                 let mut reads = self.leader.reads.take().unwrap();
-                reads.iter_mut().for_each(|read| self.leader.read_logs(read));
+                for read in &mut reads {
+                    self.leader.read_logs(read);
+                }
                 self.leader.reads = Some(reads);
             }
             13..15 => {

@@ -5,7 +5,7 @@ mod invariants;
 mod reads;
 
 use crate::share_leader::{Leader, batch, topic_id};
-use kafka_coordination::broker::{ShareState, ShareStateOperation};
+use kafka_coordination::broker::{ShareState, ShareStateCall, ShareStateOperation};
 use kafka_coordination::wire::dispatch::{ShareManagerConfig, ShareOffsetReset};
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use kafka_protocol::messages::share_fetch_request::{
@@ -78,7 +78,7 @@ fn with_ack(
 fn settle(leader: &mut Leader) -> Vec<ShareState> {
     let mut writes = Vec::new();
     leader.run();
-    while let Some(request) = leader.calls.front().map(|it| it.request()) {
+    while let Some(request) = leader.calls.front().map(ShareStateCall::request) {
         if request.operation == ShareStateOperation::Write {
             writes.push(request.partitions[0].1.clone());
         }
