@@ -149,7 +149,8 @@ impl Args {
     }
 
     fn merge_log_dirs(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
-        let Some(list) = file.get("log.dirs").or(file.get("log.dir")) else {
+        let [dirs, dir] = ["log.dirs", "log.dir"].map(|key| file.get(key));
+        let Some(list) = dirs.or(dir) else {
             if self.is_clustered() {
                 self.data_dir.get_or_insert_with(|| KAFKA_LOG_DIR.into());
             }

@@ -150,7 +150,7 @@ impl Listeners {
             let listed = advertised.iter().flatten().find(|(it, _)| *it == name).map(|it| &it.1);
             let is_default = advertised.is_none() && args.is_clustered() && !is_overridden;
             let option = args.advertised.as_ref().filter(|_| name == inter_broker);
-            let for_clients = option.or(listed).or(is_default.then_some(&endpoint));
+            let for_clients = option.or(listed).or_else(|| is_default.then_some(&endpoint));
             let for_clients = for_clients.filter(|it| it.port != 0 || args.is_clustered());
             let (protocol, config) = (protocol_of(&name)?, &ListenerConfig::new(file, &name));
             let tls = has_tls(protocol).then(|| TlsServer::new(config, has_sasl(protocol)));

@@ -69,8 +69,8 @@ impl Identity {
                 &extensions,
             ],
         );
-        let signer = issuer_key.choose_scheme(&[SignatureScheme::ED25519]).unwrap();
-        let signature = tlv(3, &[&[0], &signer.sign(&signed).unwrap()]);
+        let scheme = issuer_key.choose_scheme(&[SignatureScheme::ED25519]).unwrap();
+        let signature = tlv(3, &[&[0], &scheme.sign(&signed).unwrap()]);
         let certificate_pem = pem("CERTIFICATE", &tlv(0x30, &[&signed, ED25519, &signature]));
         Self { name, key, key_pem: pem("PRIVATE KEY", &pkcs8), certificate_pem }
     }

@@ -1,10 +1,19 @@
 //! The states of SASL on a connection, and the limits before authentication.
 
+use super::certificates::Identity;
 use super::*;
+use crate::metrics;
+use crate::self_test::TestBroker;
+use crate::tests::crash::Directory;
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{
     ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
+use std::fs::{self, File};
 use tokio::time::{sleep, timeout};
+use tracing::subscriber::NoSubscriber;
+use tracing::{Dispatch, Level};
 
 fn config(keys: &str) -> Args {
     member("SASL_PLAINTEXT", &(sasl_keys("PLAIN", "alice", &PASSWORD) + keys)).unwrap()
@@ -95,6 +104,49 @@ async fn a_failure_is_delayed_and_does_not_tell_which_users_exist() {
         let expected = (58, Some("Authentication failed: Invalid username or password"));
         assert_eq!((response.error_code, response.error_message.as_deref()), expected);
         assert!(sent_at.elapsed() >= Duration::from_millis(50) && is_closed(&mut client).await);
+    }
+}
+
+#[tokio::test]
+async fn no_secret_is_in_the_log_the_metrics_the_configs_or_debug_output() {
+    let (identity, directory) = (Identity::new("self", None), Directory::new("secrets").unwrap());
+    fs::create_dir_all(directory.path()).unwrap();
+    let path = directory.path().join("log");
+    // With one subscriber, `tracing` disables the events that another test's thread reaches first.
+    let _second = Dispatch::new(NoSubscriber::new());
+    let subscriber = tracing_subscriber::fmt().with_max_level(Level::TRACE);
+    let _guard = tracing::subscriber::set_default(
+        subscriber.with_writer(Arc::new(File::create(&path).unwrap())).finish(),
+    );
+    let keys = format!(
+        "listeners=A://127.0.0.1:0,SSL://127.0.0.1:0\nlistener.security.protocol.map=A:SASL_PLAINTEXT,SSL:SSL\n\
+         {}{}sasl.enabled.mechanisms=PLAIN",
+        identity.key_store(),
+        sasl_keys("PLAIN", "alice", &PASSWORD)
+    );
+    let args = Args::with_properties(keys, "").unwrap();
+    let (TestBroker { address, broker }, _server) = TestBroker::start(args).await.unwrap();
+    // The password as a user name, and then where it belongs.
+    let mut client = Client::connect(address).await.unwrap();
+    assert!(log_in(&mut client, &PASSWORD).await.error_code == 58 && is_closed(&mut client).await);
+    let mut client = Client::connect(address).await.unwrap();
+    assert_eq!(log_in(&mut client, "alice").await.error_code, 0);
+    let id = StrBytes::from_string(broker.cache.node.id.to_string());
+    let resource = DescribeConfigsResource::default().with_resource_type(4).with_resource_name(id);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let configs = client.call(4, &request.with_include_synonyms(true)).await.unwrap();
+
+    let key = identity.key_pem.split(' ').nth(3).unwrap();
+    for (shown, expected) in [
+        (fs::read_to_string(&path).unwrap(), "failed authentication"),
+        (metrics::render(&broker), "kafka_broker_state"),
+        (format!("{configs:?}"), "num.partitions"),
+        (format!("{:?}", broker.args), "SaslServer"),
+    ] {
+        assert!(
+            shown.contains(expected) && !shown.contains(key) && !shown.contains(&*PASSWORD),
+            "{shown}"
+        );
     }
 }
 
