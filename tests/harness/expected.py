@@ -212,6 +212,7 @@ PROVOKED_BY_CLIENTS = {
     ],
     "transactions": LOST_CONNECTIONS,
     "killed": LOST_CONNECTIONS,
+    "share": LOST_CONNECTIONS,
     "streams": KILLED_STREAMS,
     "streams-group": KILLED_STREAMS,
     "streams-barrier": [*KILLED_STREAMS, r"plugin call stalled"],

@@ -21,6 +21,7 @@ import pattern
 import restart
 import rolling
 import scenarios
+import share
 import streams
 import streams_groups
 import tools
@@ -132,6 +133,7 @@ def in_memory(run_scenario, commands, record, is_example):
         run_scenario("pattern", pattern.pattern, CONFLUENT, flags=SHORT_INTERVALS)
     if FRANZ_GO in kinds:
         run_scenario("own-tests", own_tests.franz_go, flags=SHORT_INTERVALS[1:])
+        run_scenario("share-franz-go", share.franz_go, flags=share.SHORT_INTERVALS)
     if JAVA in kinds:
         run_scenario("tools", tools.tools, record, flags=SHORT_INTERVALS)
     if kinds and is_example:
@@ -146,6 +148,7 @@ def with_files(run_scenario, kinds, options, program):
         run_scenario("transactions", exactly_once.transactions, kinds, flags=(*storage_flags(), LOSSES))
         if JAVA in kinds:
             run_scenario("killed", killed.killed, kinds, flags=(*storage_flags(), *SHORT_INTERVALS))
+            run_scenario("share", share.java_clients, flags=(*storage_flags(), *share.SHORT_INTERVALS))
             run_scenario("streams", streams.streams, flags=(*storage_flags(), *SHORT_INTERVALS))
             run_scenario(
                 "streams-group", streams_groups.group, flags=(*storage_flags(), *streams_groups.SHORT_INTERVALS)
@@ -188,9 +191,7 @@ def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description=__doc__)
     names = [kind.name for kind in KINDS + OLD_KINDS]
     parser.add_argument("clients", nargs="*", default=names, metavar="CLIENT", help=f"of {', '.join(names)} (all)")
-    parser.add_argument(
-        "--kafka", action="store_true", help="one node of Apache Kafka instead of the example broker"
-    )
+    parser.add_argument("--kafka", action="store_true", help="one node of Apache Kafka instead of the example broker")
     parser.add_argument("--against", metavar="HOST:PORT", help="a broker that runs already, without its counters")
     parser.add_argument("--only", default="", metavar="NAME[,NAME]", help="scenarios with these name prefixes (all)")
     parser.add_argument(

@@ -75,6 +75,7 @@ def configs(address, controller, directory, flags):
         "log.dirs": directory / "data",
         "auto.create.topics.enable": "false",
         "group.consumer.min.heartbeat.interval.ms": 1,
+        "group.share.min.heartbeat.interval.ms": 1,
         "group.streams.min.heartbeat.interval.ms": 1,
         "group.streams.min.session.timeout.ms": 1000,
         "group.streams.topology.description.plugin.class": PLUGIN,
@@ -83,9 +84,9 @@ def configs(address, controller, directory, flags):
         "log.segment.bytes": 1 << 20,
         "offsets.topic.segment.bytes": 1 << 20,
     }
-    for topic in ("offsets.topic", "transaction.state.log"):
+    for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic"):
         properties |= {f"{topic}.num.partitions": 1, f"{topic}.replication.factor": 1}
-    properties["transaction.state.log.min.isr"] = 1
+    properties |= {"transaction.state.log.min.isr": 1, "share.coordinator.state.topic.min.isr": 1}
     for name, _, value in (flag.partition("=") for flag in flags):
         if name in PROPERTIES:
             properties[PROPERTIES[name]] = value
