@@ -5,6 +5,7 @@ use crate::committed_log::CommittedLog;
 use crate::controller::{Controller, Partition};
 use crate::network::Member;
 use crate::scenario::{Workload, topic_name};
+use crate::share_ledger::ShareLedger;
 use crate::storage::Storage;
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::partition;
@@ -48,6 +49,14 @@ pub(crate) enum Invariant {
     NoAbortedRecord,
     /// No partition has two consumers.
     OneConsumerPerPartition,
+    /// A share group finishes each committed record, and only by its acknowledgement or its last
+    /// delivery.
+    RecordIsDeliveredOrArchived,
+    /// A leader gives a record to no member of a share group while one holds it.
+    OneMemberPerRecord,
+    /// Once a leader has confirmed the acceptance of a record, neither it nor a later leader
+    /// delivers the record again.
+    NoDeliveryAfterAcceptance,
     /// A consumer gets the batches of the committed log, in order, and at least one if there is any
     /// that it may read.
     ConsumerReadsCommittedLog,
@@ -99,6 +108,7 @@ pub(crate) struct Checker {
     pub(crate) broker_with_data_loss: Option<i32>,
     /// The partitions that each consumer uses now.
     pub(crate) owned: BTreeMap<String, Vec<TopicIdPartition>>,
+    pub(crate) shares: ShareLedger,
     /// The member id of the consumer that was assigned a partition, by partition and member epoch.
     assignments: BTreeMap<(TopicIdPartition, i32), String>,
     committed: BTreeMap<TopicIdPartition, CommittedLog>,
@@ -111,6 +121,7 @@ impl Checker {
             violation: None,
             broker_with_data_loss: None,
             owned: BTreeMap::new(),
+            shares: ShareLedger::default(),
             assignments: BTreeMap::new(),
             committed: BTreeMap::new(),
             has_unclean_elections: workload == Workload::UncleanElections,
@@ -157,6 +168,18 @@ impl Checker {
             && self.logs_of(id, is_by_name).all(|log| check(log).is_err())
         {
             self.fail(invariant, format!("{id:?}: {detail}"));
+        }
+    }
+
+    /// Passes an event of a share partition to the ledger.
+    pub(crate) fn check_shares(
+        &mut self,
+        id: TopicIdPartition,
+        check: impl FnOnce(&mut ShareLedger, &CommittedLog) -> Result<(), Violation>,
+    ) {
+        if let Err(Violation { invariant, detail }) = check(&mut self.shares, &self.committed[&id])
+        {
+            self.fail(invariant, detail);
         }
     }
 

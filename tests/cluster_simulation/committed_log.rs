@@ -3,7 +3,7 @@
 
 use crate::storage::{BatchId, Storage, first_value};
 use kafka_coordination::producer::RecordBatch;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct CommittedLog {
@@ -16,8 +16,11 @@ pub(crate) struct CommittedLog {
     pub(crate) latest_leader: (i32, i64),
     /// The offset of each batch of an idempotent producer, keyed by the start of its first value.
     idempotent_batches: BTreeMap<[u8; 8], i64>,
-    /// The first offset of each open transaction, by producer id.
-    open_transactions: BTreeMap<i64, i64>,
+    /// The base offsets of the batches of each open transaction, by producer id.
+    open_transactions: BTreeMap<i64, Vec<i64>>,
+    /// The base offsets of the batches of aborted transactions.
+    aborted: BTreeSet<i64>,
+    markers: BTreeSet<i64>,
 }
 
 impl CommittedLog {
@@ -27,8 +30,16 @@ impl CommittedLog {
 
     /// The offset below which a consumer may read.
     pub(crate) fn readable_end(&self, is_read_committed: bool) -> i64 {
-        let first_unstable = self.open_transactions.values().min().filter(|_| is_read_committed);
-        first_unstable.map_or_else(|| self.end_offset(), |offset| *offset)
+        let first_unstable = self.open_transactions.values().map(|it| it[0]).min();
+        first_unstable.filter(|_| is_read_committed).unwrap_or_else(|| self.end_offset())
+    }
+
+    pub(crate) fn is_aborted(&self, offset: i64) -> bool {
+        self.batch_at(offset).is_some_and(|it| self.aborted.contains(&it.base_offset))
+    }
+
+    pub(crate) fn is_control(&self, offset: i64) -> bool {
+        self.markers.contains(&offset)
     }
 
     /// Returns the batch that contains `offset`, and all later batches.
@@ -57,9 +68,13 @@ impl CommittedLog {
             let batch = RecordBatch::read(bytes).unwrap();
             let header = batch.header();
             if header.is_control {
-                self.open_transactions.remove(&header.producer_id);
+                let batches = self.open_transactions.remove(&header.producer_id);
+                // The key of a marker has a version and a type, which is 0 for an abort.
+                let key = batch.records().unwrap().next().unwrap().unwrap().key.unwrap();
+                self.aborted.extend(batches.filter(|_| key[2..] == [0, 0]).unwrap_or_default());
+                self.markers.insert(id.base_offset);
             } else if header.is_transactional {
-                self.open_transactions.entry(header.producer_id).or_insert(id.base_offset);
+                self.open_transactions.entry(header.producer_id).or_default().push(id.base_offset);
             } else if header.producer_id >= 0 {
                 let key = *first_value(&batch).first_chunk().unwrap();
                 let first = self.idempotent_batches.insert(key, id.base_offset);

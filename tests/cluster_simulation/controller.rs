@@ -6,9 +6,9 @@ use crate::checker::Invariant;
 use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response, START_TIME};
 use crate::scenario::{
-    BROKER_SESSION_TIMEOUT_MS, INPUT_PARTITIONS, INPUT_TOPIC, LISTENER, MIN_ISR, OFFSETS_PARTITION,
-    OUTPUT_PARTITION, SEGMENT_BYTES, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload,
-    endpoint, topic_name,
+    BROKER_SESSION_TIMEOUT_MS, DEAD_LETTER_TOPIC, INPUT_PARTITIONS, INPUT_TOPIC, LISTENER, MIN_ISR,
+    OFFSETS_PARTITION, OUTPUT_PARTITION, SEGMENT_BYTES, SHARE_PARTITIONS, SHARE_STATE_TOPIC,
+    TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload, endpoint, topic_name,
 };
 use kafka_coordination::kraft::log::encode_data_batch;
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
@@ -73,12 +73,18 @@ impl Controller {
         let factor = if cx.has_bug(Bug::BatchAboveSegmentBytesIsAppended) { 2 } else { 1 };
         controller.set_default("log.segment.bytes", factor * SEGMENT_BYTES);
         controller.recreate_events_topic(cx);
-        if cx.scenario.workload == Workload::ExactlyOnce {
+        if cx.scenario.workload.has_transactions() {
             let partitions = TRANSACTION_PARTITIONS as i32;
             controller.create_topic(OFFSETS_PARTITION.topic_id, 1, cx);
             controller.create_topic(TRANSACTION_STATE_TOPIC, partitions, cx);
             controller.create_topic(INPUT_TOPIC, INPUT_PARTITIONS, cx);
             controller.create_topic(OUTPUT_PARTITION.topic_id, 1, cx);
+        }
+        if let Some(shares) = cx.scenario.shares {
+            controller.create_topic(SHARE_STATE_TOPIC, SHARE_PARTITIONS as i32, cx);
+            if shares.has_dead_letter_queue {
+                controller.create_topic(DEAD_LETTER_TOPIC, 1, cx);
+            }
         }
         cx.schedule(cx.now, Node::Controller, Event::Timer);
         controller

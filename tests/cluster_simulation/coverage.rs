@@ -71,6 +71,14 @@ rare_states! {
     CommitOfFencedMemberRejected,
     PartitionMovedBetweenConsumers,
     AbortedRecordSkipped,
+    ShareLoadAboveHighWatermark,
+    ShareLoadOfPrunedLog,
+    ShareStateLoadedWithGap,
+    ShareLeaderFenced,
+    ShareSessionLost,
+    AcknowledgementRefused,
+    DeliveryLimitReached,
+    RecordDeadLettered,
 }
 
 /// For each rare state, the count of runs that reached it.

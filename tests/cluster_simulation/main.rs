@@ -3,8 +3,8 @@
 //! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
 //! faults of a [`scenario`]. The [`checker`] has the invariants. A seed determines the whole run.
 //!
-//! `Produce`, `Fetch` and `ListOffsets` cross the network as bytes ([`protocol`]), and brokers serve
-//! them with `wire::dispatch`, as the example broker does.
+//! `Produce`, `Fetch`, `ListOffsets` and the APIs of share groups cross the network as bytes
+//! ([`protocol`]), and brokers serve them with `wire::dispatch`, as the example broker does.
 //!
 //! | variable | effect |
 //! | --- | --- |
@@ -39,6 +39,7 @@ mod protocol;
 mod scenario;
 #[path = "../support/seed.rs"]
 mod seed;
+mod share_ledger;
 mod simulation;
 mod storage;
 
@@ -93,7 +94,7 @@ fn clusters_keep_their_invariants() {
 
 #[test]
 fn a_seed_is_deterministic() {
-    let run_once = || run(seed::seed(), Some(Workload::ExactlyOnce), None);
+    let run_once = || run(seed::seed(), Some(Workload::ShareGroups), None);
     assert_eq!(run_once(), run_once());
 }
 

@@ -37,8 +37,15 @@ pub(crate) enum Request {
     Register(Box<Registration>),
     Heartbeat(Heartbeat),
     AlterPartition(AlterPartitionRequest),
-    /// `Produce`, `Fetch` or `ListOffsets`.
+    /// A request in Kafka's format that needs no connection.
     Encoded(EncodedRequest),
+    /// `ShareFetch` or `ShareAcknowledge`.
+    Share {
+        connection: u64,
+        request: EncodedRequest,
+    },
+    /// The end of a connection. It has no response.
+    Disconnect(u64),
     DeleteRecords {
         id: TopicIdPartition,
         offset: i64,

@@ -1,5 +1,5 @@
-//! `Produce`, `Fetch` and `ListOffsets` as bytes, and the checks of a response that clients and
-//! followers have in common.
+//! Requests and responses as bytes, and the checks of a response that clients and followers have in
+//! common.
 
 use crate::checker::Invariant;
 use crate::coverage::RareState;
@@ -34,13 +34,22 @@ pub(crate) fn encode<R>(body: R, version: i16, cx: &mut Context) -> Request
 where
     R: protocol::Request + Into<RequestKind>,
 {
+    Request::Encoded(encode_kind(R::KEY, &body.into(), version, cx))
+}
+
+pub(crate) fn encode_kind(
+    key: i16,
+    body: &RequestKind,
+    version: i16,
+    cx: &mut Context,
+) -> EncodedRequest {
     let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
+        .with_request_api_key(key)
         .with_request_api_version(version)
         .with_correlation_id(cx.unique_id() as i32);
     let mut bytes = BytesMut::new();
-    encode_request(&header, &body.into(), &mut bytes).unwrap();
-    Request::Encoded(EncodedRequest(bytes.freeze()))
+    encode_request(&header, body, &mut bytes).unwrap();
+    EncodedRequest(bytes.freeze())
 }
 
 /// Decodes a response. A malformed one fails the run.
@@ -57,8 +66,8 @@ impl EncodedResponse {
         let Preamble { api_key, api_version: version, correlation_id, .. } = self.request;
         let (key, mut bytes) = (ApiKey::try_from(api_key).unwrap(), self.bytes.clone());
         let describe = |error: &dyn fmt::Display| format!("{key:?} version {version}: {error}");
-        // The crate has no decoder for the response to `Produce`, since no broker receives one.
-        let (header, body) = if key == ApiKey::Produce {
+        // The crate has no decoder for these responses.
+        let (header, body) = if matches!(key, ApiKey::Produce | ApiKey::ShareGroupHeartbeat) {
             let header = ResponseHeader::decode(&mut bytes, key.response_header_version(version));
             let decoded =
                 header.and_then(|it| Ok((it, ResponseKind::decode(key, &mut bytes, version)?)));
@@ -105,7 +114,10 @@ pub(crate) fn records(data: &PartitionData) -> &[u8] {
 
 /// Returns the complete batches of a fetched partition, without a trailing partial batch.
 pub(crate) fn batches(data: &PartitionData) -> impl Iterator<Item = RecordBatch<'_>> {
-    let mut bytes = records(data);
+    whole_batches(records(data))
+}
+
+pub(crate) fn whole_batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
     iter::from_fn(move || {
         let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
         bytes = rest;

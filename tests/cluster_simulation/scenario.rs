@@ -26,6 +26,11 @@ pub(crate) const INPUT_PARTITIONS: i32 = 2;
 pub(crate) const INPUT_RECORDS: i64 = 10;
 pub(crate) const OUTPUT_PARTITION: TopicIdPartition =
     TopicIdPartition::new(TopicId::from_u128(4), 0);
+pub(crate) const SHARE_STATE_TOPIC: TopicId = TopicId::from_u128(5);
+pub(crate) const SHARE_PARTITIONS: u32 = 2;
+pub(crate) const DEAD_LETTER_TOPIC: TopicId = TopicId::from_u128(6);
+pub(crate) const RECORD_LOCK_MS: u32 = 1_000;
+pub(crate) const DELIVERY_LIMIT: u16 = 4;
 /// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
 pub(crate) const EVENTS_TOPIC: &str = "events";
 
@@ -35,6 +40,8 @@ pub(crate) fn topic_name(topic_id: TopicId) -> &'static str {
         2 => "__transaction_state",
         3 => "input",
         4 => "output",
+        5 => "__share_group_state",
+        6 => "dlq.workers",
         _ => EVENTS_TOPIC,
     }
 }
@@ -141,6 +148,22 @@ pub(crate) enum Workload {
     UncleanElections,
     /// Like `Producers`, plus a consumer group that copies the input to the output in transactions.
     ExactlyOnce,
+    /// Like `ExactlyOnce`, plus a `read_committed` share group on the events and the output.
+    ShareGroups,
+}
+
+impl Workload {
+    pub(crate) const fn has_transactions(self) -> bool {
+        matches!(self, Self::ExactlyOnce | Self::ShareGroups)
+    }
+}
+
+/// The parameters of [`Workload::ShareGroups`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShareScenario {
+    pub(crate) max_record_locks: u32,
+    pub(crate) has_dead_letter_queue: bool,
+    pub(crate) updates_per_snapshot: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -167,19 +190,23 @@ pub(crate) struct ScenarioConfig {
     pub(crate) fetch_session_slots: u32,
     /// Whether storage is asynchronous, so that a log may change during a read.
     pub(crate) has_slow_reads: bool,
+    pub(crate) shares: Option<ShareScenario>,
 }
 
 impl ScenarioConfig {
     pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
-        use Workload::{CompactedLog, ExactlyOnce, LargeBatches, Producers, UncleanElections};
+        use Workload::{
+            CompactedLog, ExactlyOnce, LargeBatches, Producers, ShareGroups, UncleanElections,
+        };
         let other = rng.pick(&[LargeBatches, CompactedLog]);
-        let picked = rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        let picked = rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ShareGroups]);
+        let workload = workload.unwrap_or(picked);
         let mut faults = vec![Fault::ElectLeader];
         for (fault, weight) in FAULTS {
             faults.extend([fault].repeat(weight * rng.pick(&[0, 1, 1, 3])));
         }
         Self {
-            workload: workload.unwrap_or(picked),
+            workload,
             brokers: rng.pick(&[3, 3, 4, 4, 5]),
             event_partitions: rng.pick(&[1, 1, 2, 3]),
             transaction_version: rng.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
@@ -199,6 +226,11 @@ impl ScenarioConfig {
             replica_list_offsets_version: rng.between(4, 10) as i16,
             fetch_session_slots: rng.pick(&[1, 100, 100, 100]),
             has_slow_reads: rng.percent(30),
+            shares: (workload == ShareGroups).then(|| ShareScenario {
+                max_record_locks: rng.pick(&[4, 20, 2_000]),
+                has_dead_letter_queue: rng.percent(40),
+                updates_per_snapshot: rng.pick(&[0, 3, 500]),
+            }),
         }
     }
 }

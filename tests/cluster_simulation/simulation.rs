@@ -7,7 +7,7 @@ use crate::controller::Controller;
 use crate::coverage::Coverage;
 use crate::fault_injector::FaultInjector;
 use crate::network::{Context, Event, Node};
-use crate::scenario::{REPLICA_LAG_MAX_MS, Rng, ScenarioConfig, Workload};
+use crate::scenario::{OUTPUT_PARTITION, REPLICA_LAG_MAX_MS, Rng, ScenarioConfig, Workload};
 use crate::storage::Storage;
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -85,6 +85,26 @@ impl Simulation {
         self.run_until(Invariant::ClientsFinish, PROGRESS_MS, |simulation| {
             simulation.clients.remaining_work(&simulation.cx)
         });
+        self.run_until(
+            Invariant::RecordIsDeliveredOrArchived,
+            PROGRESS_MS,
+            Self::unfinished_record,
+        );
+    }
+
+    /// Describes a record that the share group can read and has not finished, if any.
+    fn unfinished_record(&self) -> Option<String> {
+        self.cx.scenario.shares?;
+        let (checker, events_topic) = (&self.cx.checker, self.controller.events_topic);
+        let partitions = self.controller.partitions.keys().copied();
+        partitions.filter(|id| id.topic_id == events_topic || *id == OUTPUT_PARTITION).find_map(
+            |id| {
+                let log = checker.log(id);
+                let offset = checker.shares.first_unfinished(id, log)?;
+                (offset < log.readable_end(true))
+                    .then(|| format!("{id:?}@{offset} is not finished"))
+            },
+        )
     }
 
     fn await_convergence(&mut self) {

@@ -23,6 +23,7 @@ import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.common.record.internal.MemoryRecords;
 import org.apache.kafka.common.record.internal.MutableRecordBatch;
 import org.apache.kafka.common.record.internal.SimpleRecord;
+import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.coordinator.group.GroupConfigManager;
 import org.apache.kafka.coordinator.group.GroupCoordinatorConfig;
 import org.apache.kafka.coordinator.group.modern.share.ShareGroupConfig;
@@ -83,9 +84,10 @@ public class SharePartitions {
         // It is only asked for the latest offset.
         Object emptyLog = Proxy.newProxyInstance(getClass().getClassLoader(),
             new Class<?>[] {PartitionMetadataProvider.class}, (proxy, method, arguments) -> 0L);
-        GroupConfigManager configs = new GroupConfigManager(
-            new GroupCoordinatorConfig(new AbstractConfig(GroupCoordinatorConfig.CONFIG_DEF, Map.of(), false)),
-            new ShareGroupConfig(new AbstractConfig(ShareGroupConfig.CONFIG_DEF, Map.of(), false)));
+        AbstractConfig defaults = new AbstractConfig(
+            Utils.mergeConfigs(List.of(GroupCoordinatorConfig.CONFIG_DEF, ShareGroupConfig.CONFIG_DEF)), Map.of(), false);
+        GroupConfigManager configs =
+            new GroupConfigManager(new GroupCoordinatorConfig(defaults), new ShareGroupConfig(defaults));
         Consumer<Object> wakeNothing = key -> {};
         Supplier<Boolean> noDeadLetters = () -> false;
         Object[] arguments = {"group", new TopicIdPartition(Uuid.randomUuid(), 0, "topic"), 0, 2_000, 5, 30_000,

@@ -9,7 +9,9 @@ use super::{Broker, InFlightRequest};
 use crate::checker::Invariant::{self, *};
 use crate::coverage::RareState;
 use crate::network::Context;
-use crate::scenario::Workload::{self, CompactedLog, ExactlyOnce, LargeBatches, Producers};
+use crate::scenario::Workload::{
+    self, CompactedLog, ExactlyOnce, LargeBatches, Producers, ShareGroups,
+};
 use crate::storage::Storage;
 use kafka_coordination::broker::{FetchOrigin, ReplicaChange};
 use kafka_coordination::fetch::FetchParams;
@@ -84,10 +86,16 @@ pub(crate) enum Bug {
     LeaderHintHasPreviousEpoch,
     ListOffsetsIgnoresHighWatermark,
     ListOffsetsIgnoresIsolationLevel,
+    /// A share partition starts at its first stored batch, above offsets that were only acquired.
+    LoadSkipsGap,
+    /// An acquisition lock ends after half of its duration.
+    LockEndsEarly,
+    AcceptanceIsConfirmedBeforeWrite,
+    ShareFetchIgnoresIsolationLevel,
 }
 
 /// Each bug, a workload that exposes it, and the invariants that it may violate first.
-pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 39] = [
+pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 43] = [
     (Bug::FollowerTruncatesToHighWatermark, Producers, &[IsrAndElrHaveCommittedLog]),
     (Bug::HighWatermarkIgnoresProposedMember, Producers, &[MaximalIsrCoversIsrAndElr]),
     (Bug::IsrShrinksBeforeControllerResponse, Producers, &[MaximalIsrCoversIsrAndElr]),
@@ -147,6 +155,10 @@ pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 39] = [
     (Bug::LeaderHintHasPreviousEpoch, Producers, &[LeaderHintIsAccurate]),
     (Bug::ListOffsetsIgnoresHighWatermark, Producers, &[ListedOffsetIsCorrect]),
     (Bug::ListOffsetsIgnoresIsolationLevel, ExactlyOnce, &[ListedOffsetIsCorrect]),
+    (Bug::LoadSkipsGap, ShareGroups, &[RecordIsDeliveredOrArchived]),
+    (Bug::LockEndsEarly, ShareGroups, &[OneMemberPerRecord]),
+    (Bug::AcceptanceIsConfirmedBeforeWrite, ShareGroups, &[NoDeliveryAfterAcceptance]),
+    (Bug::ShareFetchIgnoresIsolationLevel, ShareGroups, &[NoAbortedRecord]),
 ];
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;

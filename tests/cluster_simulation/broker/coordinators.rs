@@ -1,6 +1,7 @@
 //! The coordinator shards of a broker, and the `AddPartitionsToTxn` requests (transaction
 //! verification, KIP-890) and transaction markers that pass between brokers.
 
+use super::share_state::Caller as StateCaller;
 use super::{Broker, Bug, InFlightRequest};
 use crate::checker::Invariant;
 use crate::coverage::RareState;
@@ -9,16 +10,19 @@ use crate::network::{
     TransactionRequest,
 };
 use crate::scenario::{
-    INPUT_TOPIC, OFFSETS_PARTITION, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC,
+    INPUT_TOPIC, OFFSETS_PARTITION, SHARE_PARTITIONS, SHARE_STATE_TOPIC, TRANSACTION_PARTITIONS,
+    TRANSACTION_STATE_TOPIC,
 };
 use crate::storage::{BatchId, Storage};
 use kafka_coordination::broker::{
-    Admission, AdmissionOutcome, Admitted, GroupShard, PartitionLog, TransactionShard,
+    Admission, AdmissionOutcome, Admitted, GroupShard, PartitionLog, Shard as _,
+    ShareCoordinatorConfig, ShareShard, TransactionShard,
 };
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, OffsetsAnswer,
 };
+use kafka_coordination::group::share::ShareGroupConfig;
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupConfig, GroupEnv, GroupOutput, GroupResponse,
 };
@@ -41,6 +45,7 @@ const GROUP: &str = "processors";
 enum Shard {
     Group(Box<GroupShard>),
     Transaction(Box<TransactionShard>),
+    Share(Box<ShareShard>),
 }
 
 struct HostedShard {
@@ -98,10 +103,10 @@ fn transaction_partition(transactional_id: &str) -> TopicIdPartition {
 }
 
 fn partition_id(kind: CoordinatorType, partition: u32) -> TopicIdPartition {
-    let topic_id = if kind == CoordinatorType::Group {
-        OFFSETS_PARTITION.topic_id
-    } else {
-        TRANSACTION_STATE_TOPIC
+    let topic_id = match kind {
+        CoordinatorType::Group => OFFSETS_PARTITION.topic_id,
+        CoordinatorType::Share => SHARE_STATE_TOPIC,
+        _ => TRANSACTION_STATE_TOPIC,
     };
     TopicIdPartition::new(topic_id, partition as i32)
 }
@@ -117,12 +122,24 @@ impl Broker {
         let id = partition_id(kind, partition);
         self.poll_shard(id, cx);
         let shard = if kind == CoordinatorType::Group {
+            let shares = ShareGroupConfig::default()
+                .with_session_timeout_ms(1_500, (1_500, 1_500))
+                .with_heartbeat_interval_ms(250, (250, 250))
+                .with_assignment_interval_ms(0, (0, 0))
+                .with_initialize_retry_interval_ms(2_000);
             let config = GroupConfig::default()
+                .with_share_groups(shares)
                 .with_commit_timeout_ms(500)
                 .with_consumer_session_timeout_ms(1_500, (1_500, 1_500))
                 .with_consumer_heartbeat_interval_ms(250, (250, 250))
                 .with_consumer_assignment_interval_ms(0, (0, 0));
             Shard::Group(GroupShard::new(config, leader_epoch).into())
+        } else if kind == CoordinatorType::Share {
+            let mut config = ShareCoordinatorConfig::default();
+            config.updates_per_snapshot = cx.scenario.shares.unwrap().updates_per_snapshot;
+            config.write_timeout_ms = 500;
+            (config.prune_interval_ms, config.cold_snapshot_interval_ms) = (700, 1_500);
+            Shard::Share(ShareShard::new(config, leader_epoch).into())
         } else {
             let config = TransactionConfig::default().with_write_timeout_ms(500);
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
@@ -148,12 +165,19 @@ impl Broker {
             shard.coordinator().image_changed(changes, env);
         });
         self.poll_shard(OFFSETS_PARTITION, cx);
+        for index in 0..SHARE_PARTITIONS {
+            let id = partition_id(CoordinatorType::Share, index);
+            let _ = self.with_shares(id, cx, |it, _, _, env| it.image_changed(changes, env));
+            self.poll_shard(id, cx);
+        }
     }
 
     pub(super) fn check_coordinators(&self, cx: &mut Context) {
         let txn_partitions =
             (0..TRANSACTION_PARTITIONS as i32).map(|index| (TRANSACTION_STATE_TOPIC, index));
-        for (topic_id, index) in txn_partitions.chain([(OFFSETS_PARTITION.topic_id, 0)]) {
+        let share_partitions = (0..SHARE_PARTITIONS as i32).map(|index| (SHARE_STATE_TOPIC, index));
+        let partitions = txn_partitions.chain(share_partitions);
+        for (topic_id, index) in partitions.chain([(OFFSETS_PARTITION.topic_id, 0)]) {
             let id = TopicIdPartition::new(topic_id, index);
             let led_partition = self.loader.image().partition(topic_id, index);
             let led_partition = led_partition
@@ -176,6 +200,8 @@ impl Broker {
                 continue;
             } else if id == OFFSETS_PARTITION {
                 let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().handle_timeout(env));
+            } else if id.topic_id == SHARE_STATE_TOPIC {
+                let _ = self.with_shares(id, cx, |it, _, _, env| it.handle_timeout(env));
             } else {
                 let _ = self.with_transactions(id, cx, |it, _, _, env| {
                     it.coordinator().handle_timeout(env);
@@ -188,17 +214,19 @@ impl Broker {
     fn load(&mut self, id: TopicIdPartition, cx: &mut Context) {
         let (log, storage) = (&self.logs[&id], &self.disk.logs[&id]);
         let hosted = self.coordinators.shards.get_mut(&id).unwrap();
-        for (batch_id, bytes) in &storage.batches {
+        for (batch_id, bytes) in storage.batches_from(log.start_offset()) {
             let batch = RecordBatch::read(bytes).unwrap();
             hosted.last_loaded = Some(*batch_id);
             match &mut hosted.shard {
                 Shard::Group(shard) => shard.replay(&batch, &mut |_, _| None).unwrap(),
                 Shard::Transaction(shard) => shard.replay(&batch, &mut |_, _| None).unwrap(),
+                Shard::Share(shard) => shard.replay(&batch, &mut |_, _| None).unwrap(),
             }
         }
         match &mut hosted.shard {
             Shard::Group(shard) => shard.end_replay(log.end_offset()),
             Shard::Transaction(shard) => shard.end_replay(log.end_offset()),
+            Shard::Share(shard) => shard.end_replay(log.end_offset()),
         }
         let is_uncommitted = cx.checker.log(id).end_offset() < log.end_offset();
         if id == OFFSETS_PARTITION {
@@ -206,6 +234,9 @@ impl Broker {
             if cx.has_bug(Bug::LoadedGroupsCountAsCommitted) {
                 let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().loaded(env));
             }
+        } else if id.topic_id == SHARE_STATE_TOPIC {
+            cx.coverage.reach_if(is_uncommitted, RareState::ShareLoadAboveHighWatermark);
+            cx.coverage.reach_if(log.start_offset() > 0, RareState::ShareLoadOfPrunedLog);
         } else {
             cx.coverage.reach_if(is_uncommitted, RareState::TransactionLoadAboveHighWatermark);
             if cx.has_bug(Bug::LoadedTransactionsCountAsCommitted) {
@@ -215,7 +246,7 @@ impl Broker {
         }
     }
 
-    fn with_groups<T>(
+    pub(super) fn with_groups<T>(
         &mut self,
         cx: &mut Context,
         call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut Storage, &mut GroupEnv<'_>) -> T,
@@ -230,6 +261,25 @@ impl Broker {
         let env = &mut GroupEnv { now, time, image, random: &mut cx.rng.0 };
         let result = call(shard, log, self.disk.logs.get_mut(&OFFSETS_PARTITION).unwrap(), env);
         *deadline = shard.coordinator().next_deadline();
+        Ok(result)
+    }
+
+    pub(super) fn with_shares<T>(
+        &mut self,
+        id: TopicIdPartition,
+        cx: &mut Context,
+        call: impl FnOnce(&mut ShareShard, &mut PartitionLog, &mut Storage, &mut GroupEnv<'_>) -> T,
+    ) -> Result<T, ErrorCode> {
+        let hosted = self.coordinators.shards.get_mut(&id);
+        let Some((HostedShard { shard: Shard::Share(shard), deadline, .. }, log)) =
+            hosted.zip(self.logs.get_mut(&id))
+        else {
+            return Err(ErrorCode::NotCoordinator);
+        };
+        let (now, time, image) = (cx.now, cx.time(), self.loader.image());
+        let env = &mut GroupEnv { now, time, image, random: &mut cx.rng.0 };
+        let result = call(shard, log, self.disk.logs.get_mut(&id).unwrap(), env);
+        *deadline = shard.next_deadline();
         Ok(result)
     }
 
@@ -283,6 +333,11 @@ impl Broker {
             {
                 self.execute_transaction_output(id, output, cx);
             }
+            while let Ok(Some(output)) = self.with_shares(id, cx, |shard, log, storage, env| {
+                shard.poll(log, env, |batch| storage.push(batch.parts().concat()))
+            }) {
+                self.execute_share_output(id, output, cx);
+            }
             if !self.replication.sync(self.logs.get_mut(&id).unwrap(), cx.now) {
                 return;
             }
@@ -291,7 +346,11 @@ impl Broker {
 
     /// Checks that all loaded records are committed, before the shard sends a marker or a
     /// successful response.
-    fn check_loaded_records_committed(&mut self, id: TopicIdPartition, cx: &mut Context) {
+    pub(super) fn check_loaded_records_committed(
+        &mut self,
+        id: TopicIdPartition,
+        cx: &mut Context,
+    ) {
         self.check_local_replicas(cx);
         if let Some(last) = self.coordinators.shards[&id].last_loaded
             && cx.checker.log(id).batch_at(last.base_offset) != Some(last)
@@ -302,7 +361,16 @@ impl Broker {
     }
 
     fn execute_group_output(&mut self, output: GroupOutput, cx: &mut Context) {
-        let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
+        let (request, response) = match output {
+            GroupOutput::Respond { request, response } => (request, response),
+            GroupOutput::ShareState(it) => {
+                return self.share_state.call(it, StateCaller::Groups, cx);
+            }
+            other => panic!("{other:?}"),
+        };
+        if self.share_state.has_call(request) {
+            return self.share_state.reply(request, response);
+        }
         let (reply_to, member_id) = self.coordinators.requests.remove(&request).unwrap();
         let response = match response {
             GroupResponse::ConsumerGroupHeartbeat(Ok(response)) => {
@@ -381,7 +449,7 @@ impl Broker {
 
     /// Returns the partition's leader. If there is none, returns the fault injector, which never
     /// responds, so the request times out.
-    fn leader_of(&self, id: TopicIdPartition) -> Node {
+    pub(super) fn leader_of(&self, id: TopicIdPartition) -> Node {
         let partition = self.loader.image().partition(id.topic_id, id.partition);
         partition.and_then(PartitionRegistration::leader).map_or(Node::FaultInjector, Node::Broker)
     }

@@ -7,6 +7,8 @@ mod fetch;
 mod follower;
 mod message_bugs;
 mod requests;
+mod share_fetch;
+mod share_state;
 
 pub(crate) use bugs::{BUGS, Bug};
 
@@ -34,11 +36,13 @@ use kafka_coordination::partition::{
 };
 use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::{MarkId, TransactionMarker};
-use kafka_coordination::wire::dispatch::{AdmissionCall, FetchSessions};
+use kafka_coordination::wire::dispatch::{AdmissionCall, DeadLetters, FetchSessions};
 use kafka_coordination::{
     ErrorCode, LogDirectoryId, Monotonic, RequestId, TopicIdPartition, TopicPartition,
 };
 use requests::{ProduceCallId, Produces};
+use share_fetch::SharePartitions;
+use share_state::ShareState;
 use std::collections::BTreeMap;
 use std::mem;
 
@@ -59,6 +63,8 @@ enum InFlightRequest {
     ProduceVerification(ProduceCallId, AdmissionCall),
     OffsetVerification(ReplyTo, OffsetCommit, Admission),
     Marker { shard: TopicIdPartition, mark: MarkId, partition: TopicPartition },
+    ShareState(RequestId),
+    DeadLetters(Box<DeadLetters>),
 }
 
 impl InFlightRequest {
@@ -76,7 +82,9 @@ impl InFlightRequest {
                 let is_safe = cx.scenario.transaction_version.raises_epoch();
                 is_safe.then(|| Self::Marker { shard, mark, partition: partition.clone() })
             }
+            Self::ShareState(request) => Some(Self::ShareState(request)),
             Self::Fetch(_)
+            | Self::DeadLetters(_)
             | Self::ListOffsets(_)
             | Self::ProduceVerification(..)
             | Self::OffsetVerification(..) => None,
@@ -117,6 +125,8 @@ pub(crate) struct Broker {
     logs: BTreeMap<TopicIdPartition, PartitionLog>,
     fetch_sessions: FetchSessions,
     coordinators: Coordinators,
+    share_state: ShareState,
+    share_partitions: SharePartitions,
     in_flight: BTreeMap<u64, InFlightRequest>,
     delayed_writes: BTreeMap<RequestId, DelayedWrite>,
     produces: Produces,
@@ -167,6 +177,8 @@ impl Broker {
             logs: BTreeMap::new(),
             fetch_sessions: FetchSessions::new(FetchCache::new(cache_config.unwrap())),
             coordinators: Coordinators::default(),
+            share_state: ShareState::default(),
+            share_partitions: SharePartitions::new(),
             in_flight: BTreeMap::new(),
             delayed_writes: BTreeMap::new(),
             produces: Produces::default(),
@@ -228,7 +240,12 @@ impl Broker {
     pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) -> bool {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
-                // The new state machines get the responses to the requests of the old ones.
+                // The ids of a persister and a share partition manager are unique only within their
+                // process, as are the connections on which the responses would arrive.
+                self.in_flight.retain(|_, it| {
+                    !matches!(it, InFlightRequest::ShareState(_) | InFlightRequest::DeadLetters(_))
+                });
+                // The other new state machines get the responses to the requests of the old ones.
                 let (in_flight, produces) =
                     (mem::take(&mut self.in_flight), mem::take(&mut self.produces));
                 *self = Self {
@@ -264,6 +281,7 @@ impl Broker {
                 self.lifecycle.handle_timeout(cx.now);
                 self.replication.handle_timeout(cx.now);
                 self.handle_coordinator_timeouts(cx);
+                self.with_manager(cx, |it, env| it.handle_timeout(env));
                 if cx.rng.percent(10) && self.replication.take_checkpoint_due() {
                     self.write_high_watermarks();
                 }
@@ -372,6 +390,10 @@ impl Broker {
     fn serve(&mut self, reply_to: ReplyTo, request: Request, cx: &mut Context) {
         let served = match request {
             Request::Encoded(request) => return self.serve_encoded(reply_to, request, cx),
+            Request::Share { connection, request } => {
+                return self.serve_share(reply_to, connection, request, cx);
+            }
+            Request::Disconnect(connection) => return self.disconnect(connection, cx),
             Request::DeleteRecords { id, offset } => self.delete_records(id, offset, cx),
             Request::WriteMarker { id, marker } => self.write_marker(reply_to, id, &marker, cx),
             Request::Transaction { transactional_id, request } => {
@@ -432,6 +454,8 @@ impl Broker {
             InFlightRequest::Marker { shard, mark, partition } => {
                 self.handle_marker_response(shard, mark, &partition, &response, cx);
             }
+            InFlightRequest::ShareState(id) => self.receive_share_state(id, response, cx),
+            InFlightRequest::DeadLetters(it) => self.receive_dead_letters(*it, response, cx),
         }
     }
 
@@ -522,14 +546,23 @@ impl Broker {
                 self.execute_lifecycle_effect(effect, cx);
             } else if let Some(effect) = self.replication.poll_effect() {
                 self.execute_replication_effect(effect, cx);
-            } else if !self.resume_fetch(cx) && !self.send_verification(cx) {
+            } else if !self.resume_fetch(cx)
+                && !self.send_verification(cx)
+                && !self.poll_share_state(cx)
+                && !self.poll_share_partitions(cx)
+            {
                 break;
             }
         }
         self.inject_early_acks(cx);
         self.check_local_replicas(cx);
-        let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
+        let deadlines = [
+            self.lifecycle.next_deadline(),
+            self.replication.next_deadline(),
+            self.share_state.next_deadline(),
+        ];
         let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
+        let deadlines = deadlines.chain(self.share_partitions.deadlines());
         let next =
             deadlines.chain(self.fetch_deadlines()).chain(self.verification_deadlines()).min();
         if let Some(at) = next.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
@@ -589,6 +622,9 @@ impl Broker {
 
     fn handle_partition_change(&mut self, change: &PartitionChange, cx: &mut Context) {
         self.fetch_sessions.partition_changed(change);
+        if change.changes.leadership || change.changes.high_watermark {
+            self.with_manager(cx, |it, env| it.partition_changed(change.id, env));
+        }
         let Some(partition) = self.replication.manager().find(change.id) else { return };
         let storage = self.disk.logs.get_mut(&change.id).unwrap();
         if change.changes.leader_epochs {

@@ -4,12 +4,13 @@ use super::{Broker, InFlightRequest, Waiter};
 use crate::coverage::RareState;
 use crate::network::{Context, Reply, ReplyTo};
 use crate::protocol::{EncodedRequest, EncodedResponse};
-use crate::scenario::{LISTENER, SEGMENT_BYTES, TRANSACTION_PARTITIONS};
+use crate::scenario::{LISTENER, SEGMENT_BYTES, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{AdmissionOutcome, LogValidator};
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::wire::dispatch::{
-    self, AdmissionCall, AppendCall, Call, CallId, Exchange, ProduceExchange, ProduceOutcome,
+    self, AdmissionCall, AppendCall, Call, CallId, Exchange, ListOffsetsCall, ProduceExchange,
+    ProduceOutcome,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicIdPartition};
@@ -36,9 +37,19 @@ pub(super) struct Produces {
 }
 
 impl Origin {
+    pub(super) fn decode(
+        reply_to: ReplyTo,
+        EncodedRequest(bytes): EncodedRequest,
+    ) -> (Self, RequestKind) {
+        let preamble = Preamble::read(&bytes).unwrap();
+        let (header, request) = decode_request(bytes).unwrap();
+        (Self { reply_to, preamble, header }, request)
+    }
+
     pub(super) fn context<'a>(&'a self, loader: &'a MetadataLoader) -> dispatch::Context<'a> {
         let (address, image) = ([10, 0, 0, 1].into(), loader.image());
         dispatch::Context::new(&self.header, address, image, 1, TRANSACTION_PARTITIONS)
+            .with_share_partitions(SHARE_PARTITIONS)
             .with_leader_hints(image, LISTENER)
     }
 }
@@ -53,13 +64,11 @@ impl Broker {
     pub(super) fn serve_encoded(
         &mut self,
         reply_to: ReplyTo,
-        EncodedRequest(bytes): EncodedRequest,
+        request: EncodedRequest,
         cx: &mut Context,
     ) {
-        let preamble = Preamble::read(&bytes).unwrap();
-        let (header, mut request) = decode_request(bytes).unwrap();
+        let (origin, mut request) = Origin::decode(reply_to, request);
         self.inject_request_bug(&mut request, cx);
-        let origin = Origin { reply_to, preamble, header };
         match request {
             RequestKind::Produce(request) => {
                 let exchange = ProduceExchange::new(request, &origin.context(&self.loader));
@@ -69,7 +78,7 @@ impl Broker {
             }
             RequestKind::Fetch(request) => self.serve_fetch(origin, &request, cx),
             RequestKind::ListOffsets(request) => self.serve_list_offsets(&origin, request, cx),
-            other => panic!("{other:?}"),
+            other => self.serve_exchange(origin, other, cx),
         }
     }
 
@@ -181,19 +190,21 @@ impl Broker {
         request: ListOffsetsRequest,
         cx: &mut Context,
     ) {
-        let context = origin.context(&self.loader);
-        let mut exchange = Exchange::list_offsets(request, &context);
+        let mut exchange = Exchange::list_offsets(request, &origin.context(&self.loader));
         while let Some((call_id, call)) = exchange.next_call() {
             let Call::ListOffsets(call) = call else { panic!("{call:?}") };
-            let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
-            let Some(log) = self.logs.get_mut(&id) else {
-                exchange.complete(call_id, ErrorCode::NotLeaderOrFollower.into());
-                continue;
-            };
-            let found = call.search().and_then(|it| self.disk.logs[&id].search(it));
-            exchange.complete(call_id, call.finish_replicated(&self.replication, log, found));
+            exchange.complete(call_id, self.list_offset(call));
         }
-        let response = exchange.into_response(&context);
+        let response = exchange.into_response(&origin.context(&self.loader));
         self.respond_encoded(origin, encode(origin.preamble, response), cx);
+    }
+
+    pub(super) fn list_offset(&mut self, call: ListOffsetsCall) -> dispatch::Reply {
+        let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
+        let Some(log) = self.logs.get_mut(&id) else {
+            return ErrorCode::NotLeaderOrFollower.into();
+        };
+        let found = call.search().and_then(|it| self.disk.logs[&id].search(it));
+        call.finish_replicated(&self.replication, log, found)
     }
 }

@@ -5,13 +5,14 @@ mod fetcher;
 mod processor;
 mod producer;
 mod sender;
+mod share_consumer;
 mod verifier;
 
 use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, Request};
-use crate::scenario::{INPUT_PARTITIONS, Workload};
+use crate::scenario::INPUT_PARTITIONS;
 use bytes::Bytes;
 use consumer::Consumer;
 use kafka_coordination::producer::{BatchHeader, encode_records};
@@ -19,6 +20,7 @@ use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{Timestamp, TopicIdPartition};
 use processor::TransactionalClient;
 use producer::Producer;
+use share_consumer::ShareConsumer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use verifier::Verifier;
@@ -39,6 +41,7 @@ pub(crate) struct Clients {
     producers: Vec<Producer>,
     transactional: Vec<TransactionalClient>,
     verifier: Option<Verifier>,
+    share_consumers: Vec<ShareConsumer>,
     history: TransactionHistory,
 }
 
@@ -56,7 +59,7 @@ impl Clients {
         let mut producers: Vec<_> =
             [-1, 1].map(|acks| Producer::for_events_topic(client(cx), acks, cx)).into();
         let (mut transactional, mut verifier) = (Vec::new(), None);
-        if cx.scenario.workload == Workload::ExactlyOnce {
+        if cx.scenario.workload.has_transactions() {
             producers.extend(
                 (0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(client(cx), it, cx)),
             );
@@ -64,8 +67,10 @@ impl Clients {
                 .extend(["a", "b", "c"].map(|id| TransactionalClient::new(client(cx), id, cx)));
             verifier = Some(Verifier::new(client(cx), cx));
         }
+        let members = if cx.scenario.shares.is_some() { 3 } else { 0 };
+        let share_consumers = (0..members).map(|_| ShareConsumer::new(client(cx), cx)).collect();
         let history = TransactionHistory::default();
-        Self { consumer, producers, transactional, verifier, history }
+        Self { consumer, producers, transactional, verifier, share_consumers, history }
     }
 
     pub(crate) fn handle(
@@ -82,6 +87,10 @@ impl Clients {
             producer.handle(event, controller, cx);
         } else if let Some(txn_client) = self.transactional.get_mut(index - self.producers.len()) {
             txn_client.handle(event, controller, &mut self.history, cx);
+        } else if let Some(index) =
+            index.checked_sub(self.producers.len() + self.transactional.len() + 1)
+        {
+            self.share_consumers[index].handle(event, controller, cx);
         } else {
             self.verifier.as_mut().unwrap().handle(event, controller, &self.history, cx);
         }
