@@ -1,0 +1,71 @@
+"""The three roles that serve a share group move between Kafka's broker and example brokers, under load."""
+
+from checker import stop_producer
+from cluster import Cluster
+from java import records
+from nodes import Broker, wait
+from report import Report
+
+GROUP, TOPIC, STATE = "workers", "jobs", "__share_group_state"
+MEMBERS = ("worker-1", "worker-2")
+# The topic whose leaders have each role.
+ROLES = {"partition leader": TOPIC, "share coordinator": STATE, "group coordinator": "__consumer_offsets"}
+
+
+def share(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load, directory = cluster.load, cluster.site.directory
+    cluster.create(TOPIC)
+    configs = "share.auto.offset.reset=earliest,share.record.lock.duration.ms=15000"
+    cluster.tool("configs", "--alter", "--group", GROUP, "--add-config", configs)
+    load("produce", "producer", TOPIC)
+    for name in MEMBERS:
+        load("share", name, GROUP, TOPIC, directory / f"{name}.txt")
+
+    def await_progress() -> None:
+        """A member may have only a partition without keys, so they count together."""
+        before = sum(map(load.done, MEMBERS))
+        wait("the group accepts records", lambda: sum(map(load.done, MEMBERS)) > before + 20)
+
+    def described() -> list[list[str]]:
+        """The start offset and the lag of each partition."""
+        table = cluster.tool("share-groups", "--describe", "--group", GROUP, "--offsets")
+        return [row[-2:] for row in sorted(map(str.split, table.splitlines())) if row[:2] == [GROUP, TOPIC]]
+
+    def finished() -> int:
+        """The sum of the stored start offsets. It is 0 while none is stored."""
+        return sum(int(start) for start, _ in described() if start.isdigit())
+
+    def move(role: str, broker: Broker) -> None:
+        before = finished()
+        cluster.move_leadership(broker, ROLES[role])
+        await_progress()
+        kind = "Kafka's broker" if broker is kafka else "an example broker"
+        holds = wait("a later start offset is stored", lambda: finished() > before)
+        report.check(f"with the {role} on {kind}, the group goes on", holds)
+
+    await_progress()
+    for topic in ROLES.values():
+        cluster.move_leadership(kafka, topic)
+    # Each role calls the others both on its own kind of broker and on the other kind.
+    for role, broker in zip([*ROLES, *ROLES], (first, second, first, kafka, kafka, kafka), strict=True):
+        move(role, broker)
+    count = stop_producer(report, cluster, "producer", TOPIC)
+
+    def is_finished() -> bool:
+        """A partition without records has no lag."""
+        rows = described()
+        return any(lag == "0" for _, lag in rows) and all(lag == "0" or start in ("-", "0") for start, lag in rows)
+
+    def delivered() -> set[int]:
+        return {value for name in MEMBERS for _, _, value in records(directory / f"{name}.txt")}
+
+    report.check("each record is delivered", wait("all are delivered", lambda: delivered() == set(range(count))))
+    report.check("Kafka's coordinator reports no lag", wait("there is no lag", is_finished))
+    for name in MEMBERS:
+        load("stop", name)
+    for topic in (STATE, "__consumer_offsets"):
+        cluster.move_leadership(second, topic)
+    report.check("nor does the example's", wait("there is no lag", is_finished))
+    deleted = cluster.tool("share-groups", "--delete", "--group", GROUP)
+    report.check("it deletes the group", "was successful" in deleted, deleted)
