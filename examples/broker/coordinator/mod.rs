@@ -120,13 +120,12 @@ impl Coordinators {
             },
         };
         let transactions = CoordinatorRuntime::new(shared, clock, spawner.clone());
-        let config = configs::shares(args, limits.share_state)?;
-        let shares = CoordinatorRuntime::new(config, clock, spawner.clone());
+        let share_config = configs::shares(args, limits.share_state)?;
         let description_read_permits = Semaphore::new(MAX_DESCRIPTION_READS);
         Ok(Self {
             groups,
             transactions,
-            shares,
+            shares: CoordinatorRuntime::new(share_config, clock, spawner.clone()),
             persister,
             persister_calls,
             brokers,

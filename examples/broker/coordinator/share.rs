@@ -37,14 +37,14 @@ impl Coordinator for ShareShardState {
     const TYPE: CoordinatorType = CoordinatorType::Share;
 
     fn new(
-        shared: &ShareCoordinatorConfig,
+        total: &ShareCoordinatorConfig,
         clock: SystemClock,
         image: &ClusterImage,
         (_, partitions): (u32, u32),
         epoch: i32,
     ) -> Self {
-        let mut config = *shared;
-        config.bytes_max = bytes_per_coordinator(shared.bytes_max, partitions);
+        let mut config = *total;
+        config.bytes_max = bytes_per_coordinator(total.bytes_max, partitions);
         let max_bytes =
             image.config(ConfigResourceType::TOPIC, ShareShard::TOPIC, "max.message.bytes");
         if let Some(max_bytes) = max_bytes.and_then(|it| it.trim().parse().ok()) {

@@ -76,7 +76,7 @@ impl BrokerPool {
                 .with_timestamp(LATEST_TIMESTAMP);
             match request.topics.last_mut() {
                 Some(last) if last.name.as_str() == topic.as_str() => {
-                    last.partitions.push(partition)
+                    last.partitions.push(partition);
                 }
                 _ => request.topics.push(
                     ListOffsetsTopic::default()
