@@ -41,9 +41,6 @@ Signals:
   Ctrl-C and SIGTERM stop the broker. Unless standard output is a terminal, it
   then prints its counters as `stats {json}`. SIGUSR1 prints them at any time.";
 
-/// The name of the log directory of a broker without `--data-dir`.
-const IN_MEMORY_LOG_DIR: &str = "memory";
-
 /// A number of bytes, or `None` for no limit. Unlike with `Option`, clap parses `None` too.
 type SizeLimit = Option<usize>;
 
@@ -348,12 +345,6 @@ impl Args {
         self.static_config().check().map_err(|reason| {
             Self::command().error(ErrorKind::ValueValidation, format!("--config {reason}"))
         })
-    }
-
-    /// The name by which clients know the broker's only log directory.
-    pub(crate) fn log_dir(&self) -> String {
-        let Some(path) = &self.data_dir else { return IN_MEMORY_LOG_DIR.to_owned() };
-        absolute(path).as_ref().unwrap_or(path).display().to_string()
     }
 }
 

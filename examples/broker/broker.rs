@@ -26,6 +26,7 @@ use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
 use kafka_coordination::{Clock, SystemClock};
 use std::error::Error;
+use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
@@ -54,13 +55,12 @@ impl Broker {
         let (mut random, clock, limits) =
             (SystemRandom::new(), SystemClock::new(), Limits::of(&args));
         let (stats, (tasks, spawner)) = (Arc::<Stats>::default(), Tasks::new());
-        let store = args.data_dir.as_deref().map(Store::open).transpose()?.map(Arc::new);
+        let store = open_store(&args)?.map(Arc::new);
         let (stored_metadata, node) = StoredMetadata::open(&args, store.as_ref())?;
         let cache = Arc::new(MetadataCache::new(node));
 
         let producer_config = args.static_config().producers()?.with_hash_seed(random.next_u64());
-        let logs =
-            Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producer_config));
+        let logs = Arc::new(LogManager::new(&limits, store, args.is_clustered(), producer_config));
         let mut config = args.static_config().replication();
         let half_pool = i32::try_from(limits.pool_bytes / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes =
@@ -94,7 +94,6 @@ impl Broker {
             logs: Arc::clone(&logs),
             replicas: Arc::clone(&replicas),
             coordinators: Arc::clone(&coordinators),
-            store,
             stats: Arc::clone(&stats),
             defaults: BrokerDefaults::of(&args),
             topic_bytes_max: limits.topics,
@@ -168,5 +167,14 @@ impl Broker {
             evictions: stats.evictions(),
             groups: self.coordinators.group_stats(),
         }
+    }
+}
+
+/// Locks the log directories, if the broker has any.
+fn open_store(args: &Args) -> io::Result<Option<Store>> {
+    let (paths, cluster_id) = (args.log_dirs(), args.cluster.cluster_id.as_deref());
+    match args.cluster.id.filter(|_| args.is_clustered()) {
+        Some(id) => Store::open_member(&paths, id, cluster_id).map(Some),
+        None => paths.first().map(|path| Store::open(path)).transpose(),
     }
 }

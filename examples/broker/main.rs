@@ -110,12 +110,10 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     for warning in &args.warnings {
         warn!("{warning}");
     }
-    if let Some(path) = args.data_dir.as_ref().filter(|path| path.exists() && !path.is_dir()) {
-        return Err(format!("--data-dir {} is not a directory", path.display()).into());
-    }
-    if let Some(path) = &args.data_dir {
+    for path in args.data_dir.iter().chain(&args.more_log_dirs) {
+        let source = if args.config_file.is_some() { "the log directory" } else { "--data-dir" };
         storage::check_mode(path, args.is_clustered())
-            .map_err(|error| format!("--data-dir {error}"))?;
+            .map_err(|error| format!("{source} {error}"))?;
     }
     for (name, _) in &args.topics {
         TopicName::validate(name)
@@ -147,6 +145,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         broker.scheduler().run(broker.args.compaction_check_ms, broker.args.retention_check_ms),
     );
     tokio::spawn(Arc::clone(&broker).run_tasks());
+    tokio::spawn(Arc::clone(&broker.logs).run_deletions());
     let addresses: Vec<_> = sockets.iter().map(|socket| socket.address).collect();
     let serve = || {
         let sockets = sockets.into_iter().map(BoundSocket::listen).collect::<Result<_, _>>()?;
@@ -162,8 +161,6 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     } else {
         serve()?;
         print_stats_until_shutdown(&broker, &mut signals).await;
-        // An error is logged, and the next start computes the offset from the retention.
-        broker.topics().replicas().for_each(|partition| _ = partition.log().store_start_offset());
     }
     // Scripts read the final counters. On a terminal they are printed only with `--stats` or
     // `--stats-json`.
@@ -171,6 +168,9 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         console::print_async(broker.stats.json(broker.group_and_session_stats()));
     } else if broker.args.stats {
         console::print_async(broker.stats.line(broker.group_and_session_stats()));
+    }
+    if let Some(Err(error)) = broker.metadata_source.local().map(LocalController::close) {
+        warn!("the shutdown is not clean, and the next start recovers the logs: {error}");
     }
     info!("stopped");
     Ok(ExitCode::SUCCESS)
@@ -228,7 +228,8 @@ fn create_topic(
 
 fn log_start(broker: &Broker) {
     let (args, topics) = (&broker.args, broker.topics());
-    let data = args.data_dir.as_ref().map(|path| path.display().to_string());
+    let paths = args.data_dir.iter().chain(&args.more_log_dirs);
+    let data = paths.map(|path| path.display().to_string()).reduce(|all, it| all + "," + &it);
     info!(
         version = %env!("CARGO_PKG_VERSION"),
         data = %data.as_deref().unwrap_or("memory"),

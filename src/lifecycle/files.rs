@@ -33,7 +33,8 @@ impl MetaProperties {
     /// The file's name.
     pub const FILE: &'static str = "meta.properties";
 
-    /// Parses version 1 of the file, with one property on each line.
+    /// Parses the file, with one property on each line. Version 0, which a broker with `ZooKeeper`
+    /// wrote, has `broker.id` in place of `node.id`.
     ///
     /// # Errors
     /// [`MetaPropertiesError::Property`].
@@ -45,16 +46,20 @@ impl MetaProperties {
             Some(value.trim().replace('\\', ""))
         };
         let invalid = |property| MetaPropertiesError::Property { property };
-        get("version").filter(|version| version == "1").ok_or_else(|| invalid("version"))?;
+        let node_key = match get("version").as_deref() {
+            Some("0") => "broker.id",
+            Some("1") => "node.id",
+            _ => return Err(invalid("version")),
+        };
         let cluster_id = get("cluster.id").filter(|id| !id.is_empty());
-        let node_id = get("node.id").and_then(|id| id.parse().ok()).filter(|&id| id >= 0);
+        let node_id = get(node_key).and_then(|id| id.parse().ok()).filter(|&id| id >= 0);
         let directory_id = get("directory.id").map(|id| {
             let id = LogDirectoryId::parse(&id).filter(|id| !id.is_reserved());
             id.ok_or_else(|| invalid("directory.id"))
         });
         Ok(Self {
             cluster_id: cluster_id.ok_or_else(|| invalid("cluster.id"))?,
-            node_id: node_id.ok_or_else(|| invalid("node.id"))?,
+            node_id: node_id.ok_or_else(|| invalid(node_key))?,
             directory_id: directory_id.transpose()?,
         })
     }

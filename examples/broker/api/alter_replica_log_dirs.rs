@@ -1,27 +1,33 @@
-//! `AlterReplicaLogDirs`. The broker has one log directory, so no replica ever moves. But
+//! `AlterReplicaLogDirs`. The broker moves no replica between its log directories. But
 //! `kafka-reassign-partitions.sh` sends the request for each replica whose plan names a directory.
 
 use crate::config::BrokerDefaults;
+use crate::storage::Store;
 use crate::topics::Topics;
-use kafka_coordination::ErrorCode;
+use kafka_coordination::{ErrorCode, TopicIdPartition};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 pub(super) fn handle(
     topics: &Topics,
     configs: &BrokerDefaults,
+    store: Option<&Store>,
     broker_id: i32,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let is_cordoned = configs.is_cordoned();
+    let cordoned = configs.cordoned_log_dirs();
     // As in Kafka, the last directory of a repeated partition counts.
     let mut errors = BTreeMap::<_, BTreeMap<_, _>>::new();
     for dir in request.dirs {
+        let path = PathBuf::from(&*dir.path);
+        let is_elsewhere =
+            |id| store.and_then(|store| store.directory_of(id)).is_some_and(|it| it.path != path);
         let dir_error = if configs.is_log_dir(&dir.path) {
-            is_cordoned.then_some(ErrorCode::InvalidReplicaAssignment)
+            cordoned.contains(&path).then_some(ErrorCode::InvalidReplicaAssignment)
         } else {
             Some(ErrorCode::LogDirNotFound)
         };
@@ -32,6 +38,9 @@ pub(super) fn handle(
                     topic.and_then(|it| Some((it, topics.image().partition(it.id, index)?)));
                 match found {
                     None => ErrorCode::UnknownTopicOrPartition,
+                    Some((topic, _)) if is_elsewhere(TopicIdPartition::new(topic.id, index)) => {
+                        ErrorCode::PolicyViolation
+                    }
                     Some((topic, _)) if topic.partition(index).is_ok() => ErrorCode::None,
                     Some((_, it)) if it.replicas().contains(&broker_id) => {
                         ErrorCode::KafkaStorageError

@@ -287,12 +287,14 @@ async fn respond(
         RequestKind::DescribeLogDirs(request) => {
             let topics = cache.topics();
             let configs = publisher.broker_configs(topics.image());
-            describe_log_dirs::handle(&topics, &configs, version, request).into()
+            let store = publisher.logs.store.as_deref();
+            describe_log_dirs::handle(&topics, &configs, store, version, request).into()
         }
         RequestKind::AlterReplicaLogDirs(request) => {
             let topics = cache.topics();
             let configs = publisher.broker_configs(topics.image());
-            alter_replica_log_dirs::handle(&topics, &configs, cache.node.id, request).into()
+            let store = publisher.logs.store.as_deref();
+            alter_replica_log_dirs::handle(&topics, &configs, store, cache.node.id, request).into()
         }
         RequestKind::ListConfigResources(request) => {
             configs::list::handle(cache, &requester.listener.name, version, &request).into()

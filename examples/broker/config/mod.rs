@@ -23,8 +23,11 @@ use kafka_coordination::log::{self, ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use static_config::{StaticConfig, is_ignored_topic_config};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
+
+/// The name of the log directory of a broker without `--data-dir`.
+const IN_MEMORY_LOG_DIR: &str = "memory";
 
 /// A topic's config overrides, by name.
 pub(crate) type ConfigOverrides = BTreeMap<String, String>;
@@ -35,8 +38,8 @@ pub(crate) struct BrokerDefaults {
     static_config: Arc<StaticConfig>,
     /// The broker configs that command-line options amount to.
     option_configs: Arc<[(&'static str, String)]>,
-    /// The name of the broker's only log directory.
-    pub(crate) log_dir: Arc<str>,
+    /// The paths by which clients know the broker's log directories.
+    pub(crate) log_dirs: Arc<[PathBuf]>,
     /// The metadata image with the dynamic broker configs, and this broker's id.
     dynamic_configs: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
@@ -74,10 +77,11 @@ pub(crate) struct TopicConfig {
 
 impl BrokerDefaults {
     pub(crate) fn of(args: &Args) -> Self {
+        let log_dirs = Some(args.log_dirs()).filter(|paths| !paths.is_empty());
         Self {
             static_config: Arc::new(args.static_config()),
             option_configs: args.option_configs().into(),
-            log_dir: args.log_dir().into(),
+            log_dirs: log_dirs.unwrap_or_else(|| vec![IN_MEMORY_LOG_DIR.into()]).into(),
             dynamic_configs: None,
             uses_default_retention: args.is_clustered(),
             retention_bytes: args.retention_bytes,
@@ -92,16 +96,21 @@ impl BrokerDefaults {
         Self { dynamic_configs: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
-    /// Whether `path` names the broker's log directory.
+    /// Whether `path` names one of the broker's log directories.
     pub(crate) fn is_log_dir(&self, path: &str) -> bool {
-        Path::new(path) == Path::new(&*self.log_dir)
+        self.log_dirs.iter().any(|it| it == Path::new(path))
     }
 
-    /// Whether the log directory is cordoned, so that the broker gets no new replicas (KIP-1066).
-    pub(crate) fn is_cordoned(&self) -> bool {
-        let (dirs, source) = self.value(&dynamic_broker::CORDONED_LOG_DIRS);
-        source == ConfigSource::DynamicBroker
-            && ConfigType::list_items(&dirs).any(|dir| dir == "*" || self.is_log_dir(dir))
+    /// The log directories that get no new replicas (KIP-1066).
+    pub(crate) fn cordoned_log_dirs(&self) -> Vec<PathBuf> {
+        let mut values = self.overrides(&dynamic_broker::CORDONED_LOG_DIRS);
+        let value = values.find(|(_, source)| *source != ConfigSource::DynamicDefault);
+        let (listed, _) = value.unzip();
+        let is_listed = |path: &&PathBuf| {
+            let mut items = ConfigType::list_items(listed.as_deref().unwrap_or_default());
+            items.any(|it| it == "*" || absolute(it).is_ok_and(|it| it == **path))
+        };
+        self.log_dirs.iter().filter(is_listed).cloned().collect()
     }
 
     /// The value and source of a config that a topic or a group does not override.

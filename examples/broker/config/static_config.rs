@@ -4,6 +4,7 @@
 //! that the lines of a `server.properties` can be passed unchanged.
 
 use super::definitions::{DEFINITIONS, find};
+use super::dynamic_broker::CORDONED_LOG_DIRS;
 use super::group::heartbeat_bounds;
 use kafka_coordination::group::share::ShareGroupConfig;
 use kafka_coordination::group::streams::StreamsConfig;
@@ -154,7 +155,8 @@ pub(crate) fn is_ignored_topic_config(name: &str) -> bool {
 
 /// The type of a broker config, or `None` if the broker ignores the config.
 fn config_type(name: &str) -> Option<ConfigType> {
-    let broker_config_type = BROKER_CONFIGS.iter().find(|it| it.name == name).map(|it| it.kind);
+    let mut broker_configs = BROKER_CONFIGS.iter().chain([&CORDONED_LOG_DIRS]);
+    let broker_config_type = broker_configs.find(|it| it.name == name).map(|it| it.kind);
     let mut topic_configs =
         DEFINITIONS.iter().filter(|it| SUPPORTED_TOPIC_CONFIGS.contains(&it.name));
     broker_config_type

@@ -1,25 +1,24 @@
-//! All logs of the broker: the limits that they share, their directories, and the checkpoint of
-//! their high watermarks. Kafka: `LogManager`.
+//! All logs of the broker: the limits that they share, and how they are opened in the log
+//! directories, checkpointed and deleted. Kafka: `LogManager`.
 
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::log::{Log, LogConfig, LogContext, LogResources, RecoveryStats, VerifiedLog};
+use crate::log::{
+    LastShutdown, Log, LogConfig, LogContext, LogFolder, LogResources, RecoveryStats, VerifiedLog,
+};
 use crate::memory::Limits;
-use crate::memory::budget::Budget;
 use crate::partition::Replicas;
-use crate::storage::Store;
+use crate::storage::{LogDir, Startup, Store, in_parallel};
 use crate::sync::lock;
+use crate::tasks::propagate_panic;
 use kafka_coordination::partition::Partition;
-use kafka_coordination::partition::checkpoint::encode_offsets;
 use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
-use kafka_coordination::{Timestamp, TopicIdPartition, TopicName, TopicPartition};
+use kafka_coordination::{LogDirectoryId, Timestamp, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-
-/// The maximum producer count of a partition, and the maximum memory per producer. Beyond that
-/// count, the producer that has been idle longest is evicted.
-const MAX_PRODUCERS: u32 = 100_000;
-const PRODUCER_BYTES: usize = 256;
+use tokio::task::spawn_blocking;
+use tracing::warn;
 
 #[derive(Debug)]
 pub(crate) struct LogManager {
@@ -28,27 +27,26 @@ pub(crate) struct LogManager {
     pub(crate) user_topic_resources: Arc<LogResources>,
     group_resources: Arc<LogResources>,
     transaction_resources: Arc<LogResources>,
-    store: Option<Arc<Store>>,
-    /// Whether the last checkpoint write failed. Locked while a checkpoint is written.
-    checkpoint_failed: Mutex<bool>,
+    /// `None` if the logs are in memory.
+    pub(crate) store: Option<Arc<Store>>,
+    /// Held from the reading of the high watermarks until they are noted, so that older ones never
+    /// replace newer ones.
+    checkpointing: Mutex<()>,
 }
 
-/// A log that has been verified but not recovered. Its files are still unchanged.
+/// A replica whose log is to be opened.
 #[derive(Debug)]
-pub(crate) enum UnopenedLog {
-    /// Boxed, so that its memory is freed as soon as the log is opened.
-    OnDisk(Box<VerifiedLog>),
-    InMemory(TopicPartition, LogContext),
+pub(crate) struct Replica {
+    pub(crate) id: TopicIdPartition,
+    pub(crate) topic: TopicName,
+    pub(crate) config: LogConfig,
+    /// The directory that the metadata assigns.
+    pub(crate) directory: Option<LogDirectoryId>,
 }
 
-impl UnopenedLog {
-    pub(crate) fn open(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
-        match self {
-            Self::OnDisk(verified) => verified.recover(now),
-            Self::InMemory(partition, context) => {
-                Ok((Log::new(partition, &context), RecoveryStats::default()))
-            }
-        }
+impl Replica {
+    fn partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.id.partition)
     }
 }
 
@@ -60,113 +58,182 @@ impl LogManager {
         is_replicated: bool,
         producer_config: ProducerConfig,
     ) -> Self {
-        // One partition takes at most half of the memory for producers.
-        let producers_max =
-            u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
-        let user_topic_resources = Arc::new(LogResources {
-            record_memory: Arc::new(Budget::new(limits.records)),
-            producer_memory: Arc::new(Budget::new(limits.producers)),
-            producers_max: producers_max.min(MAX_PRODUCERS),
-            compaction_bytes: limits.compaction,
-            decompression_bytes: limits.decompression,
-            reserve: store.as_ref().map(|store| Arc::clone(&store.reserve)).unwrap_or_default(),
-            _store: store.clone(),
-            is_internal: false,
-            is_replicated,
-        });
-        let internal = |bytes| {
-            let records = Arc::new(Budget::new(bytes));
-            Arc::new(LogResources {
-                record_memory: records,
-                is_internal: true,
-                ..LogResources::clone(&user_topic_resources)
-            })
-        };
+        let resources = LogResources::new(limits, is_replicated);
         // Producers expire by append time, not by record timestamp, which the client chooses. With
         // old timestamps a producer would expire early, and its retries would be stored as new
         // batches.
         Self {
             producer_config: producer_config.with_expiry_time(ExpiryTime::Append),
-            group_resources: internal(limits.group_log),
-            transaction_resources: internal(limits.transaction_log),
-            user_topic_resources,
+            group_resources: Arc::new(resources.internal(limits.group_log)),
+            transaction_resources: Arc::new(resources.internal(limits.transaction_log)),
+            user_topic_resources: Arc::new(resources),
             store,
-            checkpoint_failed: Mutex::new(false),
+            checkpointing: Mutex::default(),
         }
     }
 
-    /// Reads and validates a partition's log files, if any. `high_watermarks` is the stored
-    /// checkpoint.
-    pub(crate) fn verify(
+    /// Opens the logs of all replicas at the start, and sets any other log aside. No file is
+    /// changed, and `before_changes` is not called, unless all logs are valid.
+    pub(crate) fn open_all(
         &self,
-        id: TopicIdPartition,
-        topic: &TopicName,
-        config: &LogConfig,
-        high_watermarks: &BTreeMap<TopicPartition, i64>,
-        had_unclean_shutdown: bool,
-    ) -> io::Result<UnopenedLog> {
-        let resources = Arc::clone(match topic.as_str() {
+        replicas: &[Replica],
+        cordoned: &[PathBuf],
+        before_changes: impl FnOnce() -> io::Result<()>,
+        now: Timestamp,
+    ) -> io::Result<Vec<(Log, RecoveryStats)>> {
+        let mut recovered = BTreeMap::new();
+        if let Some(store) = self.store.as_deref() {
+            let topics: BTreeMap<_, _> = replicas.iter().map(|it| (it.id, &it.topic)).collect();
+            let startup = Startup::plan(store, |id| topics.get(&id).copied().cloned())?;
+            let released = startup.released_logs();
+            let stored = replicas.iter().filter_map(|it| Some((it, store.directory_of(it.id)?)));
+            let (converted, unchanged): (Vec<_>, _) =
+                stored.partition(|(replica, _)| released.contains_key(&replica.id));
+            let verify = |(replica, directory): (&Replica, &LogDir)| {
+                let path = directory.folder(&replica.partition());
+                let log = self.verify(replica, directory, path, self.last_shutdown(directory))?;
+                Ok((replica.id, log))
+            };
+            let mut verified = in_parallel(unchanged, verify)?;
+            // A log in the released layout is verified under its old name too, so that a refused
+            // start has not converted it.
+            in_parallel(converted.clone(), |(replica, directory)| {
+                let Some(&Some(path)) = released.get(&replica.id) else { return Ok(()) };
+                self.verify(replica, directory, path.into(), self.last_shutdown(directory))
+                    .map(drop)
+            })?;
+            before_changes()?;
+            startup.commit()?;
+            verified.extend(in_parallel(converted, verify)?);
+            recovered.extend(in_parallel(verified, |(id, log)| {
+                log.recover(now).map(|recovered| (id, Box::new(recovered)))
+            })?);
+            startup.finish();
+        }
+        let log = |replica: &Replica| match recovered.remove(&replica.id) {
+            Some(recovered) => *recovered,
+            None => (self.create(replica, cordoned), RecoveryStats::default()),
+        };
+        Ok(replicas.iter().map(log).collect())
+    }
+
+    /// Opens the log of a new replica, or reopens one whose storage has failed from its files.
+    pub(crate) fn open(
+        &self,
+        replica: &Replica,
+        cordoned: &[PathBuf],
+        now: Timestamp,
+    ) -> io::Result<Log> {
+        if let Some(directory) = self.store.as_ref().and_then(|it| it.directory_of(replica.id))
+            && directory.has_folder(replica.id.topic_id, &replica.partition())?
+        {
+            let path = directory.folder(&replica.partition());
+            return Ok(self
+                .verify(replica, directory, path, LastShutdown::Unclean)?
+                .recover(now)?
+                .0);
+        }
+        Ok(self.create(replica, cordoned))
+    }
+
+    /// An empty log. It gets its folder with its first batch.
+    fn create(&self, replica: &Replica, cordoned: &[PathBuf]) -> Log {
+        let (partition, context) = (replica.partition(), self.context(replica));
+        let Some(store) = &self.store else { return Log::new(partition, &context) };
+        let directory = store.directory_of(replica.id).unwrap_or_else(|| {
+            store.place(replica.id, &replica.topic, replica.directory, cordoned)
+        });
+        let folder = log_folder(replica, directory, directory.folder(&partition));
+        Log::create(partition, &context, folder)
+    }
+
+    fn context(&self, replica: &Replica) -> LogContext {
+        let resources = Arc::clone(match replica.topic.as_str() {
             OFFSETS_TOPIC => &self.group_resources,
             TRANSACTION_STATE_TOPIC => &self.transaction_resources,
             _ => &self.user_topic_resources,
         });
-        let context = LogContext {
-            config: config.clone(),
+        LogContext {
+            config: replica.config.clone(),
             resources,
             producers: self.producer_config.clone(),
-            had_unclean_shutdown,
-        };
-        let partition = TopicPartition::new(topic.clone(), id.partition);
-        let Some(store) = &self.store else { return Ok(UnopenedLog::InMemory(partition, context)) };
-        // On a single node every stored record is committed.
-        let default_high_watermark =
-            if self.user_topic_resources.is_replicated { 0 } else { i64::MAX };
-        let high_watermark =
-            high_watermarks.get(&partition).copied().unwrap_or(default_high_watermark);
-        let directory = store.log_directory(id);
-        match Log::verify(partition, &context, directory.clone(), high_watermark) {
-            Ok(verified) => Ok(UnopenedLog::OnDisk(Box::new(verified))),
-            Err(error)
-                if self.user_topic_resources.is_replicated
-                    && error.kind() == ErrorKind::InvalidData =>
-            {
-                let message = format!(
-                    "{error}. If another broker has the partition, delete {} while this one is \
-                     stopped: it then fetches the records again",
-                    directory.display()
-                );
-                Err(io::Error::new(ErrorKind::InvalidData, message))
-            }
-            Err(error) => Err(error),
         }
     }
 
-    /// The store, if this broker checkpoints high watermarks, which it does only in a cluster.
-    fn checkpoint_store(&self) -> Option<&Store> {
-        self.store.as_deref().filter(|_| self.user_topic_resources.is_replicated)
+    /// A member with an unclean directory has registered as unclean, and so has left all ISRs.
+    fn last_shutdown(&self, directory: &LogDir) -> LastShutdown {
+        match (directory.was_clean, self.user_topic_resources.is_replicated) {
+            (true, _) => LastShutdown::Clean,
+            (false, true) => LastShutdown::Reported,
+            (false, false) => LastShutdown::Unclean,
+        }
     }
 
-    /// The high watermarks as of the last [checkpoint](Self::checkpoint).
-    pub(crate) fn high_watermarks(&self) -> io::Result<BTreeMap<TopicPartition, i64>> {
-        self.checkpoint_store().map_or(Ok(BTreeMap::new()), Store::read_high_watermarks)
+    /// Reads and validates the files in `path`. The result is boxed, so that its memory is freed as
+    /// soon as the log is recovered.
+    fn verify(
+        &self,
+        replica: &Replica,
+        directory: &LogDir,
+        path: PathBuf,
+        shutdown: LastShutdown,
+    ) -> io::Result<Box<VerifiedLog>> {
+        let (partition, folder) =
+            (replica.partition(), log_folder(replica, directory, path.clone()));
+        let offsets = directory.checkpoints.get(&partition);
+        let verified = Log::verify(partition, &self.context(replica), folder, offsets, shutdown);
+        verified.map(Box::new).map_err(|error| {
+            if !self.user_topic_resources.is_replicated || error.kind() != ErrorKind::InvalidData {
+                return error;
+            }
+            let message = format!(
+                "{error}. If another broker has the partition, delete {} while this one is \
+                 stopped: it then fetches the records again",
+                path.display()
+            );
+            io::Error::new(ErrorKind::InvalidData, message)
+        })
     }
 
-    /// Stores the high watermarks, if they have changed.
-    pub(crate) fn checkpoint(&self, replicas: &Replicas) -> io::Result<()> {
-        let Some(store) = self.checkpoint_store() else { return Ok(()) };
-        let mut has_failed = lock(&self.checkpoint_failed);
+    /// Notes the high watermarks of a member, if they have changed.
+    pub(crate) fn note_high_watermarks(&self, replicas: &Replicas) {
+        let store = self.store.as_ref().filter(|_| self.user_topic_resources.is_replicated);
+        let Some(store) = store else { return };
+        let _checkpointing = lock(&self.checkpointing);
         let offsets = replicas.update(|replication, _| {
-            let entry =
-                |it: &Partition| (it.topic().clone(), it.id().partition, it.log().high_watermark());
-            let is_due = replication.take_checkpoint_due() || *has_failed;
+            let entry = |it: &Partition| (it.id(), it.log().high_watermark());
+            let is_due = replication.take_checkpoint_due();
             is_due.then(|| replication.manager().partitions().map(entry).collect::<Vec<_>>())
         });
-        let Some(offsets) = offsets else { return Ok(()) };
-        let offsets =
-            offsets.iter().map(|(topic, index, offset)| (topic.as_str(), *index, *offset));
-        let content = encode_offsets(offsets).map_err(io::Error::other);
-        let written = content.and_then(|content| store.write_high_watermarks(&content));
-        *has_failed = written.is_err();
-        written
+        for (id, offset) in offsets.into_iter().flatten() {
+            store.set_high_watermark(id, offset);
+        }
     }
+
+    /// Writes the checkpoints that have changed.
+    pub(crate) fn checkpoint(&self, replicas: &Replicas) -> io::Result<()> {
+        self.note_high_watermarks(replicas);
+        self.store.as_ref().map_or(Ok(()), |store| store.store_checkpoints())
+    }
+
+    /// Deletes the files of removed logs on a blocking thread, forever.
+    pub(crate) async fn run_deletions(self: Arc<Self>) {
+        let Some(store) = &self.store else { return };
+        loop {
+            store.has_removals.notified().await;
+            let store = Arc::clone(store);
+            let delete = move || {
+                if let Err(error) = store.delete_removed_logs() {
+                    warn!("the log of a removed replica stays until the next start: {error}");
+                }
+            };
+            propagate_panic(spawn_blocking(delete).await);
+        }
+    }
+}
+
+fn log_folder(replica: &Replica, directory: &LogDir, path: PathBuf) -> LogFolder {
+    let (reserve, checkpoints) =
+        (Arc::clone(&directory.reserve), Arc::clone(&directory.checkpoints));
+    LogFolder { path, topic_id: replica.id.topic_id, reserve, checkpoints }
 }

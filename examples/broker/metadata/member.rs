@@ -28,7 +28,7 @@ use kafka_coordination::lifecycle::{
     Registration, directory_assignments,
 };
 use kafka_coordination::metadata::{BrokerRegistration, ConfigResourceType, ImageUpdate};
-use kafka_coordination::{ErrorCode, Monotonic};
+use kafka_coordination::{ErrorCode, LogDirectoryId, Monotonic};
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
@@ -121,8 +121,8 @@ fn lifecycle_config(quorum: &Quorum, advertised: &[AdvertisedListener]) -> Lifec
     registration.listeners.extend_from_slice(advertised);
     registration.features.clone_from(&node.features);
     registration.rack.clone_from(&quorum.args.rack);
-    registration.directories.push(quorum.identity.directory_id);
-    registration.previous_epoch = quorum.identity.previous_epoch;
+    registration.directories.extend(quorum.store.directories().filter_map(|it| it.id));
+    registration.previous_epoch = quorum.store.previous_epoch();
     let (mut config, static_config) = (LifecycleConfig::new(registration), &quorum.static_config);
     static_config.read_into("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
     static_config
@@ -312,16 +312,17 @@ impl LifecycleManager {
             })
             .await?
         } else {
-            let (update, identity) = (update.from_empty(), self.quorum.identity.clone());
+            let update = update.from_empty();
             run_blocking(move || {
-                identity.mark_running()?;
                 publisher.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
-                publisher.open(&update, identity.previous_epoch.is_none()).map(|()| update)
+                publisher.open(&update).map(|()| update)
             })
             .await?
         };
-        let directory = self.quorum.identity.directory_id;
-        let assignments = directory_assignments(&update, id, |_| directory);
+        let assignments = directory_assignments(&update, id, |partition| {
+            let directory = self.quorum.store.directory_of(partition);
+            directory.and_then(|it| it.id).unwrap_or(LogDirectoryId::UNASSIGNED)
+        });
         if !assignments.is_empty() {
             self.quorum.dir_assignments.send_modify(|pending| pending.extend(assignments));
         }
@@ -333,21 +334,22 @@ impl LifecycleManager {
         Ok(())
     }
 
-    /// Reports an update to the lifecycle, together with whether the directory is cordoned: a
-    /// heartbeat between the two would uncordon it.
+    /// Reports an update to the lifecycle, together with the cordoned directories: a heartbeat
+    /// between the two would uncordon them.
     fn handle_update(&self, update: &ImageUpdate) {
-        let Quorum { publisher, identity, .. } = &*self.quorum;
+        let Quorum { publisher, store, .. } = &*self.quorum;
         let may_have_changed = update.has_feature_changes()
             || update.configs().any(|(kind, _)| kind == ConfigResourceType::BROKER);
         let cordoned = may_have_changed.then(|| {
-            let is_cordoned = publisher.broker_configs(update.image()).is_cordoned();
-            is_cordoned.then_some(identity.directory_id)
+            let paths = publisher.broker_configs(update.image()).cordoned_log_dirs();
+            let directories = store.directories().filter(|it| paths.contains(&it.path));
+            directories.filter_map(|it| it.id).collect::<Vec<_>>()
         });
         self.update_lifecycle(|lifecycle, now| {
             // `handle_update` can send a registration, but no heartbeat.
             lifecycle.handle_update(update, now);
-            if let Some(directory) = cordoned {
-                lifecycle.cordon(directory.as_slice(), now);
+            if let Some(directories) = cordoned {
+                lifecycle.cordon(&directories, now);
             }
         });
     }
@@ -394,11 +396,11 @@ impl LifecycleManager {
     async fn close(&self) -> Result<(), MembershipError> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
         let publisher = Arc::clone(&self.quorum.publisher);
-        let identity = self.quorum.identity.clone();
+        let store = Arc::clone(&self.quorum.store);
         run_blocking(move || publisher.close()).await?;
         // After a failed write, a successful flush does not prove that the data is durable.
         check_disk()?;
-        run_blocking(move || identity.mark_clean_shutdown(epoch)).await
+        run_blocking(move || store.mark_clean_shutdown(epoch)).await
     }
 }
 

@@ -20,7 +20,7 @@ use crate::config::static_config::StaticConfig;
 use crate::peers::{Controller, ForwardedClient, Replicator};
 use crate::producer_ids::ProducerIds;
 use crate::random::SystemRandom;
-use crate::storage::{Identity, Store};
+use crate::storage::Store;
 use crate::topics::{MetadataCache, Node};
 pub(crate) use journal::Journal;
 use kafka_coordination::lifecycle::{BrokerState, DirectoryAssignment, kafka_features};
@@ -44,7 +44,7 @@ pub(crate) enum MetadataSource {
 #[derive(Debug)]
 pub(crate) enum StoredMetadata {
     Local(Arc<Journal>),
-    Clustered(Identity),
+    Clustered(Arc<Store>),
 }
 
 /// The metadata source of a broker in a cluster: the channel to the controller quorum, the
@@ -58,7 +58,7 @@ pub(crate) struct Quorum {
     static_config: StaticConfig,
     /// The partition count of auto-created topics, from `--partitions`.
     default_partitions: i32,
-    identity: Identity,
+    store: Arc<Store>,
     state: watch::Sender<BrokerState>,
     /// Whether an applied image has shown the broker as unfenced.
     is_unfenced: watch::Sender<bool>,
@@ -75,24 +75,23 @@ pub(crate) struct Quorum {
 impl StoredMetadata {
     /// Reads the metadata, and with it the broker's identity.
     pub(crate) fn open(args: &Args, store: Option<&Arc<Store>>) -> io::Result<(Self, Node)> {
-        let ClusterArgs { id, cluster_id, listener, .. } = &args.cluster;
-        let mut random = SystemRandom::new();
-        let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
-            let new_id = format!("{:032x}", random.next_u128());
+        let ClusterArgs { id, listener, .. } = &args.cluster;
+        let cluster_id = store.and_then(|store| store.cluster_id());
+        let (Some(id), Some(cluster_id), Some(store)) = (*id, cluster_id, store) else {
+            let new_id = format!("{:032x}", SystemRandom::new().next_u128());
             let journal = Journal::open(store, &new_id)?;
             let cluster_id =
                 journal.lock_metadata().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
             return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id, args.listeners())));
         };
-        let identity = Identity::open(root, cluster_id, id, &mut random)?;
         let node = Node {
             id,
-            cluster_id: cluster_id.clone(),
+            cluster_id: cluster_id.to_owned(),
             listener: listener.clone(),
             listeners: args.listeners(),
             features: kafka_features(),
         };
-        Ok((Self::Clustered(identity), node))
+        Ok((Self::Clustered(Arc::clone(store)), node))
     }
 
     /// The metadata journal: the durable state of a single node's controller.
@@ -116,14 +115,14 @@ impl StoredMetadata {
                 let local = LocalController::start(journal, publisher, args.partitions)?;
                 MetadataSource::Local(Arc::new(local))
             }
-            Self::Clustered(identity) => MetadataSource::Quorum(Arc::new(Quorum {
+            Self::Clustered(store) => MetadataSource::Quorum(Arc::new(Quorum {
                 controller: Arc::new(Controller::new(&publisher.cache.node)),
                 producer_ids,
                 publisher,
                 args: args.cluster.clone(),
                 static_config: args.static_config(),
                 default_partitions: args.partitions,
-                identity,
+                store,
                 state: watch::Sender::new(BrokerState::Starting),
                 is_unfenced: watch::Sender::new(false),
                 loader: Mutex::default(),

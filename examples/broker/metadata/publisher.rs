@@ -10,11 +10,11 @@ use crate::access::Access;
 use crate::config::{BrokerDefaults, TopicConfig, dynamic_broker, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::log::{LogManager, RecoveryStats, UnopenedLog};
+use crate::log::{Log, LogManager, Replica};
 use crate::memory::budget::Allocation;
 use crate::partition::{Partition, Replicas};
 use crate::stats::Stats;
-use crate::storage::Store;
+use crate::storage::in_parallel;
 use crate::sync::lock;
 use crate::topics::{MetadataCache, Topic, Topics};
 use kafka_coordination::broker::{MetadataStep, ReplicaChange};
@@ -42,7 +42,6 @@ pub(crate) struct Publisher {
     pub(crate) logs: Arc<LogManager>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) store: Option<Arc<Store>>,
     pub(crate) stats: Arc<Stats>,
     /// The default configs of topics and groups.
     pub(crate) defaults: BrokerDefaults,
@@ -54,28 +53,30 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// Recovers the logs of the first image, and applies that image. No file is changed unless all
-    /// logs are valid. `had_unclean_shutdown` is set for a broker in a cluster that registers after
-    /// an unclean shutdown, and so leaves all ISRs.
-    pub(crate) fn open(&self, update: &ImageUpdate, had_unclean_shutdown: bool) -> io::Result<()> {
+    /// logs are valid.
+    pub(crate) fn open(&self, update: &ImageUpdate) -> io::Result<()> {
+        self.open_with(update, || Ok(()))
+    }
+
+    /// Like [`Self::open`], but calls `before_changes` once all logs are known to be valid.
+    pub(super) fn open_with(
+        &self,
+        update: &ImageUpdate,
+        before_changes: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
-        let high_watermarks = self.logs.high_watermarks()?;
-        let mut validated_logs = Vec::new();
-        for (ReplicaChange { id, topic, .. }, config) in
-            self.replicas_to_open(update.image(), &steps)
-        {
-            let log = self.logs.verify(
-                *id,
-                topic,
-                &config.log,
-                &high_watermarks,
-                had_unclean_shutdown,
-            )?;
-            validated_logs.push((*id, log));
+        // Without this step the image is too old, and every log would count as a stray.
+        if !matches!(steps.first(), Some(MetadataStep::DeleteStrayLogs)) {
+            return Err(io::Error::other("the metadata lacks this broker's registration"));
         }
+        let (replicas, now) =
+            (self.replicas_to_open(update.image(), &steps), self.replicas.timestamp());
+        let cordoned = self.broker_configs(update.image()).cordoned_log_dirs();
+        let logs = self.logs.open_all(&replicas, &cordoned, before_changes, now)?;
         let mut replica_changes = ReplicaChanges::new();
-        for (id, log) in validated_logs {
-            let recovered = self.open_log(id, log, &mut replica_changes)?;
-            if self.store.is_some() {
+        for (replica, (log, recovered)) in replicas.iter().zip(logs) {
+            self.add_replica(replica.id, Some(log), &mut replica_changes);
+            if self.logs.store.is_some() {
                 self.stats.recovery.add(recovered);
             }
         }
@@ -87,26 +88,26 @@ impl Publisher {
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replica_changes) = (self.cache.topics(), ReplicaChanges::new());
-        for (ReplicaChange { id, topic, .. }, config) in
-            self.replicas_to_open(update.image(), &steps)
-        {
+        let cordoned = self.broker_configs(update.image()).cordoned_log_dirs();
+        for replica in self.replicas_to_open(update.image(), &steps) {
+            let Replica { id, topic, .. } = &replica;
             // A replica whose storage has failed is reopened from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
             }
-            let log = self.logs.verify(*id, topic, &config.log, &BTreeMap::new(), false);
-            if let Err(error) = log.and_then(|log| self.open_log(*id, log, &mut replica_changes)) {
+            let log = self.logs.open(&replica, &cordoned, self.replicas.timestamp());
+            if let Err(error) = &log {
                 error!(%topic, partition = id.partition, "the replica stays offline: {error}");
-                replica_changes.entry(id.topic_id).or_default().push((id.partition, None));
             }
+            self.add_replica(*id, log.ok(), &mut replica_changes);
         }
         self.execute(update, steps, replica_changes);
     }
 
-    /// Writes the high watermark checkpoint, fails the delayed requests, and flushes all logs. Only
-    /// after `Ok` may the broker record a clean shutdown.
+    /// Fails the delayed requests, flushes all logs, and writes the checkpoints. Only after `Ok`
+    /// may the broker record a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
-        let checkpointed = self.logs.checkpoint(&self.replicas);
+        self.logs.note_high_watermarks(&self.replicas);
         let topics = self.cache.topics();
         let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
         let image = topics.image();
@@ -118,12 +119,12 @@ impl Publisher {
         });
         let has_failed_replica = !local_replicas.all(is_open);
         self.replicas.update(|replication, _| replication.close());
-        let flushed =
-            topics.replicas().map(|partition| partition.close()).fold(Ok(()), Result::and);
+        let flushed = in_parallel(topics.replicas().collect(), |partition| partition.close());
+        let checkpointed = self.logs.store.as_ref().map_or(Ok(()), |store| store.close());
         if has_failed_replica {
             return Err(io::Error::other("a replica is offline, and may have lost records"));
         }
-        flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
+        flushed.and(checkpointed)
     }
 
     /// The configs of this broker, with the dynamic ones of an image.
@@ -144,31 +145,24 @@ impl Publisher {
         is_within_limit || additional == 0 || is_new_internal_topic
     }
 
-    /// The replicas that the steps open, each with the configs of its topic.
-    fn replicas_to_open<'a>(
-        &'a self,
-        image: &'a ClusterImage,
-        steps: &'a [MetadataStep],
-    ) -> impl Iterator<Item = (&'a ReplicaChange, Arc<TopicConfig>)> {
+    /// The replicas that the steps open.
+    fn replicas_to_open(&self, image: &ClusterImage, steps: &[MetadataStep]) -> Vec<Replica> {
         let mut by_topic = BTreeMap::new();
-        steps.iter().filter_map(move |step| {
-            let MetadataStep::Open(change) = step else { return None };
-            let config = by_topic.entry(change.id.topic_id);
-            let config = config.or_insert_with(|| self.topic_config(image, &change.topic));
-            Some((change, Arc::clone(config)))
-        })
+        let replicas = steps.iter().filter_map(|step| {
+            let MetadataStep::Open(ReplicaChange { id, topic, .. }) = step else { return None };
+            let config = by_topic.entry(id.topic_id);
+            let config = config.or_insert_with(|| self.topic_config(image, topic)).log.clone();
+            let registration = image.partition(id.topic_id, id.partition);
+            let directory = registration.and_then(|it| it.directory(self.cache.node.id));
+            Some(Replica { id: *id, topic: topic.clone(), config, directory })
+        });
+        replicas.collect()
     }
 
-    fn open_log(
-        &self,
-        id: TopicIdPartition,
-        log: UnopenedLog,
-        replica_changes: &mut ReplicaChanges,
-    ) -> io::Result<RecoveryStats> {
-        let (log, recovered) = log.open(self.replicas.timestamp())?;
-        let partition = Partition::new(id, log, &self.replicas);
-        replica_changes.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
-        Ok(recovered)
+    /// Adds a replica to the changes. Without a log it is offline.
+    fn add_replica(&self, id: TopicIdPartition, log: Option<Log>, changes: &mut ReplicaChanges) {
+        let partition = log.map(|log| Partition::new(id, log, &self.replicas));
+        changes.entry(id.topic_id).or_default().push((id.partition, partition));
     }
 
     fn execute(
@@ -177,11 +171,9 @@ impl Publisher {
         steps: Vec<MetadataStep>,
         mut replica_changes: ReplicaChanges,
     ) {
-        let mut has_removals = false;
         for step in &steps {
             if let MetadataStep::Remove { id, .. } = step {
                 replica_changes.entry(id.topic_id).or_default().push((id.partition, None));
-                has_removals = true;
             }
         }
         let before = self.cache.topics();
@@ -197,10 +189,11 @@ impl Publisher {
         self.cache.publish(Arc::clone(&topics));
         for step in steps {
             match step {
-                MetadataStep::DeleteStrayLogs => self.rename_stray_logs(topics.image()),
+                // Done before the logs were opened, since a stray may have the name of a new log.
+                MetadataStep::DeleteStrayLogs => {}
                 MetadataStep::Remove { id, reason, .. } => {
                     before.partition_by_id(id).inspect(|partition| partition.remove(reason));
-                    if let Some(Err(error)) = self.store.as_ref().map(|it| it.delete_log(id)) {
+                    if let Some(Err(error)) = self.logs.store.as_ref().map(|it| it.remove_log(id)) {
                         warn!("the log of a removed replica stays until the next start: {error}");
                     }
                 }
@@ -232,11 +225,6 @@ impl Publisher {
                 changed.topic,
                 changed.partition,
             );
-        }
-        if has_removals {
-            // The checkpoint is keyed by topic name, and a re-created topic must not inherit a high
-            // watermark. After an error the scheduler retries.
-            let _ = self.logs.checkpoint(&self.replicas);
         }
     }
 
@@ -288,14 +276,6 @@ impl Publisher {
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
         Arc::new(TopicConfig::restore(&self.broker_configs(image), overrides))
-    }
-
-    fn rename_stray_logs(&self, image: &ClusterImage) {
-        let is_stray = |id| self.replicas.inspect(|replication| replication.is_stray(image, id));
-        if let Some(Err(error)) = self.store.as_ref().map(|it| it.rename_stray_logs(is_stray)) {
-            // If the replica is reassigned to this broker, its log is truncated by leader epoch.
-            warn!("logs of other brokers' replicas stay: {error}");
-        }
     }
 }
 

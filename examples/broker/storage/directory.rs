@@ -1,105 +1,245 @@
-//! The layout of the data directory, and its lock.
+//! One log directory: its locks, its logs, and its clean shutdown file.
 
-use super::disk::{self, with_path};
-use super::{DiskReserve, Journal};
-use kafka_coordination::TopicId;
-use serde_json::Value;
-use std::fmt::Display;
-use std::fs::{self, File};
+use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_path};
+use super::folder::{Owner, Suffix, duplicate_error, parse_name, read_owner};
+use super::{Checkpoints, DiskReserve, Priority, in_parallel};
+use crate::sync::lock;
+use kafka_coordination::lifecycle::CleanShutdown;
+use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use tracing::warn;
 
-/// The data directory, locked by this process.
+/// Kafka's copy of the metadata log, which this broker neither reads nor changes.
+pub(super) const METADATA_LOG: &str = "__cluster_metadata-0";
+
+/// A log directory, locked by this process.
 #[derive(Debug)]
-pub(super) struct DataDir {
-    root: PathBuf,
-    _lock: File,
+pub(crate) struct LogDir {
+    pub(crate) path: PathBuf,
+    /// `None` on a single node.
+    pub(crate) id: Option<LogDirectoryId>,
+    pub(crate) reserve: Arc<DiskReserve>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
+    /// Whether it had the clean shutdown file, and the broker epoch in that file.
+    pub(crate) was_clean: bool,
+    pub(super) clean_shutdown: Option<CleanShutdown>,
+    /// The topic name of each log. A log has no folder before its first batch. Never locked during
+    /// I/O.
+    pub(super) logs: Mutex<BTreeMap<TopicIdPartition, TopicName>>,
+    /// The folders that did not name their topic when the directory was opened.
+    pub(super) without_topic_id: Vec<TopicPartition>,
+    /// The folders that are still to be deleted.
+    deleted: Mutex<Vec<PathBuf>>,
+    /// The folders whose creation was interrupted.
+    unfinished: Vec<PathBuf>,
 }
 
-impl DataDir {
-    pub(super) fn open(root: &Path) -> io::Result<Self> {
-        fs::create_dir_all(root).map_err(with_path(root))?;
-        let path = root.join("lock");
-        let lock = File::create(&path).map_err(with_path(&path))?;
-        lock.try_lock().map_err(|error| match error {
-            fs::TryLockError::Error(error) => with_path(&path)(error),
-            fs::TryLockError::WouldBlock => {
-                let message = format!("{}: another broker is using it", root.display());
-                io::Error::new(io::ErrorKind::WouldBlock, message)
-            }
-        })?;
-        Ok(Self { root: root.to_owned(), _lock: lock })
+impl LogDir {
+    /// Locks and lists the directory. Apart from the lock files, it creates and changes no file.
+    pub(super) fn open(path: &Path, id: Option<LogDirectoryId>) -> io::Result<Self> {
+        fs::create_dir_all(path).map_err(with_path(path))?;
+        let locks = lock_directory(path, id.is_some())?;
+        let reserve = Arc::new(DiskReserve::open(path.join("reserve"))?);
+        let mut checkpoints = Checkpoints::read(path, Arc::clone(&reserve))?;
+        checkpoints.locks = locks;
+        let clean_shutdown = disk::read(&path.join(CleanShutdown::FILE))?;
+        let mut directory = Self {
+            path: path.to_owned(),
+            id,
+            reserve,
+            checkpoints: Arc::new(checkpoints),
+            was_clean: clean_shutdown.is_some(),
+            clean_shutdown: clean_shutdown
+                .and_then(|bytes| CleanShutdown::parse(&String::from_utf8_lossy(&bytes))),
+            logs: Mutex::default(),
+            without_topic_id: Vec::new(),
+            deleted: Mutex::default(),
+            unfinished: Vec::new(),
+        };
+        directory.list().map(|()| directory)
     }
 
-    /// Opens the journal `name`, and returns it with its records.
-    pub(super) fn journal(&self, name: &str) -> io::Result<(Journal, Vec<Value>)> {
-        Journal::open(self.journal_path(name))
-    }
-
-    /// Returns the records of a legacy journal, if it exists.
-    pub(super) fn legacy_journal(&self, name: &str) -> io::Result<Option<Vec<Value>>> {
-        let exists = self.journal_path(name).try_exists()?;
-        exists.then(|| self.journal(name).map(|(_, records)| records)).transpose()
-    }
-
-    pub(super) fn delete_journal(&self, name: &str) -> io::Result<()> {
-        disk::remove(&self.journal_path(name))
-    }
-
-    pub(super) fn open_disk_reserve(&self) -> io::Result<DiskReserve> {
-        DiskReserve::open(self.root.join("reserve"))
-    }
-
-    fn journal_path(&self, name: &str) -> PathBuf {
-        self.root.join(name).with_extension("journal")
-    }
-
-    /// The directory of a partition's log.
-    pub(super) fn partition_dir(&self, topic: TopicId, partition: impl Display) -> PathBuf {
-        self.topic_dir(topic).join(partition.to_string())
-    }
-
-    /// The topics that have logs.
-    pub(super) fn topics(&self) -> io::Result<Vec<TopicId>> {
-        let names = disk::names(&self.root.join("topics"))?;
-        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
-    }
-
-    /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
-    /// least `first_partition`.
-    pub(super) fn find_log_of_partition_at_least(
-        &self,
-        topic: TopicId,
-        first_partition: usize,
-    ) -> io::Result<Option<PathBuf>> {
-        let names = disk::names(&self.topic_dir(topic))?;
-        for partition in names
-            .iter()
-            .filter_map(|name| name.parse().ok())
-            .filter(|it: &usize| *it >= first_partition)
-        {
-            let directory = self.partition_dir(topic, partition);
-            if disk::names(&directory)?.iter().any(|name| name.rsplit('.').next() == Some("log")) {
-                return Ok(Some(directory));
+    fn list(&mut self) -> io::Result<()> {
+        let mut partitions = Vec::new();
+        for name in disk::names(&self.path)?.iter().filter(|name| *name != METADATA_LOG) {
+            let path = self.path.join(name);
+            match parse_name(name).filter(|_| path.is_dir()) {
+                Some((partition, None)) => partitions.push(partition),
+                Some((_, Some(Suffix::Delete))) => lock(&self.deleted).push(path),
+                Some((_, Some(Suffix::Future))) => {
+                    let reason = "a move between log directories has not ended, and this may be \
+                                  the only copy of the log. Finish or cancel the move with Kafka";
+                    return Err(corrupt_file_error(&path, reason));
+                }
+                Some((_, Some(Suffix::Stray))) | None => {}
             }
         }
-        Ok(None)
+        let read = |it| read_owner(&self.folder(&it)).map(|owner| (it, owner));
+        for (partition, owner) in in_parallel(partitions, read)? {
+            match owner {
+                Owner::Topic(topic_id) => self.add_log(topic_id, &partition)?,
+                Owner::Nobody => self.unfinished.push(self.folder(&partition)),
+                Owner::Unknown => self.without_topic_id.push(partition),
+            }
+        }
+        Ok(())
     }
 
-    /// Deletes all logs of a topic.
-    pub(super) fn delete_topic(&self, topic: TopicId) -> io::Result<()> {
-        disk::remove_all(&self.topic_dir(topic))
+    /// Adds a log that was found on disk.
+    pub(super) fn add_log(&self, topic_id: TopicId, partition: &TopicPartition) -> io::Result<()> {
+        let id = TopicIdPartition::new(topic_id, partition.partition);
+        lock(&self.logs).insert(id, partition.topic.clone()).map_or(Ok(()), |other| {
+            let other = self.folder(&TopicPartition::new(other, id.partition));
+            Err(duplicate_error(&other, &self.folder(partition)))
+        })
     }
 
-    pub(super) fn delete_topic_if_empty(&self, topic: TopicId) {
-        let _has_other_logs = fs::remove_dir(self.topic_dir(topic));
+    /// The name under which this directory has a log.
+    pub(super) fn partition(&self, id: TopicIdPartition) -> Option<TopicPartition> {
+        Some(TopicPartition::new(lock(&self.logs).get(&id)?.clone(), id.partition))
     }
 
-    pub(super) fn root(&self) -> &Path {
-        &self.root
+    pub(super) fn partitions(&self) -> Vec<(TopicIdPartition, TopicPartition)> {
+        let logs = lock(&self.logs);
+        logs.iter().map(|(id, it)| (*id, TopicPartition::new(it.clone(), id.partition))).collect()
     }
 
-    pub(super) fn topic_dir(&self, topic: TopicId) -> PathBuf {
-        self.root.join("topics").join(topic.to_string())
+    pub(crate) fn folder(&self, partition: &TopicPartition) -> PathBuf {
+        self.path.join(format!("{}-{}", partition.topic, partition.partition))
     }
+
+    /// Whether the folder of this name exists, and has a log of this topic.
+    pub(crate) fn has_folder(&self, id: TopicId, partition: &TopicPartition) -> io::Result<bool> {
+        Ok(read_owner(&self.folder(partition))? == Owner::Topic(id))
+    }
+
+    /// Notes the high watermark of a log, unless it has been removed meanwhile.
+    pub(super) fn set_high_watermark(&self, id: TopicIdPartition, offset: i64) {
+        let logs = lock(&self.logs);
+        if let Some(topic) = logs.get(&id) {
+            let partition = TopicPartition::new(topic.clone(), id.partition);
+            self.checkpoints.update(&partition, |it| it.high_watermark = Some(offset));
+        }
+    }
+
+    /// Removes a closed log, if this directory has it. Its folder is only renamed.
+    pub(super) fn remove_log(&self, id: TopicIdPartition) -> io::Result<()> {
+        let Some(partition) = self.partition(id) else { return Ok(()) };
+        let folder = self.folder(&partition);
+        // The folder may be another topic's, as for `a` and `A` on a file system that ignores case.
+        let is_own = [Owner::Topic(id.topic_id), Owner::Nobody].contains(&read_owner(&folder)?);
+        if is_own && folder.exists() {
+            self.set_aside(&folder, &partition, Suffix::Delete)?;
+        }
+        lock(&self.logs).remove(&id);
+        self.checkpoints.remove(&partition);
+        Ok(())
+    }
+
+    /// Gives a folder a unique name, as one that is to be deleted or as a stray.
+    pub(super) fn set_aside(
+        &self,
+        folder: &Path,
+        name: &TopicPartition,
+        suffix: Suffix,
+    ) -> io::Result<()> {
+        let renamed = self.path.join(suffix.folder_name(&name.topic, name.partition));
+        self.rename(folder, &renamed)?;
+        if suffix == Suffix::Delete {
+            lock(&self.deleted).push(renamed);
+        } else {
+            warn!("{} is no replica of this broker, and may be deleted", renamed.display());
+        }
+        Ok(())
+    }
+
+    pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || disk::rename(from, to))
+    }
+
+    /// Deletes the renamed folders, as long as `may_continue`. What is left after an error is
+    /// deleted after the next start.
+    pub(super) fn delete_folders(&self, may_continue: impl Fn() -> bool) -> io::Result<()> {
+        let folders = std::mem::take(&mut *lock(&self.deleted));
+        if !folders.is_empty() {
+            // A power failure must not leave a part of a log under its old name.
+            disk::sync(&self.path)?;
+        }
+        let delete = |folder: PathBuf| {
+            // One file at a time, since a large log takes long.
+            for name in disk::names(&folder)?.iter().take_while(|_| may_continue()) {
+                let _retried_below = disk::remove(&folder.join(name));
+            }
+            if may_continue() { disk::remove_all(&folder) } else { Ok(()) }
+        };
+        folders.into_iter().take_while(|_| may_continue()).map(delete).fold(Ok(()), Result::and)
+    }
+
+    /// Deletes the clean shutdown file, before any log is changed.
+    pub(super) fn mark_running(&self) -> io::Result<()> {
+        if self.was_clean {
+            disk::remove(&self.path.join(CleanShutdown::FILE))?;
+            disk::sync(&self.path)?;
+        }
+        self.unfinished.iter().try_for_each(|folder| disk::remove_all(folder))
+    }
+
+    /// Writes the clean shutdown file, after which Kafka and this broker trust all files.
+    pub(super) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
+        // The names of new folders.
+        disk::sync(&self.path)?;
+        self.write_durably(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
+    }
+
+    pub(super) fn write_durably(&self, name: &str, content: &str) -> io::Result<()> {
+        let path = self.path.join(name);
+        self.reserve.write(Priority::Cleanup, content.len(), || {
+            disk::replace_synced(&path, content.as_bytes())
+        })?;
+        disk::sync(&self.path)
+    }
+}
+
+/// Takes the `flock` that all releases of this broker take, and in a cluster also Kafka's lock.
+fn lock_directory(directory: &Path, is_member: bool) -> io::Result<Vec<File>> {
+    let take = |name, try_lock: fn(&File) -> io::Result<()>| {
+        let path = directory.join(name);
+        let file = OpenOptions::new().create(true).append(true).open(&path);
+        let file = file.map_err(with_path(&path))?;
+        match try_lock(&file) {
+            Ok(()) => Ok(file),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                let message = format!("{}: another broker is using it", directory.display());
+                Err(io::Error::new(io::ErrorKind::WouldBlock, message))
+            }
+            Err(error) => Err(with_path(&path)(error)),
+        }
+    };
+    let mut locks = vec![take("lock", |file| Ok(file.try_lock()?))?];
+    if is_member {
+        locks.push(take(".lock", try_lock_as_java)?);
+    }
+    Ok(locks)
+}
+
+/// Java locks with `fcntl`, which an `flock` does not exclude.
+#[cfg(unix)]
+fn try_lock_as_java(file: &File) -> io::Result<()> {
+    use rustix::fs::{FlockOperation, fcntl_lock};
+    use rustix::io::Errno;
+
+    match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
+        // POSIX allows this error in place of `EAGAIN`.
+        Err(Errno::ACCESS) => Err(io::ErrorKind::WouldBlock.into()),
+        locked => Ok(locked?),
+    }
+}
+
+#[cfg(not(unix))]
+fn try_lock_as_java(file: &File) -> io::Result<()> {
+    Ok(file.try_lock()?)
 }

@@ -1,29 +1,36 @@
-//! The identity files of a broker in a cluster, in Kafka's formats: `meta.properties` has the
-//! cluster, node and directory ids, and `.kafka_cleanshutdown` shows that no record was lost.
+//! Whom a log directory belongs to: a single node, or the member of a cluster that its
+//! `meta.properties` names. Nothing here changes a file.
 
-use super::disk::{self, corrupt_file_error, with_path};
+use super::directory::METADATA_LOG;
+use super::disk::{self, corrupt_file_error};
+use super::{METADATA_JOURNAL, migration};
 use crate::random::SystemRandom;
 use kafka_coordination::LogDirectoryId;
-use kafka_coordination::lifecycle::{CleanShutdown, MetaProperties};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use kafka_coordination::lifecycle::MetaProperties;
+use kafka_coordination::partition::checkpoint::PARTITION_METADATA_FILE;
+use std::io;
 use std::path::{Path, PathBuf};
 
-/// Checks that a data directory is new, or was written in the same mode (single node or cluster).
-/// Changes nothing.
+/// Checks that a directory is new, or was written in the same mode (single node or cluster).
 pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
+    if root.exists() && !root.is_dir() {
+        return Err(io::Error::other(format!("{} is not a directory", root.display())));
+    }
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
-    let is_kafka_partition = |name: &String| root.join(name).join("partition.metadata").exists();
-    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafka_partition) {
-        "it belongs to Apache Kafka, whose files this broker does not open. Choose an empty \
-         --data-dir, and move partitions with kafka-reassign-partitions.sh"
+    let is_log = |name: &String| root.join(name).join(PARTITION_METADATA_FILE).exists();
+    let reason = if !is_clustered && has(METADATA_LOG) {
+        "it belongs to Apache Kafka. Pass that broker's server.properties with --config-file, or \
+         choose another --data-dir"
     } else if !is_clustered && has(MetaProperties::FILE) {
         "it belongs to a member of a cluster. Pass --controllers, --cluster-id and --id, or choose \
          another --data-dir"
-    } else if is_clustered && has("metadata.journal") {
+    } else if is_clustered && has(METADATA_JOURNAL) {
         "it belongs to a single node. Start without --controllers, or choose an empty --data-dir"
-    } else if is_clustered && has("topics") && !has(MetaProperties::FILE) {
+    } else if is_clustered
+        && !has(MetaProperties::FILE)
+        && (has(migration::TOPICS) || names.iter().any(is_log))
+    {
         "it has logs, but no meta.properties that names their cluster. Restore that file, or choose \
          an empty --data-dir"
     } else {
@@ -32,140 +39,65 @@ pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
     Err(corrupt_file_error(root, reason))
 }
 
-/// The identity of a broker's data directory, which the broker registers with the controller.
-#[derive(Clone, Debug)]
-pub(crate) struct Identity {
-    root: PathBuf,
-    pub(crate) directory_id: LogDirectoryId,
-    /// The broker epoch of the previous incarnation, if it shut down cleanly.
-    pub(crate) previous_epoch: Option<i64>,
-    /// The content of `meta.properties`, if it is not stored yet.
-    unwritten_properties: Option<String>,
+/// The identity of a member's log directories, which it registers with the controller.
+#[derive(Debug)]
+pub(super) struct Identity {
+    pub(super) cluster_id: String,
+    /// For each directory its id, and the content of `meta.properties` if that lacks the id.
+    pub(super) directories: Vec<(LogDirectoryId, Option<String>)>,
 }
 
 impl Identity {
-    /// Reads the files, and checks that the directory is new or belongs to this broker.
-    pub(crate) fn open(
-        root: &Path,
-        cluster_id: &str,
+    /// Reads the `meta.properties`, and checks that the directories belong to this broker. One may
+    /// be new only if `cluster_id` is given: it could be the mount point of a missing disk.
+    pub(super) fn read(
+        paths: &[PathBuf],
         node_id: i32,
-        random: &mut SystemRandom,
+        cluster_id: Option<&str>,
     ) -> io::Result<Self> {
-        let read = |name| -> io::Result<_> {
-            Ok(disk::read(&root.join(name))?.map(|it| String::from_utf8_lossy(&it).into_owned()))
-        };
-        let mut stored_directory_id = None;
-        if let Some(content) = read(MetaProperties::FILE)? {
-            let properties =
-                MetaProperties::parse(&content).map_err(|it| corrupt_file_error(root, it))?;
-            properties.verify(cluster_id, node_id).map_err(|error| {
-                corrupt_file_error(
-                    root,
-                    format_args!(
-                        "{error}. Pass that --id and --cluster-id, or choose another --data-dir"
-                    ),
-                )
-            })?;
-            stored_directory_id = properties.directory_id;
+        let mut identity =
+            Self { cluster_id: cluster_id.unwrap_or_default().to_owned(), directories: Vec::new() };
+        for path in paths {
+            let stored_id = match disk::read(&path.join(MetaProperties::FILE))? {
+                Some(bytes) => identity.check(path, &bytes, node_id)?,
+                None if cluster_id.is_some() => None,
+                None => {
+                    let reason = "it has no meta.properties. If it is new, format it with \
+                                  kafka-storage.sh, or pass --cluster-id";
+                    return Err(corrupt_file_error(path, reason));
+                }
+            };
+            if let Some((other, _)) =
+                paths.iter().zip(&identity.directories).find(|(_, (id, _))| Some(*id) == stored_id)
+            {
+                let reason = format!("it has the same directory.id as {}", other.display());
+                return Err(corrupt_file_error(path, reason));
+            }
+            let id = stored_id.unwrap_or_else(|| LogDirectoryId::random(&mut SystemRandom::new()));
+            let cluster_id = identity.cluster_id.clone();
+            let properties = MetaProperties { cluster_id, node_id, directory_id: Some(id) };
+            identity.directories.push((id, stored_id.is_none().then(|| properties.to_file())));
         }
-        let directory_id = stored_directory_id.unwrap_or_else(|| LogDirectoryId::random(random));
-        let (cluster_id, directory) = (cluster_id.to_owned(), Some(directory_id));
-        let properties = MetaProperties { cluster_id, node_id, directory_id: directory };
-        let clean_shutdown =
-            read(CleanShutdown::FILE)?.and_then(|content| CleanShutdown::parse(&content));
-        Ok(Self {
-            root: root.to_owned(),
-            directory_id,
-            previous_epoch: CleanShutdown::previous_epoch([
-                clean_shutdown.filter(|_| stored_directory_id.is_some())
-            ]),
-            unwritten_properties: stored_directory_id.is_none().then(|| properties.to_file()),
-        })
+        Ok(identity)
     }
 
-    /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written.
-    /// This is not called if the cluster rejects the broker, so a mistyped id is not persisted.
-    pub(crate) fn mark_running(&self) -> io::Result<()> {
-        if let Some(content) = &self.unwritten_properties {
-            self.write(MetaProperties::FILE, content)?;
+    /// Checks the content of a `meta.properties`, and returns its directory id.
+    fn check(
+        &mut self,
+        path: &Path,
+        bytes: &[u8],
+        node_id: i32,
+    ) -> io::Result<Option<LogDirectoryId>> {
+        let content = String::from_utf8_lossy(bytes);
+        let properties = MetaProperties::parse(content.trim_start_matches('\u{feff}'))
+            .map_err(|error| corrupt_file_error(path, error))?;
+        if self.cluster_id.is_empty() {
+            self.cluster_id.clone_from(&properties.cluster_id);
         }
-        disk::remove(&self.root.join(CleanShutdown::FILE))?;
-        sync_directory(&self.root)
-    }
-
-    /// Writes the clean shutdown file, which records that all logs are flushed.
-    pub(crate) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
-        self.write(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
-    }
-
-    fn write(&self, name: &str, content: &str) -> io::Result<()> {
-        let path = self.root.join(name);
-        let temp = disk::with_suffix(&path, disk::TEMP_EXTENSION);
-        let mut file = File::create(&temp).map_err(with_path(&temp))?;
-        file.write_all(content.as_bytes())
-            .and_then(|()| file.sync_all())
-            .map_err(with_path(&temp))?;
-        fs::rename(&temp, &path).map_err(with_path(&path))?;
-        sync_directory(&self.root)
-    }
-}
-
-/// Fsyncs a directory. Does nothing except on Unix.
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) {
-        File::open(directory)?.sync_all().map_err(with_path(directory))
-    } else {
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tests::crash::Directory;
-
-    fn open(root: &Path, cluster_id: &str, node_id: i32) -> io::Result<Identity> {
-        Identity::open(root, cluster_id, node_id, &mut SystemRandom::new())
-    }
-
-    #[test]
-    fn the_clean_shutdown_file_is_written_at_shutdown_and_deleted_at_startup() {
-        let directory = Directory::new("identity").unwrap();
-        let root = directory.path();
-        fs::create_dir_all(root).unwrap();
-        open(root, "mistyped", 7).unwrap();
-        let first = open(root, "cluster", 7).unwrap();
-        first.mark_running().unwrap();
-        assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
-        first.mark_clean_shutdown(40).unwrap();
-        let second = open(root, "cluster", 7).unwrap();
-        assert_eq!((second.directory_id, second.previous_epoch), (first.directory_id, Some(40)));
-        second.mark_running().unwrap();
-        assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
-        for (cluster_id, node_id) in [("other", 7), ("cluster", 8)] {
-            let error = open(root, cluster_id, node_id).unwrap_err().to_string();
-            assert!(
-                error.contains("node 7 of cluster cluster") && error.contains("--id"),
-                "{error}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_data_directory_of_another_mode_or_of_kafka_is_rejected() {
-        for (path, opens) in [
-            ("lock", [true, true]),
-            ("metadata.journal", [true, false]),
-            ("meta.properties", [false, true]),
-            ("topics/id", [true, false]),
-            ("orders-0/partition.metadata", [false, false]),
-        ] {
-            let directory = Directory::new("mode").unwrap();
-            let path = directory.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, "").unwrap();
-            let checked = [false, true].map(|it| check_mode(directory.path(), it).is_ok());
-            assert_eq!(checked, opens, "{}", path.display());
-        }
+        properties.verify(&self.cluster_id, node_id).map_err(|error| {
+            let remedy = "Pass that --id and --cluster-id, or choose another --data-dir";
+            corrupt_file_error(path, format_args!("{error}. {remedy}"))
+        })?;
+        Ok(properties.directory_id)
     }
 }

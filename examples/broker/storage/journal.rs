@@ -54,10 +54,6 @@ impl Journal {
         Ok((Self { path, len, len_when_rewritten: len, lacks_newline }, records))
     }
 
-    pub(crate) const fn path(&self) -> &PathBuf {
-        &self.path
-    }
-
     /// Appends a record. On error nothing is appended.
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
         let content = if self.lacks_newline {
@@ -76,14 +72,14 @@ impl Journal {
         self.len > MIN_REWRITE_BYTES && self.len / GROWTH_FACTOR > self.len_when_rewritten
     }
 
-    /// Replaces all records.
+    /// Replaces all records, durably.
     pub(crate) fn rewrite(&mut self, records: impl Iterator<Item = Value>) -> io::Result<()> {
         let content: String = records.map(|record| encode_line(&record)).collect();
-        disk::replace(&self.path, content.as_bytes())?;
+        disk::replace_synced(&self.path, content.as_bytes())?;
         self.len = content.len() as u64;
         self.len_when_rewritten = self.len;
         self.lacks_newline = false;
-        Ok(())
+        self.path.parent().map_or(Ok(()), disk::sync)
     }
 }
 

@@ -1,9 +1,10 @@
 //! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
 use super::disk::{DISK_BLOCK_BYTES, corrupt_file_error};
-use super::{DiskReserve, Journal, Priority, Store};
+use super::folder::has_segment;
+use super::{Journal, METADATA_JOURNAL, Priority, Store, migration};
 use crate::config::ConfigOverrides;
-use kafka_coordination::TopicId;
+use kafka_coordination::{TopicId, TopicIdPartition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,6 +12,9 @@ use std::ops::Range;
 
 /// The size of a producer id block. Ids that are unassigned when the process ends are never used.
 const PRODUCER_ID_BLOCK_SIZE: i64 = 1_000;
+
+/// The layout of the logs. Releases up to commit `a37e4295` have no record for theirs.
+const LAYOUT: &str = "kafka";
 
 /// A topic, without its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +29,8 @@ pub(crate) struct StoredTopic {
 pub(crate) struct Metadata {
     journal: Journal,
     cluster_id: String,
-    /// Whether the journal was empty.
-    is_new: bool,
+    /// Whether the journal has the record that keeps releases with the older layout from starting.
+    has_layout: bool,
     topics: BTreeMap<TopicId, StoredTopic>,
     /// The config overrides of each group that has any.
     groups: BTreeMap<String, ConfigOverrides>,
@@ -40,13 +44,13 @@ impl Metadata {
     /// Reads the journal, and checks that it lists the partition of each log on disk. Changes
     /// nothing. `cluster_id` is used only for a new cluster.
     pub(crate) fn open(store: &Store, cluster_id: String) -> io::Result<Self> {
-        let directory = &store.directory;
-        let (journal, records) = directory.journal("metadata")?;
-        let path = journal.path().clone();
+        let directory = &store.first;
+        let path = directory.path.join(METADATA_JOURNAL);
+        let (journal, records) = Journal::open(path.clone())?;
         let mut metadata = Self {
             journal,
             cluster_id,
-            is_new: records.is_empty(),
+            has_layout: false,
             topics: BTreeMap::new(),
             deleted_topics: BTreeSet::new(),
             groups: BTreeMap::new(),
@@ -56,23 +60,45 @@ impl Metadata {
             let unknown = || corrupt_file_error(&path, format_args!("unknown record {record}"));
             metadata.replay(record).ok_or_else(unknown)?;
         }
-        for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted_topics.contains(id))
-        {
-            let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
-            if let Some(log) = directory.find_log_of_partition_at_least(id, partitions)? {
+        let logs = directory.partitions().into_iter().map(|(id, it)| (id, directory.folder(&it)));
+        let released = migration::list(&directory.path)?.into_iter();
+        for (id, log) in logs.chain(released.filter(|(_, it)| it.extension().is_none())) {
+            if !metadata.knows(id) && has_segment(&log)? {
                 let reason = format!("lines are missing: none has the log in {}", log.display());
                 return Err(corrupt_file_error(&path, reason));
+            }
+        }
+        for partition in &directory.without_topic_id {
+            let folder = directory.folder(partition);
+            if metadata.topics.values().any(|topic| topic.name == *partition.topic) {
+                let reason = "it has no partition.metadata that names its topic";
+                return Err(corrupt_file_error(&folder, reason));
             }
         }
         Ok(metadata)
     }
 
-    /// Finishes the deletions that a crash has interrupted, and compacts the journal.
-    pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
-        self.deleted_topics.retain(|id| store.delete_logs(*id).is_err());
-        // Only a new cluster needs the rewrite, to store its id. An existing cluster starts even on
-        // a full disk.
-        self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
+    /// Whether the journal has this partition, or the deletion of its topic.
+    fn knows(&self, id: TopicIdPartition) -> bool {
+        let partitions = self.topics.get(&id.topic_id).map_or(0, |topic| topic.partitions);
+        self.deleted_topics.contains(&id.topic_id)
+            || usize::try_from(id.partition).is_ok_and(|index| index < partitions)
+    }
+
+    /// Stores the id of a new cluster, and that the logs have Kafka's layout, in which an earlier
+    /// release would show empty topics. Call it before any log is changed.
+    pub(crate) fn mark_layout(&mut self, store: &Store) -> io::Result<()> {
+        if self.has_layout {
+            return Ok(());
+        }
+        store.first.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || self.rewrite())
+    }
+
+    /// Forgets the deleted topics whose logs are gone, and compacts the journal.
+    pub(crate) fn compact(&mut self, store: &Store) {
+        self.deleted_topics.retain(|id| store.has_logs_of(*id));
+        // A broker starts even on a full disk.
+        let _ = self.rewrite();
     }
 
     pub(crate) fn cluster_id(&self) -> &str {
@@ -84,29 +110,36 @@ impl Metadata {
     }
 
     /// Stores a new topic, or a topic's new partition count and configs.
-    pub(crate) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
+    pub(crate) fn put_topic(
+        &mut self,
+        id: TopicId,
+        topic: StoredTopic,
+        store: &Store,
+    ) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
+        // A power failure must not leave a log without its topic.
+        store.flush_journal_later();
         self.topics.insert(id, topic);
         self.deleted_topics.remove(&id);
         self.rewrite_if_needed();
         Ok(())
     }
 
-    /// Records the deletion of a topic. Call [`Self::finish_deletion`] next, to delete its logs.
-    pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &DiskReserve) -> io::Result<()> {
-        reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
+    /// Records the deletion of a topic. Call [`Self::finish_deletion`] once its logs are removed.
+    pub(crate) fn delete_topic(&mut self, id: TopicId, store: &Store) -> io::Result<()> {
+        store.first.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
             self.journal.append(&deleted_topic_record(id))
         })?;
+        store.flush_journal_later();
         self.topics.remove(&id);
         self.deleted_topics.insert(id);
         self.rewrite_if_needed();
         Ok(())
     }
 
-    /// Deletes the logs of a deleted topic, and removes it from `deleted_topics`. On failure the
-    /// next startup retries.
+    /// Forgets a deleted topic, unless one of its logs is left for the next start.
     pub(crate) fn finish_deletion(&mut self, id: TopicId, store: &Store) {
-        if store.delete_logs(id).is_ok() {
+        if !store.has_logs_of(id) {
             self.deleted_topics.remove(&id);
         }
     }
@@ -152,18 +185,25 @@ impl Metadata {
     }
 
     fn rewrite(&mut self) -> io::Result<()> {
-        let first_records =
-            [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.next_producer_id)];
+        let first_records = [
+            json!({ "cluster_id": self.cluster_id }),
+            json!({ "layout": LAYOUT }),
+            producer_ids_record(self.next_producer_id),
+        ];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
         let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
         let deleted_topics = self.deleted_topics.iter().copied().map(deleted_topic_record);
         self.journal
-            .rewrite(first_records.into_iter().chain(topics).chain(groups).chain(deleted_topics))
+            .rewrite(first_records.into_iter().chain(topics).chain(groups).chain(deleted_topics))?;
+        self.has_layout = true;
+        Ok(())
     }
 
     fn replay(&mut self, record: &Value) -> Option<()> {
         if let Some(id) = record.get("cluster_id") {
             id.as_str()?.clone_into(&mut self.cluster_id);
+        } else if record.get("layout").is_some_and(|layout| layout == LAYOUT) {
+            self.has_layout = true;
         } else if let Some(next) = record.get("producer_ids") {
             self.next_producer_id = next.as_i64()?;
         } else if let Some(id) = record.get("topic") {

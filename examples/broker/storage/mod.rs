@@ -1,143 +1,201 @@
-//! The files below `--data-dir`.
+//! The log directories, in Kafka's layout. A single node has one, and a member of a cluster one or
+//! more, which it can take over from a Kafka broker and hand back.
 //!
 //! ```text
-//! lock                              held by the broker that runs
-//! metadata.journal                  of a single node: cluster id, topics, configs, producer ids
-//! replication-offset-checkpoint     in a cluster: the high watermarks
-//! reserve                           disk space for deleting records and ending transactions
-//! topology-descriptions/N           on a single node, the topology description of a streams group
-//! topics/ID/PARTITION/              a log, in files with Kafka's names and bytes:
-//!   00000000000000000000.log          record batches from that offset on
-//!   00000000000000000000.txnindex     aborted transactions whose markers are among them
-//!   00000000000000000100.snapshot     the producers, as of that offset
-//!   leader-epoch-checkpoint           in a cluster: where each leader epoch starts
-//!   start                             the log start offset, after `DeleteRecords`
-//!   *.exists, *.start                 empty files that reveal a lost segment or a corrupt `start`
+//! lock, .lock               held by the broker that runs; the second is Kafka's, in a cluster
+//! meta.properties           in a cluster: the ids of the cluster, the node and the directory
+//! .kafka_cleanshutdown      all files are flushed and complete
+//! *-offset-checkpoint       recovery points, log start offsets, dirty offsets, high watermarks
+//! reserve                   disk space for deleting records and ending transactions
+//! metadata.journal          of a single node: cluster id, topics, configs, producer ids
+//! topology-descriptions/N   of a single node: the topology description of a streams group
+//! TOPIC-N/                  a log, whose `partition.metadata` has the topic id
+//! TOPIC-N.HEX-delete/       a log that is being deleted
+//! TOPIC-N.HEX-stray/        a log that the metadata does not assign to this broker
 //! ```
 //!
-//! A topic's directory is named by its id, because names are reused. Every change is written before
-//! it is acknowledged, so it survives a process crash. Files are fsynced only when a broker in a
-//! cluster shuts down. So a write takes microseconds, and is made under the lock that guards the
-//! changed state.
+//! Kafka does not start if a directory has any other folder, so a member creates none.
 
+mod checkpoints;
 mod directory;
 pub(crate) mod disk;
+mod folder;
 mod identity;
 mod journal;
 mod metadata;
+mod migration;
+mod parallel;
 mod reserve;
+mod startup;
 #[cfg(test)]
 mod tests;
 
-use directory::DataDir;
-pub(crate) use identity::{Identity, check_mode};
+use crate::sync::lock;
+pub(crate) use checkpoints::{CheckpointedOffsets, Checkpoints};
+pub(crate) use directory::LogDir;
+use identity::Identity;
+pub(crate) use identity::check_mode;
 use journal::Journal;
-use kafka_coordination::partition::checkpoint::{HIGH_WATERMARK_FILE, decode_offsets};
-use kafka_coordination::{TopicId, TopicIdPartition, TopicPartition};
+use kafka_coordination::lifecycle::CleanShutdown;
+use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName};
 pub(crate) use metadata::{Metadata, StoredTopic};
+pub(crate) use parallel::in_parallel;
 pub(crate) use reserve::{DiskReserve, Priority};
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::io;
+pub(crate) use startup::Startup;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use tracing::warn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{io, iter};
+use tokio::sync::Notify;
 
+const METADATA_JOURNAL: &str = "metadata.journal";
 /// The legacy journal of transactions, which `__transaction_state` replaces.
-const LEGACY_TRANSACTIONS_JOURNAL: &str = "transactions";
+const LEGACY_TRANSACTIONS_JOURNAL: &str = "transactions.journal";
 
-/// The extensions of a log directory that is being deleted, and of a stray replica's directory.
-const DELETED_EXTENSION: &str = "deleted";
-const STRAY_EXTENSION: &str = "stray";
-
-/// The locked data directory and its disk reserve.
+/// The locked log directories.
 #[derive(Debug)]
 pub(crate) struct Store {
-    directory: DataDir,
-    pub(crate) reserve: Arc<DiskReserve>,
+    first: LogDir,
+    others: Vec<LogDir>,
+    /// `None` on a single node.
+    identity: Option<Identity>,
+    /// From the end of the [`Startup`] to the shutdown.
+    is_running: AtomicBool,
+    /// Notified when [`Self::delete_removed_logs`] has work.
+    pub(crate) has_removals: Notify,
 }
 
 impl Store {
-    /// Opens and locks the data directory.
+    /// Locks and lists the directory of a single node.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
-        let directory = DataDir::open(root)?;
-        let reserve = Arc::new(directory.open_disk_reserve()?);
-        Ok(Self { directory, reserve })
+        Self::new(iter::once(LogDir::open(root, None)), None)
     }
 
-    /// The directory of a partition's log.
-    pub(crate) fn log_directory(&self, id: TopicIdPartition) -> PathBuf {
-        self.directory.partition_dir(id.topic_id, id.partition)
+    /// Locks and lists the directories of a member of a cluster. Without `cluster_id`, each must
+    /// have a `meta.properties`.
+    pub(crate) fn open_member(
+        paths: &[PathBuf],
+        node_id: i32,
+        cluster_id: Option<&str>,
+    ) -> io::Result<Self> {
+        let identity = Identity::read(paths, node_id, cluster_id)?;
+        let ids: Vec<_> = identity.directories.iter().map(|(id, _)| Some(*id)).collect();
+        Self::new(paths.iter().zip(ids).map(|(path, id)| LogDir::open(path, id)), Some(identity))
     }
 
-    /// Deletes a partition's log. The directory is renamed first, so a crash leaves no partial log.
-    pub(crate) fn delete_log(&self, id: TopicIdPartition) -> io::Result<()> {
-        let directory = self.log_directory(id);
-        let deleted = disk::with_suffix(&directory, DELETED_EXTENSION);
-        disk::remove_all(&deleted)?;
-        if disk::if_found(disk::rename(&directory, &deleted))?.is_some() {
-            disk::remove_all(&deleted)?;
-            self.directory.delete_topic_if_empty(id.topic_id);
-        }
-        Ok(())
+    fn new(
+        mut directories: impl Iterator<Item = io::Result<LogDir>>,
+        identity: Option<Identity>,
+    ) -> io::Result<Self> {
+        let first = directories.next().ok_or_else(|| io::Error::other("no log directory"))??;
+        let others = directories.collect::<io::Result<_>>()?;
+        let (is_running, has_removals) = (AtomicBool::new(false), Notify::new());
+        let store = Self { first, others, identity, is_running, has_removals };
+        store.check_no_duplicates().map(|()| store)
     }
 
-    /// Renames the logs of stray replicas, which are no longer assigned to this broker, and
-    /// finishes interrupted deletions. As in Kafka a stray log is kept, in case the metadata is
-    /// wrong.
-    pub(crate) fn rename_stray_logs(
-        &self,
-        is_stray: impl Fn(TopicIdPartition) -> bool,
-    ) -> io::Result<()> {
-        for topic in self.directory.topics()? {
-            let directory = self.directory.topic_dir(topic);
-            for name in disk::names(&directory)? {
-                let path = directory.join(&name);
-                if path.extension().is_some_and(|extension| extension == DELETED_EXTENSION) {
-                    disk::remove_all(&path)?;
-                } else if name.parse().is_ok_and(|it| is_stray(TopicIdPartition::new(topic, it))) {
-                    let stray = disk::with_suffix(&path, STRAY_EXTENSION);
-                    disk::remove_all(&stray)?;
-                    disk::rename(&path, &stray)?;
-                    warn!("{} is no replica of this broker, and may be deleted", stray.display());
+    fn check_no_duplicates(&self) -> io::Result<()> {
+        for (count, directory) in self.directories().enumerate().skip(1) {
+            for (id, partition) in directory.partitions() {
+                let mut earlier = self.directories().take(count);
+                if let Some(other) = earlier.find_map(|it| Some(it.folder(&it.partition(id)?))) {
+                    return Err(folder::duplicate_error(&other, &directory.folder(&partition)));
                 }
             }
         }
         Ok(())
     }
 
-    /// Reads the high watermark checkpoint. If it is invalid, the log start offsets are used.
-    pub(crate) fn read_high_watermarks(&self) -> io::Result<BTreeMap<TopicPartition, i64>> {
-        let path = self.directory.root().join(HIGH_WATERMARK_FILE);
-        let bytes = disk::read(&path)?.unwrap_or_default();
-        let offsets = decode_offsets(&String::from_utf8_lossy(&bytes));
-        Ok(offsets.inspect_err(|error| warn!("{}: {error}", path.display())).unwrap_or_default())
+    pub(crate) fn directories(&self) -> impl Iterator<Item = &LogDir> {
+        iter::once(&self.first).chain(&self.others)
     }
 
-    pub(crate) fn write_high_watermarks(&self, content: &str) -> io::Result<()> {
-        let path = self.directory.root().join(HIGH_WATERMARK_FILE);
-        self.reserve
-            .write(Priority::Cleanup, content.len(), || disk::replace(&path, content.as_bytes()))
+    /// The id of a member's cluster.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.identity.as_ref().map(|identity| identity.cluster_id.as_str())
     }
 
-    /// Fsyncs the high watermark checkpoint and the data directory.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        let root = self.directory.root();
-        disk::sync(&root.join(HIGH_WATERMARK_FILE)).and_then(|()| disk::sync(root))
+    /// The epoch of the previous broker on these directories, if it shut all of them down cleanly.
+    pub(crate) fn previous_epoch(&self) -> Option<i64> {
+        let has_all_ids = self.identity.as_ref()?.directories.iter().all(|(_, it)| it.is_none());
+        let files = self.directories().map(|directory| directory.clean_shutdown);
+        CleanShutdown::previous_epoch(files).filter(|_| has_all_ids)
     }
 
-    /// Deletes all logs of a topic.
-    pub(crate) fn delete_logs(&self, id: TopicId) -> io::Result<()> {
-        self.directory.delete_topic(id)
+    /// The directory that has a log.
+    pub(crate) fn directory_of(&self, id: TopicIdPartition) -> Option<&LogDir> {
+        self.directories().find(|directory| lock(&directory.logs).contains_key(&id))
+    }
+
+    /// Chooses the directory of a new log: the one that the metadata assigns, or else the one with
+    /// the fewest logs that is not cordoned.
+    pub(crate) fn place(
+        &self,
+        id: TopicIdPartition,
+        topic: &TopicName,
+        assigned: Option<LogDirectoryId>,
+        cordoned: &[PathBuf],
+    ) -> &LogDir {
+        let rank =
+            |it: &&LogDir| (it.id != assigned, cordoned.contains(&it.path), lock(&it.logs).len());
+        let directory = self.directories().min_by_key(rank).unwrap_or(&self.first);
+        lock(&directory.logs).insert(id, topic.clone());
+        directory
+    }
+
+    /// Removes a closed log. It only renames the folder, for [`Self::delete_removed_logs`].
+    pub(crate) fn remove_log(&self, id: TopicIdPartition) -> io::Result<()> {
+        let removed = self.directories().try_for_each(|directory| directory.remove_log(id));
+        self.has_removals.notify_one();
+        removed
+    }
+
+    /// Deletes the files of the removed logs, which can take long. A shutdown ends it early.
+    pub(crate) fn delete_removed_logs(&self) -> io::Result<()> {
+        let is_running = || self.is_running.load(Ordering::SeqCst);
+        // After an error, the next checkpoint or the next new log stores this.
+        let _ = self.store_checkpoints();
+        self.directories().map(|it| it.delete_folders(is_running)).fold(Ok(()), Result::and)
+    }
+
+    fn has_logs_of(&self, topic_id: TopicId) -> bool {
+        let [first, last] = [0, i32::MAX].map(|index| TopicIdPartition::new(topic_id, index));
+        self.directories().any(|it| lock(&it.logs).range(first..=last).next().is_some())
+    }
+
+    pub(crate) fn set_high_watermark(&self, id: TopicIdPartition, offset: i64) {
+        self.directories().for_each(|directory| directory.set_high_watermark(id, offset));
+    }
+
+    /// Writes the checkpoints that have changed, unless the broker has not started or has stopped.
+    pub(crate) fn store_checkpoints(&self) -> io::Result<()> {
+        let directories = self.directories().filter(|_| self.is_running.load(Ordering::SeqCst));
+        directories.map(|directory| directory.checkpoints.store()).fold(Ok(()), Result::and)
+    }
+
+    /// Stops the work in the background, and writes the last checkpoints.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        self.is_running.store(false, Ordering::SeqCst);
+        self.directories().map(|directory| directory.checkpoints.store()).fold(Ok(()), Result::and)
+    }
+
+    /// Records a clean shutdown. All logs and this store must have been closed without an error.
+    pub(crate) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
+        self.directories().try_for_each(|directory| directory.mark_clean_shutdown(broker_epoch))
+    }
+
+    fn flush_journal_later(&self) {
+        self.first.checkpoints.flush_later(METADATA_JOURNAL);
     }
 
     /// Reads the legacy journal in which commit `0f22f80` stored transactions, if it still exists.
     pub(crate) fn legacy_transactions(&self) -> io::Result<Option<Vec<Value>>> {
-        self.directory.legacy_journal(LEGACY_TRANSACTIONS_JOURNAL)
+        let path = self.first.path.join(LEGACY_TRANSACTIONS_JOURNAL);
+        path.try_exists()?.then(|| Journal::open(path).map(|(_, records)| records)).transpose()
     }
 
     /// Deletes the legacy journal of transactions.
     pub(crate) fn delete_legacy_transactions(&self) -> io::Result<()> {
-        self.directory.delete_journal(LEGACY_TRANSACTIONS_JOURNAL)
+        disk::remove(&self.first.path.join(LEGACY_TRANSACTIONS_JOURNAL))
     }
 }

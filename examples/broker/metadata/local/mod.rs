@@ -12,8 +12,9 @@ use crate::config::{self, BrokerDefaults, ConfigOverrides, TopicConfig, override
 use crate::internal::is_internal;
 use crate::net::Listeners;
 use crate::random::SystemRandom;
-use crate::storage::StoredTopic;
+use crate::storage::{StoredTopic, disk};
 use crate::sync::lock;
+use crate::tasks::block_if_large;
 use crate::topics::{Node, Topic, Topics, topic_memory};
 use kafka_coordination::metadata::record::{
     ConfigRecord, EndpointEntry, FeatureLevelRecord, MetadataRecord, PartitionRecord,
@@ -57,6 +58,8 @@ pub(crate) struct LocalController {
 struct State {
     loader: MetadataLoader,
     group_config_bytes: usize,
+    /// Whether the broker is shutting down, after which no log may be opened or removed.
+    is_closed: bool,
 }
 
 /// The identity of a single node.
@@ -103,12 +106,41 @@ impl LocalController {
             state.load(&publisher, topics.chain(groups))?;
         }
         publisher.replicas.update(|replication, _| replication.set_broker_epoch(0));
-        state.loader.publish().map_or(Ok(()), |update| publisher.open(&update, false))?;
-        journal.lock_metadata().map_or(Ok(()), |(mut journal, store)| journal.recover(store))?;
+        let mark_layout =
+            || journal.lock_metadata().map_or(Ok(()), |(mut it, store)| it.mark_layout(store));
+        state.loader.publish().map_or(Ok(()), |it| publisher.open_with(&it, mark_layout))?;
+        if let Some((mut journal, store)) = journal.lock_metadata() {
+            journal.compact(store);
+        }
         let local = Self { state: Mutex::new(state), journal, publisher, default_partitions };
-        let Publisher { coordinators, store, .. } = &*local.publisher;
-        coordinators.load(store.as_deref(), |name| local.create_missing_topic(name))?;
+        let Publisher { coordinators, logs, .. } = &*local.publisher;
+        coordinators.load(logs.store.as_deref(), |name| local.create_missing_topic(name))?;
         Ok(local)
+    }
+
+    /// Flushes the logs, if they are on disk, and then records a clean shutdown.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        let Some(store) = &self.publisher.logs.store else { return Ok(()) };
+        lock(&self.state).is_closed = true;
+        self.publisher.close()?;
+        // After a failed write, a successful flush does not prove that the data is durable.
+        if let Some(failure) = disk::FIRST_DISK_FAILURE.borrow().clone() {
+            return Err(io::Error::other(failure));
+        }
+        store.mark_clean_shutdown(-1)
+    }
+
+    /// Runs a change of the metadata. With a data directory it waits for files, and so leaves the
+    /// async worker to other tasks.
+    fn change<T, E: From<ErrorCode>>(
+        &self,
+        change: impl FnOnce(&mut State) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let bytes = if self.publisher.logs.store.is_some() { usize::MAX } else { 0 };
+        block_if_large(bytes, || {
+            let mut state = lock(&self.state);
+            if state.is_closed { Err(ErrorCode::NotController.into()) } else { change(&mut state) }
+        })
     }
 
     /// The current snapshot of the topics.
@@ -126,17 +158,18 @@ impl LocalController {
         &self,
         build_topic: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
     ) -> Result<(), E> {
-        let mut state = lock(&self.state);
-        let topics = self.topics();
-        let (id, topic) = build_topic(&topics)?;
-        let before = topics.by_id(id).map(|topic| &**topic);
-        let additional = topic_memory(topic.partitions, &topic.configs)
-            .saturating_sub(before.map_or(0, Topic::memory));
-        if !self.publisher.has_capacity(&topics, &topic.name, additional) {
-            return Err(ErrorCode::PolicyViolation.into());
-        }
-        self.journal.write(|journal, _| journal.put_topic(id, topic.clone()))?;
-        Ok(state.commit(&self.publisher, topic_records(id, &topic, before))?)
+        self.change(|state| {
+            let topics = self.topics();
+            let (id, topic) = build_topic(&topics)?;
+            let before = topics.by_id(id).map(|topic| &**topic);
+            let additional = topic_memory(topic.partitions, &topic.configs)
+                .saturating_sub(before.map_or(0, Topic::memory));
+            if !self.publisher.has_capacity(&topics, &topic.name, additional) {
+                return Err(ErrorCode::PolicyViolation.into());
+            }
+            self.journal.write(|journal, store| journal.put_topic(id, topic.clone(), store))?;
+            Ok(state.commit(&self.publisher, topic_records(id, &topic, before))?)
+        })
     }
 
     pub(super) fn create_missing_topic(&self, name: &str) -> Result<(), ErrorCode> {
@@ -205,15 +238,16 @@ impl LocalController {
 
     /// Deletes a topic and its records.
     pub(crate) fn delete_topic(&self, topic_id: TopicId) -> Result<Arc<Topic>, ErrorCode> {
-        let mut state = lock(&self.state);
-        let topic = self.topics().by_id(topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
-        self.journal.write(|journal, store| journal.delete_topic(topic_id, &store.reserve))?;
-        state.commit(&self.publisher, [RemoveTopicRecord { topic_id }.into()])?;
-        if let Some((mut journal, store)) = self.journal.lock_metadata() {
-            journal.finish_deletion(topic_id, store);
-        }
-        info!(topic = %topic.name, "topic deleted");
-        Ok(topic)
+        self.change(|state| {
+            let topic = self.topics().by_id(topic_id).cloned().ok_or(ErrorCode::UnknownTopicId)?;
+            self.journal.write(|journal, store| journal.delete_topic(topic_id, store))?;
+            state.commit(&self.publisher, [RemoveTopicRecord { topic_id }.into()])?;
+            if let Some((mut journal, store)) = self.journal.lock_metadata() {
+                journal.finish_deletion(topic_id, store);
+            }
+            info!(topic = %topic.name, "topic deleted");
+            Ok(topic)
+        })
     }
 
     /// Bumps the partition epochs of a topic, as an ISR change would.
@@ -235,18 +269,20 @@ impl LocalController {
         group_id: &str,
         change: impl FnOnce(&ConfigOverrides) -> Result<ConfigOverrides, ApiError>,
     ) -> Result<(), ApiError> {
-        let (mut state, kind) = (lock(&self.state), ConfigResourceType::GROUP);
-        let before = overrides_in(state.loader.image(), kind, group_id);
-        let after = change(&before)?;
-        let bytes = state.group_config_bytes - group_config_bytes(group_id, &before)
-            + group_config_bytes(group_id, &after);
-        if bytes > MAX_GROUP_CONFIG_BYTES.max(state.group_config_bytes) {
-            let message = "The configs of all groups together may not exceed 4 MiB.";
-            return Err(ApiError::new(ErrorCode::PolicyViolation, message));
-        }
-        self.journal.write(|journal, _| journal.put_group_configs(group_id, &after))?;
-        state.group_config_bytes = bytes;
-        Ok(state.commit(&self.publisher, config_records(kind, group_id, &before, &after))?)
+        self.change(|state| {
+            let kind = ConfigResourceType::GROUP;
+            let before = overrides_in(state.loader.image(), kind, group_id);
+            let after = change(&before)?;
+            let bytes = state.group_config_bytes - group_config_bytes(group_id, &before)
+                + group_config_bytes(group_id, &after);
+            if bytes > MAX_GROUP_CONFIG_BYTES.max(state.group_config_bytes) {
+                let message = "The configs of all groups together may not exceed 4 MiB.";
+                return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+            }
+            self.journal.write(|journal, _| journal.put_group_configs(group_id, &after))?;
+            state.group_config_bytes = bytes;
+            Ok(state.commit(&self.publisher, config_records(kind, group_id, &before, &after))?)
+        })
     }
 }
 

@@ -57,7 +57,8 @@ async fn heartbeats_report_whether_the_directory_is_cordoned() {
     assert!(loader.load_records(0, [level.into()]).is_empty());
 
     // The tagged field is a compact array of directory ids.
-    let cordoned = [&[2][..], &quorum.identity.directory_id.as_u128().to_be_bytes()].concat();
+    let directory_id = quorum.store.directories().find_map(|it| it.id).unwrap();
+    let cordoned = [&[2][..], &directory_id.as_u128().to_be_bytes()].concat();
     for (value, expected) in [(Some("*"), &cordoned[..]), (None, &[1])] {
         let (resource_name, name) = ("7".into(), "cordoned.log.dirs".into());
         let value = Secret(value.map(Into::into));

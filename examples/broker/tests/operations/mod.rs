@@ -49,7 +49,7 @@ impl Member {
             load(PartitionRecord { replicas, isr, leader, ..record }.into());
         }
         test_broker.broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
-        test_broker.broker.publisher.open(&loader.publish().unwrap(), true).unwrap();
+        test_broker.broker.publisher.open(&loader.publish().unwrap()).unwrap();
         let client = Client::connect(test_broker.address).await.unwrap();
         Self { test_broker, client, loader, directory }
     }

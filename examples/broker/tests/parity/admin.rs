@@ -172,8 +172,8 @@ async fn a_stored_topic_opens_with_configs_that_are_now_rejected() {
     let topic = StoredTopic { name: "old".to_owned(), partitions: 1, configs: configs.clone() };
     let store = Store::open(directory.path()).unwrap();
     let mut journal = Metadata::open(&store, "cluster".to_owned()).unwrap();
-    journal.recover(&store).unwrap();
-    journal.put_topic(TopicId::from_u128(7), topic).unwrap();
+    journal.mark_layout(&store).unwrap();
+    journal.put_topic(TopicId::from_u128(7), topic, &store).unwrap();
     drop((store, journal));
 
     let args = Args { data_dir: Some(directory.path().to_owned()), ..Args::default() };

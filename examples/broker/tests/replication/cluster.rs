@@ -79,7 +79,7 @@ impl Cluster {
                     RegisterBrokerRecord { broker_id, end_points, rack, ..Default::default() };
                 assert!(node.loader.load_records(0, [record.into()]).is_empty());
             }
-            node.broker.publisher.open(&node.loader.publish().unwrap(), true).unwrap();
+            node.broker.publisher.open(&node.loader.publish().unwrap()).unwrap();
         }
         cluster
     }
@@ -106,7 +106,7 @@ impl Cluster {
         let directory = node.directory.copy_as_if_crashed(&directory_name()).unwrap();
         let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
         assert!(loader.load_records(0, changes.iter().copied()).is_empty());
-        broker.publisher.open(&loader.publish().unwrap().from_empty(), true).unwrap();
+        broker.publisher.open(&loader.publish().unwrap().from_empty()).unwrap();
         (broker, directory)
     }
 
