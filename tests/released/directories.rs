@@ -126,12 +126,12 @@ fn a_broker_knows_the_last_batch_of_a_released_producer() {
     assert_eq!(fetch(client, "plain", 1).high_watermark, before.high_watermark);
 }
 
-/// Where `transacted` is.
+/// Where the released broker has `transacted`.
 const TRANSACTED: &str = "topics/5c1UdgHdGxYWaBq8JHDjog/0/00000000000000000000.log";
 
 /// Leaves of the released broker's files what was there when it had decided to commit the third transaction, and had not
 /// written its marker.
-fn undo_third_commit(directory: &Directory) {
+fn undo_third_commit(directory: &Directory, segment: &str) {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/directories/broker");
     let journal = fs::read_to_string(released.join("transactions.journal")).unwrap();
     let before: String = journal.split_inclusive('\n').take(9).collect();
@@ -140,7 +140,7 @@ fn undo_third_commit(directory: &Directory) {
     fs::write(directory.path().join("transactions.journal"), before).unwrap();
     // Three batches of 83 bytes are a transaction, and 78 bytes a marker.
     let log = fs::read(released.join(TRANSACTED)).unwrap();
-    fs::write(directory.path().join(TRANSACTED), &log[..3 * (3 * 83 + 78) - 78]).unwrap();
+    fs::write(directory.path().join(segment), &log[..3 * (3 * 83 + 78) - 78]).unwrap();
 }
 
 /// Starts a broker on the directory, which ends the transaction.
@@ -156,18 +156,15 @@ fn check_third_commit(directory: &Directory) {
 #[test]
 fn a_commit_that_the_released_broker_has_decided_happens() {
     let directory = Directory::copy("broker");
-    let topics = || fs::read_dir(directory.path().join("topics")).unwrap().map(Result::unwrap);
-    let released: Vec<_> = topics().map(|topic| topic.path()).collect();
-    undo_third_commit(&directory);
+    undo_third_commit(&directory, TRANSACTED);
     check_third_commit(&directory);
 
     // A broker that is killed while it takes over the transactions leaves both their journal and a part of their new log.
-    let new = topics().map(|topic| topic.path()).find(|path| !released.contains(path)).unwrap();
-    let log = new.join("0/00000000000000000000.log");
+    let log = directory.path().join("__transaction_state-0/00000000000000000000.log");
     let first = fs::read(&log).unwrap();
     let length = u32::from_be_bytes(first[8..12].try_into().unwrap());
     for written in [0, 12 + usize::try_from(length).unwrap()] {
-        undo_third_commit(&directory);
+        undo_third_commit(&directory, "transacted-0/00000000000000000000.log");
         fs::write(&log, &first[..written]).unwrap();
         check_third_commit(&directory);
     }

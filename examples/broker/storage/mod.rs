@@ -30,6 +30,7 @@ mod startup;
 #[cfg(test)]
 mod tests;
 
+use crate::internal::TRANSACTION_STATE_TOPIC;
 use crate::sync::lock;
 pub(crate) use checkpoints::{CheckpointedOffsets, Checkpoints};
 pub(crate) use directory::LogDir;
@@ -37,7 +38,7 @@ use identity::Identity;
 pub(crate) use identity::check_mode;
 use journal::Journal;
 use kafka_coordination::lifecycle::CleanShutdown;
-use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName};
+use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
 pub(crate) use metadata::{Metadata, StoredTopic};
 pub(crate) use parallel::in_parallel;
 pub(crate) use reserve::{DiskReserve, Priority};
@@ -194,8 +195,13 @@ impl Store {
         path.try_exists()?.then(|| Journal::open(path).map(|(_, records)| records)).transpose()
     }
 
-    /// Deletes the legacy journal of transactions.
+    /// Deletes the legacy journal of transactions, after it has fsynced the log that replaces it.
     pub(crate) fn delete_legacy_transactions(&self) -> io::Result<()> {
+        let folder = self.first.folder(&TopicPartition::new(TRANSACTION_STATE_TOPIC, 0));
+        let files = disk::names(&folder)?.into_iter().map(|name| folder.join(name));
+        files
+            .chain([folder.clone(), self.first.path.clone()])
+            .try_for_each(|it| disk::sync(&it))?;
         disk::remove(&self.first.path.join(LEGACY_TRANSACTIONS_JOURNAL))
     }
 }

@@ -1,12 +1,18 @@
-//! Tests of the journal after a crash or corruption, and of the detection of a failed disk.
+//! Tests of the journal after a crash or corruption, of the detection of a failed disk, and
+//! of the parts of a log directory.
 
-use super::Journal;
-use super::disk;
+use super::disk::{self, injection};
+use super::folder::{Suffix, parse_name};
+use super::parallel::on_threads;
+use super::{Checkpoints, Journal, check_mode};
+use crate::tests::crash::Directory;
+use kafka_coordination::TopicPartition;
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::{Arc, Barrier};
 
 /// The path of a journal that is deleted on drop.
 struct TempJournal(PathBuf);
@@ -128,4 +134,70 @@ fn only_an_io_error_or_a_read_only_file_system_is_a_failed_disk() {
         let failure = disk::FIRST_DISK_FAILURE.send_replace(None);
         assert_eq!(failure.is_some_and(|it| it.starts_with("segment: ")), is_failure, "{code}");
     }
+}
+
+#[test]
+fn a_directory_of_the_other_mode_is_rejected() {
+    for (path, opens) in [
+        ("lock", [true, true]),
+        ("metadata.journal", [true, false]),
+        ("meta.properties", [false, true]),
+        ("topics/id", [true, false]),
+        ("orders-0/partition.metadata", [true, false]),
+        ("__cluster_metadata-0/quorum-state", [false, true]),
+    ] {
+        let directory = Directory::new("mode").unwrap();
+        let path = directory.path().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, "").unwrap();
+        let checked = [false, true].map(|it| check_mode(directory.path(), it).is_ok());
+        assert_eq!(checked, opens, "{}", path.display());
+    }
+}
+
+#[test]
+fn the_names_of_folders_are_kafkas() {
+    for topic in ["a-1", "a.b-stray", &"t".repeat(249)] {
+        assert_eq!(
+            parse_name(&format!("{topic}-20")),
+            Some((TopicPartition::new(topic, 20), None))
+        );
+        for suffix in [Suffix::Delete, Suffix::Stray, Suffix::Future] {
+            let name = suffix.folder_name(topic, 20);
+            let (parsed, parsed_suffix) = parse_name(&name).unwrap();
+            assert_eq!((parsed.partition, parsed_suffix), (20, Some(suffix)));
+            assert!(*parsed.topic == *topic || name.len() == 255, "{name}");
+        }
+    }
+    for name in ["topics", "-1", "a-", "a-01", "a-+1", "a-1-delete", "remote-log-index-cache"] {
+        assert_eq!(parse_name(name), None, "{name}");
+    }
+}
+
+#[test]
+fn an_offset_that_has_fallen_is_stored_before_an_append_also_after_an_error() {
+    let (directory, log) = (Directory::new("checkpoints").unwrap(), TopicPartition::new("t", 0));
+    let read = || Checkpoints::read(directory.path(), Arc::default()).unwrap();
+    let checkpoints = read();
+    checkpoints.update(&log, |it| it.first_dirty = Some(9));
+    checkpoints.store_if_lowered().unwrap();
+    assert_eq!(read().get(&log), super::CheckpointedOffsets::default(), "a rise can wait");
+    checkpoints.store().unwrap();
+    assert_eq!((read().get(&log).first_dirty, read().get(&log).recovery_point), (Some(9), Some(0)));
+    checkpoints.update(&log, |it| it.first_dirty = Some(4));
+    injection::fail_after(0, 1);
+    checkpoints.store_if_lowered().unwrap_err();
+    checkpoints.store_if_lowered().unwrap();
+    assert_eq!(read().get(&log).first_dirty, Some(4));
+}
+
+#[test]
+fn parallel_work_uses_all_threads_and_keeps_its_order() {
+    let barrier = Barrier::new(3);
+    let work = |item: usize| {
+        barrier.wait();
+        if item < 6 { Ok(item) } else { Err(io::Error::other(item.to_string())) }
+    };
+    assert_eq!(on_threads(3, (0..6).collect(), work).unwrap(), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(on_threads(3, (0..9).collect(), work).unwrap_err().to_string(), "6");
 }

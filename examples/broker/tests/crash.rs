@@ -22,9 +22,13 @@ impl Directory {
 
     /// Copies the directory, as it would be if its broker were killed now.
     pub(crate) fn copy_as_if_crashed(&self, name: &str) -> Result<Self, Failure> {
-        let crash_copy = Self::new(name)?;
-        copy(&self.0, &crash_copy.0)?;
-        Ok(crash_copy)
+        Self::copy_of(&self.0, name)
+    }
+
+    pub(crate) fn copy_of(path: &Path, name: &str) -> Result<Self, Failure> {
+        let directory = Self::new(name)?;
+        copy(path, &directory.0)?;
+        Ok(directory)
     }
 
     /// Returns the contents of every file, by path.

@@ -4,6 +4,7 @@ mod capacity;
 mod configs;
 mod coordinators;
 pub(crate) mod crash;
+mod directories;
 mod error_codes;
 pub(crate) mod fake_controller;
 mod groups;

@@ -101,7 +101,11 @@ async fn torn_write(
 ) -> Result<(), Failure> {
     for missing_bytes in [1, 30, 70] {
         let crash_copy = directory.copy_as_if_crashed("torn")?;
-        let last_segment = crash_copy.files("log")?.pop().ok_or("no log")?;
+        let last_segment = crash_copy
+            .files("log")?
+            .into_iter()
+            .rfind(|it| it.parent().is_some_and(|it| it.ends_with("kept-0")))
+            .ok_or("no log")?;
         let len = fs::metadata(&last_segment)?.len();
         OpenOptions::new().write(true).open(&last_segment)?.set_len(len - missing_bytes)?;
         let (test_broker, server) = start(&crash_copy).await?;
@@ -159,7 +163,6 @@ async fn transactions(
     let ongoing_copy = directory.copy_as_if_crashed("open")?;
     producer.end(true).await?;
     let committed_copy = directory.copy_as_if_crashed("decided")?;
-    let broker = &test_broker.broker;
 
     let (test_broker, server) = start(&ongoing_copy).await?;
     let summary = read_committed_summary(&fetch_committed(&test_broker, &topic).await?);
@@ -180,11 +183,8 @@ async fn transactions(
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
     let crash_copy = directory.copy_as_if_crashed("undone")?;
-    let topics = broker.topics();
-    let state_topic =
-        topics.by_name(TRANSACTION_STATE_TOPIC).ok_or("no transaction state topic")?;
-    for id in [topic.id, state_topic.id] {
-        let of_topic = |path: &PathBuf| path.to_string_lossy().contains(&id.to_string());
+    for folder in [format!("{}-0", &*topic.name), format!("{TRANSACTION_STATE_TOPIC}-0")] {
+        let of_topic = |path: &PathBuf| path.parent().is_some_and(|it| it.ends_with(&folder));
         let log = crash_copy.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;
         truncate_last_batch(&log)?;
     }
