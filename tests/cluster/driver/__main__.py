@@ -15,6 +15,7 @@ import java
 from cluster import Cluster, new_uuid, small_internal_topics
 from descriptions import descriptions
 from faults import FAULTS, checker, faults, memory, shutdowns
+from in_place import in_place
 from joining import metadata, refusals
 from logs import check_logs, forget_logs
 from migration import migration
@@ -107,6 +108,7 @@ def main() -> int:
     run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
     run(without_brokers, {"migration": migration})
     run(partial(secured_cluster, program), {"secured": secured})
+    run(without_brokers, {"in_place": in_place})
     report.close()
     return 1 if report.failed or not report.passed else 0
 

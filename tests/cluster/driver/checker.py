@@ -64,11 +64,11 @@ def keys_and_values(batch: bytes) -> Iterator[tuple[bytes, bytes]]:
         stream.seek(end)
 
 
-def differing_replicas(cluster: Cluster, ids: dict[str, str], compacted: tuple[str, ...] = ()) -> list[str]:
+def differing_replicas(cluster: Cluster, topics: tuple[str, ...], compacted: tuple[str, ...] = ()) -> list[str]:
     """The partitions whose replicas differ in their batches, or in a compacted topic in a key's last value."""
     brokers, differing = {broker.id: broker for broker in cluster.brokers}, []
-    for (topic, index), partition in cluster.metadata().of(*ids).items():
-        logs = [batches(brokers[it].log_directory(topic, ids[topic], index)) for it in partition.replicas]
+    for (topic, index), partition in cluster.metadata().of(*topics).items():
+        logs = [batches(brokers[it].log_directory(topic, index)) for it in partition.replicas]
         if topic in compacted:
             logs = [dict(pair for batch in log for pair in keys_and_values(batch)) for log in logs]
         if any(log != logs[0] for log in logs):
@@ -78,13 +78,13 @@ def differing_replicas(cluster: Cluster, ids: dict[str, str], compacted: tuple[s
 
 def check_replicas(report: Report, cluster: Cluster, *topics: str, compacted: tuple[str, ...] = ()) -> None:
     """Checks that all replicas are equal. Followers may lag by a fetch, so the check is retried."""
-    ids = {topic: topic_id for topic, topic_id in cluster.topic_ids().items() if topic in topics + compacted}
+    found = tuple(topic for topic in cluster.topic_ids() if topic in topics + compacted)
     what = f"all replicas of {', '.join(topics + compacted)} are equal"
     try:
-        wait(what, lambda: not differing_replicas(cluster, ids, compacted), 60)
-        report.check(what, len(ids) == len(topics + compacted), f"only {list(ids)} exist")
+        wait(what, lambda: not differing_replicas(cluster, found, compacted), 60)
+        report.check(what, len(found) == len(topics + compacted), f"only {found} exist")
     except Died:
-        report.fail(what, differing_replicas(cluster, ids, compacted))
+        report.fail(what, differing_replicas(cluster, found, compacted))
 
 
 def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> int:

@@ -21,11 +21,11 @@ def topology(cluster: Cluster, group: str, via: Broker) -> str:
         return str(error)
 
 
-def stored(cluster: Cluster, topic_id: str) -> list[set[str]]:
+def stored(cluster: Cluster) -> list[set[str]]:
     """For each broker, those of `GROUPS` whose last record in its replicas is no tombstone."""
 
     def in_replicas(broker: Broker) -> set[str]:
-        directories = (broker.log_directory(TOPIC, topic_id, index) for _, index in cluster.metadata().of(TOPIC))
+        directories = (broker.log_directory(TOPIC, index) for _, index in cluster.metadata().of(TOPIC))
         values = dict(pair for it in directories for batch in batches(it) for pair in keys_and_values(batch))
         return {group for group in GROUPS if values.get(f"group:{group}".encode())}
 
@@ -47,7 +47,8 @@ def descriptions(report: Report, cluster: Cluster) -> None:
         cluster.load("stop", group)
     wait("both groups are empty", lambda: set(GROUPS) <= set(empty_groups(cluster)))
 
-    metadata, topic_id = cluster.await_in_sync(), wait(f"{TOPIC} exists", lambda: cluster.topic_ids().get(TOPIC))
+    wait(f"{TOPIC} exists", lambda: TOPIC in cluster.topic_ids())
+    metadata = cluster.await_in_sync()
     replicas, like = ([len(it.replicas) for it in metadata.of(topic).values()] for topic in (TOPIC, OFFSETS))
     report.check(f"{TOPIC} has the partitions and replicas of {OFFSETS}", replicas == like, [replicas, like])
 
@@ -59,13 +60,13 @@ def descriptions(report: Report, cluster: Cluster) -> None:
     found = topology(cluster, DELETED, second)
     report.check("after a kill, the first describe reads the topology from Kafka's broker", found == expected, found)
     cluster.tool("streams-groups", "--delete", "--group", DELETED, via=second)
-    found = stored(cluster, topic_id)
+    found = stored(cluster)
     report.check("no broker has the description of a deleted group", found == [{ABANDONED}] * 2, found)
     first.start()
     first.wait_started()
     cluster.brokers = [kafka, first, second]
     cluster.await_in_sync()
-    found = stored(cluster, topic_id)
+    found = stored(cluster)
     report.check("nor does the killed broker, once it is in sync", found == [{ABANDONED}] * 3, found)
 
     cluster.move_leadership(kafka, OFFSETS)
@@ -75,7 +76,7 @@ def descriptions(report: Report, cluster: Cluster) -> None:
         report.check(f"the log names each coordinator that was {event}", found == set(range(len(like))), found)
     cluster.tool("streams-groups", "--delete", "--group", ABANDONED, via=kafka)
     cluster.move_leadership(first, OFFSETS)
-    is_deleted = wait("the description is deleted", lambda: not any(stored(cluster, topic_id)))
+    is_deleted = wait("the description is deleted", lambda: not any(stored(cluster)))
     report.check("the next coordinator deletes the description of a group that Kafka's broker deleted", is_deleted)
     check_replicas(report, cluster, compacted=(TOPIC,))
 

@@ -139,10 +139,10 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
     updates = int(load("stop", "updates")["done"])
     check_last_values(report, cluster, "updated", updates)
     check_replicas(report, cluster, "numbers", "numbers-copied", *INTERNAL, compacted=("updated",))
-    topic_id, partitions = cluster.topic_ids()["updated"], cluster.metadata().of("updated")
+    partitions = cluster.metadata().of("updated")
 
     def is_compacted(broker: Broker) -> bool:
-        logs = (batches(broker.log_directory(topic, topic_id, index)) for topic, index in partitions)
+        logs = (batches(broker.log_directory(topic, index)) for topic, index in partitions)
         return sum(1 for log in logs for batch in log for _ in keys_and_values(batch)) < updates / 2
 
     compacted = wait("updated is compacted", lambda: all(map(is_compacted, cluster.brokers)))
@@ -184,38 +184,30 @@ def shutdowns(report: Report, cluster: Cluster) -> None:
 
 
 def memory(report: Report, cluster: Cluster) -> None:
-    """A follower at its memory limit pauses, and leaves memory for the partitions that its broker leads."""
+    """A broker follows, leads and serves a log that is many times its memory limit."""
     kafka, first, _ = cluster.brokers
     small = ExampleBroker(cluster.site, 23, cluster.program)
     small.options.append("--memory-bytes=1M")
     restart(small)
     cluster.brokers.insert(0, small)
     cluster.create("large", replicas=[[kafka.id, first.id, small.id]])
-    cluster.create("led-by-small", replicas=[[small.id, kafka.id, first.id]])
 
-    def produce(topic: str, count: int) -> None:
-        records = "--num-records", count, "--record-size", 1000, "--throughput", -1
-        cluster.tool("producer-perf-test", "--topic", topic, *records, "--command-property", "acks=all")
+    def produce() -> None:
+        records = "--num-records", 4000, "--record-size", 1000, "--throughput", -1
+        cluster.tool("producer-perf-test", "--topic", "large", *records, "--command-property", "acks=all")
 
-    produce("large", 3000)
-    isr = cluster.metadata().partitions["large", 0].isr
-    report.check("a replica over the memory limit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
-    report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_output())
-    # More than one batch of the large topic, so the write cannot succeed on leftover memory alone.
-    produce("led-by-small", 30)
-    end = cluster.tool("get-offsets", "--topic", "led-by-small")
-    report.check("a topic that it leads still takes writes", end.strip() == "led-by-small:0:30", end)
-    offsets = {"version": 1, "partitions": [{"topic": "large", "partition": 0, "offset": 2700}]}
-    cluster.tool("delete-records", "--offset-json-file", cluster.json_file(offsets))
-    cluster.await_in_sync()
-    topic_id = cluster.topic_ids()["large"]
-    own, leaders = (batches(broker.log_directory("large", topic_id, 0)) for broker in (small, kafka))
-    report.check("it catches up once memory is freed", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
-    cluster.tool("topics", "--delete", "--topic", "large|led-by-small")
+    produce()
+    cluster.reassign([small.id, first.id], "large")
+    produce()
+    end = cluster.tool("get-offsets", "--topic", "large")
+    report.check("it follows and leads a log of 8 times its memory", end.strip() == "large:0:8000", end)
+    cluster.reassign([small.id, first.id, kafka.id], "large")
+    check_replicas(report, cluster, "large")
+    cluster.tool("topics", "--delete", "--topic", "large")
     small.stop()
     cluster.brokers.remove(small)
     cluster.tool("cluster", "unregister", "--id", small.id)
-    wait("both topics are deleted", lambda: not cluster.metadata().of("large", "led-by-small"))
+    wait("the topic is deleted", lambda: not cluster.metadata().of("large"))
 
 
 def checker(report: Report, cluster: Cluster) -> None:
@@ -232,15 +224,14 @@ def checker(report: Report, cluster: Cluster) -> None:
     found = violations(max(counts[1:]), load.read("twice"))
     report.check("the checker finds records that were written twice", any("duplicated" in it for it in found), found)
 
-    ids = cluster.topic_ids()
-    segment = max(first.log_directory("twice", ids["twice"], 0).glob("*.log"))
+    segment = max(first.log_directory("twice", 0).glob("*.log"))
     content = segment.read_bytes()
     segment.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-    report.check("it finds a replica that differs in one bit", differing_replicas(cluster, {"twice": ids["twice"]}))
+    report.check("it finds a replica that differs in one bit", differing_replicas(cluster, ("twice",)))
     segment.write_bytes(content)
 
     first.process.kill()
-    segment = max(first.log_directory("unreplicated", ids["unreplicated"], 0).glob("*.log"))
+    segment = max(first.log_directory("unreplicated", 0).glob("*.log"))
     os.truncate(segment, segment.stat().st_size // 2)
     restart(first)
     cluster.await_in_sync()

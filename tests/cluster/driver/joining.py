@@ -37,7 +37,9 @@ def refusals(report: Report, cluster: Cluster) -> None:
     nowhere = f"127.0.0.1:{free_ports(1)[0]}"
     refused("no controller", [*usual, "--controllers", nowhere, FAIL_FAST], nowhere, "--controllers")
     refused("a broker's port", [*usual, "--controllers", kafka.address, FAIL_FAST], "not the listener of a controller")
-    refused("Kafka's directory", [*usual, f"--data-dir={kafka.data}"], "Apache Kafka", "--data-dir")
+    refused("another broker's directory", [*usual, f"--data-dir={kafka.data}"], f"node {kafka.id}", "--data-dir")
+    in_use = [*usual, f"--data-dir={kafka.data}", f"--id={kafka.id}"]
+    refused("a directory that Kafka has locked", in_use, "another broker is using it")
     registered = cluster.tool("cluster", "list-endpoints", "--include-fenced-brokers")
     report.check("none of these has registered", added.address.split(":")[1] not in registered.split(), registered)
 

@@ -142,8 +142,12 @@ def recreation(report: Report, cluster: Cluster) -> None:
     load("produce", "recreated", "recreated", "enable.idempotence=false")
     load("consume", "reader", "recreated")
     cluster.await_progress("steady", "reader")
-    old = first.log_directory("recreated", cluster.topic_ids()["recreated"], 0)
-    report.check("the lagging broker has a log of the old topic", old.exists())
+    old_id = cluster.topic_ids()["recreated"]
+
+    def has_old_log() -> bool:
+        return any(old_id in file.read_text() for file in first.data.glob("recreated-*/partition.metadata"))
+
+    report.check("the lagging broker has a log of the old topic", has_old_log())
 
     def follower_fetches() -> list[dict[str, int]]:
         """The fetch counters of Kafka's follower, which has no client software name, and the other example broker."""
@@ -160,7 +164,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     report.check("while its metadata lags, it responds UNKNOWN_TOPIC_ID to Kafka's follower", unresolved)
     network.cut = set()
 
-    wait("the old log is deleted", lambda: not old.exists())
+    wait("the old log is deleted", lambda: not has_old_log())
     cluster.await_in_sync()
     sent = int(load("status", "recreated")["sent"])
     cluster.await_progress("steady", "recreated", "reader")

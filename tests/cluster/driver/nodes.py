@@ -129,15 +129,16 @@ class Broker(Node):
         super().__init__(site, node_id)
         self.rack = f"rack-{node_id}"
 
-    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
-        raise NotImplementedError
+    def log_directory(self, topic: str, partition: int) -> Path:
+        return self.data / f"{topic}-{partition}"
 
     def has_shut_down_cleanly(self) -> bool:
         return (self.data / ".kafka_cleanshutdown").exists()
 
     def last_segments(self) -> list[Path]:
         """The active segment of each replica."""
-        directories = {file.parent for file in self.data.rglob("*.log") if "__cluster_metadata" not in str(file)}
+        # Other folders are Kafka's metadata log, strays, and logs that are being deleted.
+        directories = {file.parent for file in self.data.glob("*[0-9]/*.log")} - {self.data / "__cluster_metadata-0"}
         return sorted(max(directory.glob("*.log")) for directory in directories)
 
 
@@ -149,9 +150,6 @@ class KafkaBroker(Broker):
             (self.data / "meta.properties").write_text(identity)
         properties = self._kafka("broker", "PLAINTEXT", {"broker.rack": self.rack, **self.site.configs})
         return java.command("kafka.Kafka", properties, options=self.site.jvm)
-
-    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
-        return self.data / f"{topic}-{partition}"
 
 
 class ExampleBroker(Broker):
@@ -181,9 +179,6 @@ class ExampleBroker(Broker):
         configs = (f"--config={name}={value}" for name, value in site.configs.items())
         return [str(self._program), *(f"--{name}={value}" for name, value in options.items()), *configs, *self.options]
 
-    def log_directory(self, topic: str, topic_id: str, partition: int) -> Path:
-        return self.data / "topics" / topic_id / str(partition)
-
     def stats(self) -> dict:
         """Returns the counters that the broker prints on SIGUSR1."""
 
@@ -193,3 +188,29 @@ class ExampleBroker(Broker):
         count = len(printed())
         self.process.signal(signal.SIGUSR1)
         return json.loads(wait(f"node {self.id} prints its counters", lambda: printed()[count:])[-1])
+
+
+class InPlaceBroker(Broker):
+    """Two log directories and one `server.properties`, on which either Kafka or the example broker runs."""
+
+    def __init__(self, site: Site, node_id: int, program: Path, configs: Configs) -> None:
+        super().__init__(site, node_id)
+        self._program, self.is_kafka = program, True
+        # The example broker's further options, and its `ulimit -n`.
+        self.options: list[str] = []
+        self.open_files: int | None = None
+        self.directories = [self.data / "first", self.data / "second"]
+        own = {"broker.rack": self.rack, "log.dirs": ",".join(map(str, self.directories))}
+        self._properties = self._kafka("broker", "PLAINTEXT", own | site.configs | configs)
+        run(*java.command("kafka.tools.StorageTool", "format", "-t", site.cluster_id, "-c", self._properties))
+
+    def start(self) -> None:
+        kind = KafkaBroker if self.is_kafka else ExampleBroker
+        self.STARTED, self.EXIT_CODE = kind.STARTED, kind.EXIT_CODE
+        super().start()
+
+    def command(self) -> list[str]:
+        if self.is_kafka:
+            return java.command("kafka.Kafka", self._properties, options=self.site.jvm)
+        limited = ["sh", "-c", f'ulimit -n {self.open_files} && exec "$0" "$@"'] if self.open_files else []
+        return [*limited, str(self._program), "--config-file", str(self._properties), *self.options]

@@ -15,8 +15,6 @@ from nodes import Site, wait
 from process import kill_all
 from programs import build, limit
 
-# The JVM options of Kafka's start script: tiered compilation, G1 and a 1 GiB heap.
-JVM = ("-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
 IDS = (11, 12, 13)
 RECORD_BYTES = 100
 # Longer than the broker session timeout, so that the next registration is not a duplicate.
@@ -38,7 +36,7 @@ def produce(cluster: Cluster, records: int, rate: int = -1) -> tuple[float, floa
     arguments = "--topic", "measured", "--num-records", records, "--record-size", RECORD_BYTES, "--throughput", rate
     configs = "--bootstrap-server", cluster.servers, "--command-property", "acks=all", "linger.ms=1"
     command = java.command(
-        "org.apache.kafka.tools.ProducerPerformance", *arguments, *configs, options=JVM, level="warn"
+        "org.apache.kafka.tools.ProducerPerformance", *arguments, *configs, options=java.SERVER, level="warn"
     )
     output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
     found = re.search(rf"^{records} records sent, ([\d.]+) records/sec.* (\d+) ms 99th", output, re.M)
@@ -57,7 +55,7 @@ def measure(options: argparse.Namespace, program: Path, kind: str, peak: float |
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     configs = {"min.insync.replicas": 2, "log.segment.bytes": 64 << 20, "log.retention.check.interval.ms": 1000}
-    cluster = Cluster(Site(new_uuid(), directory, configs, jvm=JVM), program, 1, configs)
+    cluster = Cluster(Site(new_uuid(), directory, configs, jvm=java.SERVER), program, 1, configs)
     broker = cluster.add(**{kind: IDS})[0]
 
     broker.stop()

@@ -61,6 +61,21 @@ def call(to: int | socket.socket, api_key: int, version: int, body: bytes, secon
         return exchange(connection, request(api_key, version, body))[8:]
 
 
+class Connection:
+    def __init__(self, port: int, seconds: float) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), seconds)
+
+    def __enter__(self) -> "Connection":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._socket.close()
+
+    def call(self, api_key: int, version: int, body: bytes) -> bytes:
+        """Sends a request, and returns the response without its correlation id."""
+        return exchange(self._socket, request(api_key, version, body))[4:]
+
+
 def set_topic_config(port: int, topic: str, name: str, value: object, seconds: float) -> int:
     """Version 0 of IncrementalAlterConfigs. Returns the error code."""
     config = struct.pack(">i", 1) + encoded(name) + bytes([0]) + encoded(str(value))
