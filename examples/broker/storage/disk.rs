@@ -1,12 +1,13 @@
 //! The file operations of the broker. Every mutating operation goes through [`mutate`], where tests
 //! inject failures and crashes.
-//!
-//! No file stays open, so the number of logs is not bounded by the file descriptor limit.
+
+#[cfg(test)]
+pub(crate) mod injection;
 
 use std::cmp::Ordering;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, IoSlice, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -21,7 +22,7 @@ pub(crate) const TEMP_EXTENSION: &str = "new";
 /// The Unix errno for an I/O error, which has no `ErrorKind`.
 const EIO: i32 = 5;
 
-/// The first error that indicated a failed disk. A process has one data directory.
+/// The first error that indicated a failed disk. The broker then stops.
 pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
 
@@ -53,14 +54,27 @@ pub(crate) fn mutate<T>(operation: impl FnOnce() -> io::Result<T>) -> io::Result
     operation()
 }
 
-/// Writes all bytes. A failure may leave some of them in the file.
-pub(crate) fn write_all(file: &mut File, bytes: &[u8]) -> io::Result<()> {
+/// Writes all bytes, normally with one system call. A failure may leave some of them in the file.
+pub(crate) fn write_all<const N: usize>(mut file: &File, parts: [&[u8]; N]) -> io::Result<()> {
     #[cfg(test)]
-    injection::check()
-        .or_else(|error| file.write_all(&bytes[..bytes.len() / 2]).and(Err(error)))?;
-    #[cfg(test)]
-    injection::check_space(file, bytes.len())?;
-    file.write_all(bytes)
+    injection::check_write(file, &parts.concat())?;
+    let mut slices = parts.map(IoSlice::new);
+    let mut rest = slices.as_mut_slice();
+    IoSlice::advance_slices(&mut rest, 0);
+    while !rest.is_empty() {
+        match file.write_vectored(rest) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => IoSlice::advance_slices(&mut rest, written),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Creates a directory, which must not exist.
+pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
+    mutate(|| fs::create_dir(path)).map_err(with_path(path))
 }
 
 /// Creates an empty file, unless the file exists.
@@ -70,19 +84,82 @@ pub(crate) fn touch(path: &Path) -> io::Result<()> {
         .map_err(with_path(path))
 }
 
+/// Opens a file that has `len` valid bytes for reading and appending, and removes any partial write
+/// after them.
+pub(crate) fn open_at_end(path: &Path, len: u64) -> io::Result<File> {
+    let file = mutate(|| OpenOptions::new().create(len == 0).read(true).append(true).open(path))?;
+    match file.metadata()?.len().cmp(&len) {
+        Ordering::Less => return Err(io::Error::other("another process truncated the file")),
+        Ordering::Equal => {}
+        Ordering::Greater => mutate(|| file.set_len(len))?,
+    }
+    Ok(file)
+}
+
+/// Appends to an open file of `len` bytes. After an error those bytes are intact, but a partial
+/// write may follow them: [reopen](open_at_end) the file.
+pub(crate) fn append_to<const N: usize>(
+    file: &File,
+    len: u64,
+    parts: [&[u8]; N],
+) -> io::Result<()> {
+    write_all(file, parts).inspect_err(|_| drop(mutate(|| file.set_len(len))))
+}
+
 /// Appends to a file that has `len` valid bytes. After an error those bytes are intact. Any partial
 /// write after them is removed by the next append, or by recovery.
 pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
-    let appended = (|| {
-        let mut file = mutate(|| OpenOptions::new().create(len == 0).append(true).open(path))?;
-        match file.metadata()?.len().cmp(&len) {
-            Ordering::Less => return Err(io::Error::other("another process truncated the file")),
-            Ordering::Equal => {}
-            Ordering::Greater => mutate(|| file.set_len(len))?,
+    open_at_end(path, len).and_then(|file| append_to(&file, len, [bytes])).map_err(with_path(path))
+}
+
+/// Reads `len` bytes from `position` on, or fewer at the end of the file. Unless `can_block` is set,
+/// it fails with `WouldBlock` if the system reports that they are not in the page cache.
+pub(crate) fn read_at(
+    file: &File,
+    position: u64,
+    len: usize,
+    can_block: bool,
+) -> io::Result<Vec<u8>> {
+    #[cfg(test)]
+    injection::check_read(can_block)?;
+    let (mut bytes, mut filled) = (vec![0; len], 0);
+    while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+        match read_some(file, position + filled as u64, rest, can_block) {
+            Ok(0) => break,
+            Ok(read) => filled += read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
-        write_all(&mut file, bytes).inspect_err(|_| drop(mutate(|| file.set_len(len))))
-    })();
-    appended.map_err(with_path(path))
+    }
+    bytes.truncate(filled);
+    Ok(bytes)
+}
+
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux can tell"))]
+fn read_some(file: &File, position: u64, buffer: &mut [u8], can_block: bool) -> io::Result<usize> {
+    #[cfg(target_os = "linux")]
+    if !can_block {
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        match preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+            // Some file systems lack the flag, and some kernels return nothing in place of `AGAIN`.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) | Ok(0) => {}
+            read => return Ok(read?),
+        }
+    }
+    #[cfg(unix)]
+    return std::os::unix::fs::FileExt::read_at(file, buffer, position);
+    #[cfg(windows)]
+    return std::os::windows::fs::FileExt::seek_read(file, buffer, position);
+}
+
+/// Overwrites bytes inside a file.
+pub(crate) fn overwrite(path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
+    let written = mutate(|| {
+        let mut file = OpenOptions::new().write(true).open(path)?;
+        file.seek(SeekFrom::Start(position))?;
+        file.write_all(bytes)
+    });
+    written.map_err(with_path(path))
 }
 
 pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
@@ -91,9 +168,8 @@ pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
 
 /// Creates or overwrites a file. On error the file is removed, to free its space.
 pub(crate) fn write(path: &Path, slices: &[impl AsRef<[u8]>]) -> io::Result<()> {
-    let written = mutate(|| File::create(path)).and_then(|mut file| {
-        slices.iter().try_for_each(|slice| write_all(&mut file, slice.as_ref()))
-    });
+    let written = mutate(|| File::create(path))
+        .and_then(|file| slices.iter().try_for_each(|slice| write_all(&file, [slice.as_ref()])));
     written.inspect_err(|_| drop(remove(path))).map_err(with_path(path))
 }
 
@@ -133,11 +209,11 @@ pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
 /// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     // The tests simulate power failures, and would wait for thousands of fsyncs.
-    let sync = |file: File| if cfg!(test) { Ok(()) } else { file.sync_all() };
-    if_found(mutate(|| sync(File::open(path)?))).map_err(with_path(path))?;
     #[cfg(test)]
-    injection::SYNCED.with_borrow_mut(|it| it.as_mut().map(|it| it.extend(fs::read(path))));
-    Ok(())
+    let sync = || injection::record_flush(path);
+    #[cfg(not(test))]
+    let sync = || File::open(path)?.sync_all();
+    if_found(mutate(sync)).map(drop).map_err(with_path(path))
 }
 
 /// The bytes of a file, if it exists.
@@ -170,88 +246,4 @@ pub(crate) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
     path.push(".");
     path.push(extension);
     path.into()
-}
-
-/// Fault injection for the file operations of the current thread.
-#[cfg(test)]
-pub(crate) mod injection {
-    use super::DISK_BLOCK_BYTES;
-    use std::cell::{Cell, RefCell};
-    use std::fs::{self, File};
-    use std::io;
-    use std::path::{Path, PathBuf};
-
-    thread_local! {
-        /// How many file operations still succeed, and how many fail after them.
-        static FAILURE_SCHEDULE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
-        /// A directory, and how many blocks its files may take.
-        static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
-        /// While `Some`, the content of each file that is fsynced.
-        pub(crate) static SYNCED: RefCell<Option<Vec<Vec<u8>>>> = const { RefCell::new(None) };
-    }
-
-    /// Fails if appending `bytes` to the file would exceed the capacity.
-    pub(super) fn check_space(file: &File, bytes: usize) -> io::Result<()> {
-        let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
-        let len = file.metadata()?.len();
-        let extra_blocks = blocks(len + bytes as u64) - blocks(len);
-        if blocks_in(&directory)? + extra_blocks > capacity {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        Ok(())
-    }
-
-    fn blocks(bytes: u64) -> u64 {
-        bytes.div_ceil(DISK_BLOCK_BYTES as u64)
-    }
-
-    fn blocks_in(path: &Path) -> io::Result<u64> {
-        if path.is_dir() {
-            fs::read_dir(path)?.map(|entry| blocks_in(&entry?.path())).sum()
-        } else {
-            Ok(blocks(fs::metadata(path)?.len()))
-        }
-    }
-
-    /// Simulates a full disk: caps `directory` at the blocks that it uses now.
-    pub(crate) fn fill_disk(directory: &Path) {
-        CAPACITY.set(Some((directory.to_owned(), blocks_in(directory).unwrap())));
-    }
-
-    pub(super) fn check() -> io::Result<()> {
-        match FAILURE_SCHEDULE.get() {
-            (_, 0) => {}
-            (0, failures) => {
-                FAILURE_SCHEDULE.set((0, failures - 1));
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            (successes, failures) => FAILURE_SCHEDULE.set((successes - 1, failures)),
-        }
-        Ok(())
-    }
-
-    /// Lets `successes` operations succeed, then fails `failures` operations as on a full disk.
-    pub(crate) fn fail_after(successes: usize, failures: usize) {
-        FAILURE_SCHEDULE.set((successes, failures));
-    }
-
-    /// Simulates a crash: after `successes` operations, all further operations fail.
-    pub(crate) fn crash_after(successes: usize) {
-        fail_after(successes, usize::MAX);
-    }
-
-    pub(crate) fn clear() {
-        fail_after(0, 0);
-        CAPACITY.set(None);
-    }
-
-    /// Whether the next file operation fails.
-    pub(crate) fn is_failing() -> bool {
-        matches!(FAILURE_SCHEDULE.get(), (0, 1..))
-    }
-
-    /// Whether failures are still to come.
-    pub(crate) fn has_pending_failures() -> bool {
-        FAILURE_SCHEDULE.get().1 > 0
-    }
 }

@@ -42,7 +42,7 @@ pub(crate) struct DiskReserve {
 
 impl DiskReserve {
     /// Opens the reserve file at `path`. The file is created when the first records are appended.
-    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
+    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
         let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
         Ok(Self { path: Some(path), log_shares: Arc::default(), len: Mutex::new(len) })
@@ -71,12 +71,12 @@ impl DiskReserve {
             return Ok(());
         }
         let opened = disk::mutate(|| OpenOptions::new().create(true).append(true).open(path));
-        let mut file = opened.map_err(with_path(path))?;
+        let file = opened.map_err(with_path(path))?;
         let missing = target_len - *len;
         let mut steps = (0..missing)
             .step_by(GROWTH_STEP_BYTES)
             .map(|done| GROWTH_STEP_BYTES.min(missing - done));
-        let grown = steps.try_for_each(|bytes| disk::write_all(&mut file, &vec![0; bytes]));
+        let grown = steps.try_for_each(|bytes| disk::write_all(&file, [&vec![0; bytes]]));
         *len = file.metadata().map_err(with_path(path))?.len().try_into().unwrap_or(usize::MAX);
         if *len >= required_bytes { Ok(()) } else { grown.map_err(with_path(path)) }
     }
