@@ -105,9 +105,10 @@ pub(crate) struct Args {
     #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
     #[arg(value_name = "SIZE", default_value = "-1", value_parser = parse_size_limit)]
     pub(crate) retention_bytes: SizeLimit,
-    /// Segment size; each segment has a producer snapshot
+    /// Segment size; with --data-dir the default is 1G
     #[arg(long, help_heading = STORAGE_HEADING, value_name = "SIZE", default_value = "1M")]
     #[arg(value_parser = parse_size::<u64>)]
+    #[arg(default_value_if("data_dir", clap::builder::ArgPredicate::IsPresent, "1G"))]
     pub(crate) segment_bytes: u64,
     /// How often retention is enforced
     #[arg(long = "retention-check", help_heading = STORAGE_HEADING, value_name = "MS")]

@@ -85,6 +85,11 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     }
 }
 
+/// Runs `work`, which may wait for the disk, without holding up the other tasks of this thread.
+pub(crate) fn block<T>(work: impl FnOnce() -> T) -> T {
+    block_if_large(usize::MAX, work)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use core::ops::Range;
 use tracing::error;
 
-use crate::codec::{RecordBatch, RecordBatchError};
+use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
+use crate::log::BatchSummary;
 use crate::topic::TopicPartition;
 
 /// What one partition of a fetch response may contain.
@@ -86,6 +87,14 @@ impl ReadLimits {
     }
 }
 
+/// Splits off the first batch. The formats 0 and 1 are served unchanged, as by Kafka.
+#[inline]
+fn split_first(bytes: &[u8]) -> Result<(BatchSummary, &[u8]), RecordBatchError> {
+    let batch = BatchSummary::read(bytes)?;
+    let (needed, available) = (batch.size_bytes as usize, bytes.len());
+    Ok((batch, bytes.get(needed..).ok_or(RecordBatchError::Incomplete { needed, available })?))
+}
+
 struct Scan<'a> {
     limits: &'a ReadLimits,
     selection: Selection,
@@ -97,14 +106,13 @@ impl Scan<'_> {
     fn scan(&mut self, buffer: &[u8]) -> (Range<usize>, Option<Stop>) {
         let (mut kept, mut rest) = (0..0, buffer);
         while !rest.is_empty() {
-            let (batch, after) = match RecordBatch::read_first(rest) {
+            let (batch, after) = match split_first(rest) {
                 Ok(split) => split,
                 Err(error) => return (kept, Some(Stop::Unreadable(error))),
             };
             let position = buffer.len() - after.len();
             rest = after;
-            if self.selection.size == 0 && batch.header().last_offset() < self.limits.offsets.start
-            {
+            if self.selection.size == 0 && batch.last_offset < self.limits.offsets.start {
                 kept = position..position;
                 continue;
             }
@@ -119,14 +127,14 @@ impl Scan<'_> {
         (kept, None)
     }
 
-    fn add(&mut self, batch: &RecordBatch<'_>) -> Result<(), Stop> {
-        let (limits, header) = (self.limits, batch.header());
+    fn add(&mut self, batch: &BatchSummary) -> Result<(), Stop> {
+        let (limits, base_offset) = (self.limits, batch.base_offset.unwrap_or(batch.last_offset));
         let is_first = self.selection.size == 0;
-        let end_offset = header.last_offset().saturating_add(1);
-        let size = self.selection.size.saturating_add(batch.bytes().len());
+        let end_offset = batch.last_offset.saturating_add(1);
+        let size = self.selection.size.saturating_add(batch.size_bytes as usize);
         if is_first {
-            self.max_end_offset = header.base_offset.saturating_add(limits.max_offsets);
-        } else if header.base_offset < self.selection.end_offset {
+            self.max_end_offset = base_offset.saturating_add(limits.max_offsets);
+        } else if base_offset < self.selection.end_offset {
             return Err(Stop::OutOfOrder);
         }
         if end_offset > limits.offsets.end {

@@ -4,6 +4,7 @@
 use super::dedup::dedup_partitions;
 use crate::access::Requester;
 use crate::internal::is_internal;
+use crate::tasks::block;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::access::{Operation, Resource};
@@ -11,10 +12,13 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use std::io;
 use std::sync::Arc;
+use tracing::warn;
 
 pub(super) async fn handle(
     topics: Arc<Topics>,
+    store_checkpoints: impl FnOnce() -> io::Result<()>,
     requester: Requester<'_>,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
@@ -37,11 +41,16 @@ pub(super) async fn handle(
     // All partitions wait concurrently. The waits must not keep a deleted topic in memory.
     let deleted: Vec<_> = deleted.collect();
     drop(topics);
+    let is_stored = deleted.iter().flat_map(|it| &it.0).all(|it| it.1.is_err())
+        || block(store_checkpoints)
+            .inspect_err(|error| warn!("log start offsets are not stored: {error}"))
+            .is_ok();
     let mut response = DeleteRecordsResponse::default();
     for (partitions, name) in deleted {
         let mut topic = DeleteRecordsTopicResult::default().with_name(name);
         for (index, deleted) in partitions {
             let (error, low_watermark) = match deleted {
+                Ok(_) if !is_stored => (ErrorCode::KafkaStorageError, -1),
                 Ok(pending) => pending.outcome().await,
                 Err(error) => (error, -1),
             };

@@ -232,9 +232,8 @@ fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
 }
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
-    let Broker { args, limits, cache, replicas, coordinators, network, stats, .. } = broker;
-    let (decompression_permits, has_data_dir) =
-        (&network.decompression_permits, args.data_dir.is_some());
+    let Broker { limits, cache, replicas, coordinators, network, stats, .. } = broker;
+    let decompression_permits = &network.decompression_permits;
     ProduceHandler {
         cache,
         replicas,
@@ -242,7 +241,6 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
         stats,
         decompression_permits,
         codec: Codec(limits.decompression),
-        has_data_dir,
     }
 }
 
@@ -279,7 +277,8 @@ async fn respond(
             describe_producers::handle(&cache.topics(), requester, request).into()
         }
         RequestKind::DeleteRecords(request) => {
-            delete_records::handle(cache.topics(), requester, request).await.into()
+            let store = || broker.logs.checkpoint(&broker.replicas);
+            delete_records::handle(cache.topics(), store, requester, request).await.into()
         }
         RequestKind::OffsetForLeaderEpoch(request) => {
             list_offsets::for_leader_epoch(&cache.topics(), requester, header, &request).into()

@@ -8,7 +8,6 @@ use crate::net::server::ConnectionState;
 use crate::partition::{AppendResult, Replicas, ReplicationWait};
 use crate::records::Codec;
 use crate::stats::{ClientStats, Stats};
-use crate::storage::Priority;
 use crate::tasks::block_if_large;
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::ErrorCode;
@@ -27,7 +26,6 @@ pub(super) struct ProduceHandler<'a> {
     pub(super) stats: &'a Stats,
     pub(super) decompression_permits: &'a Semaphore,
     pub(super) codec: Codec,
-    pub(super) has_data_dir: bool,
 }
 
 impl<'a> ProduceHandler<'a> {
@@ -93,13 +91,8 @@ impl<'a> ProduceHandler<'a> {
             return (ErrorCode::NotLeaderOrFollower.into(), None);
         };
         let now = self.replicas.timestamp();
-        let AppendResult { reply, appended, is_storage_error, replication_wait } =
+        let AppendResult { reply, appended, replication_wait } =
             partition.append(call.validate_with(&topic.config.validator, now, &mut self.codec));
-        if is_storage_error && self.has_data_dir {
-            // The disk may be full of obsolete records of the internal topics, so compact those
-            // topics.
-            self.replicas.reclaim(Some(Priority::Normal));
-        }
         match appended {
             Some(appended) if appended.is_duplicate => {
                 self.stats.duplicates.add(1);

@@ -235,14 +235,12 @@ impl TopicConfig {
         // which a log exceeds by up to one segment.
         let is_option =
             defaults.has_retention_option() && !overrides.contains_key("retention.bytes");
-        let max_bytes = if is_option {
-            topic.retention_bytes = None;
-            defaults.retention_bytes
-        } else {
-            let max = topic.retention_bytes.map(|min| min.saturating_add(topic.segment_bytes));
-            max.and_then(|max| max.try_into().ok())
-        };
-        let log = LogConfig { topic, max_bytes: max_bytes.filter(|_| topic.delete) };
+        let max_bytes = defaults.retention_bytes.filter(|_| is_option && topic.delete);
+        if let Some(max_bytes) = max_bytes.map(|bytes| bytes as u64) {
+            topic.segment_bytes = topic.segment_bytes.min(max_bytes / 8).max(1);
+            topic.retention_bytes = Some(max_bytes.saturating_sub(topic.segment_bytes).max(1));
+        }
+        let log = LogConfig { topic, has_max_size: max_bytes.is_some() };
         Self { overrides, validator, log }
     }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) struct LogConfig {
     pub(crate) topic: log::LogConfig,
-    /// The size beyond which each append deletes the oldest batches, since they take memory.
-    pub(crate) max_bytes: Option<usize>,
+    /// Whether `retention.bytes` is enforced after each append, as it always is in memory.
+    pub(crate) has_max_size: bool,
 }
 
 /// The configs and shared resources needed to open a log.
@@ -19,9 +19,6 @@ pub(crate) struct LogContext {
     pub(crate) config: LogConfig,
     pub(crate) resources: Arc<LogResources>,
     pub(crate) producers: ProducerConfig,
-    /// Whether the broker has registered after an unclean shutdown, so that the controller knows
-    /// that the files may not have been flushed.
-    pub(crate) had_unclean_shutdown: bool,
 }
 
 impl Default for LogConfig {
@@ -29,6 +26,6 @@ impl Default for LogConfig {
     fn default() -> Self {
         let mut topic = log::LogConfig::default();
         (topic.retention_ms, topic.segment_bytes, topic.segment_ms) = (None, 1 << 20, i64::MAX);
-        Self { topic, max_bytes: None }
+        Self { topic, has_max_size: false }
     }
 }

@@ -3,10 +3,10 @@
 //! The epochs cannot be derived from the batches alone, since compaction may remove the first
 //! batches of an epoch. A single node has one epoch, and no such file.
 
-use super::files::Files;
+use super::files::{Files, Operation};
 use super::{LocalLog, Log};
 use crate::storage::Priority;
-use crate::storage::disk::{self, DISK_BLOCK_BYTES};
+use crate::storage::disk;
 use kafka_coordination::LeaderEpochs;
 use kafka_coordination::partition::checkpoint::{
     LEADER_EPOCH_FILE, decode_leader_epochs, encode_leader_epochs,
@@ -18,29 +18,25 @@ use tracing::warn;
 #[derive(Debug, Default)]
 pub(super) struct EpochCheckpoint {
     epochs: LeaderEpochs,
-    /// Whether the file matches `epochs`. No batch is appended until it does.
+    /// Whether the file matches `epochs`, once the queued operations are done.
     is_stored: bool,
 }
 
 impl EpochCheckpoint {
-    /// Reads the checkpoint file. If it is missing or invalid, the epochs are
-    /// [recovered](Self::recover) from the batches.
-    pub(super) fn read(files: &Files) -> io::Result<Self> {
-        let path = files.path_of(LEADER_EPOCH_FILE);
-        let content = disk::read(&path)?.unwrap_or_default();
-        let epochs =
-            decode_leader_epochs(&String::from_utf8_lossy(&content)).unwrap_or_else(|error| {
-                warn!("{}: {error}. It is rebuilt from the log", path.display());
-                LeaderEpochs::new()
-            });
-        Ok(Self { epochs, is_stored: false })
+    /// Reads the checkpoint file. If it is missing or invalid, the epochs must be
+    /// [recovered](Self::recover) from all batches.
+    pub(super) fn read(files: &Files) -> io::Result<Option<Self>> {
+        let path = files.folder.path.join(LEADER_EPOCH_FILE);
+        let Some(content) = disk::read(&path)?.filter(|it| !it.is_empty()) else { return Ok(None) };
+        let epochs = decode_leader_epochs(&String::from_utf8_lossy(&content))
+            .inspect_err(|error| warn!("{}: {error}. It is rebuilt from the log", path.display()));
+        Ok(epochs.ok().map(|epochs| Self { epochs, is_stored: true }))
     }
 
     /// Adds the epoch of a batch read during recovery, if the file lacks it.
-    pub(super) fn recover(&mut self, header: &BatchHeader) {
-        if self.epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
-            let _negative_epoch_or_offset =
-                self.epochs.assign(header.partition_leader_epoch, header.base_offset);
+    pub(super) fn recover(&mut self, epoch: i32, offset: i64) {
+        if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
+            self.is_stored &= self.epochs.assign(epoch, offset) != Ok(true);
         }
     }
 
@@ -70,16 +66,19 @@ impl LocalLog {
 
     /// Writes the leader epoch checkpoint file, if it is stale.
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
+        self.queue_epochs(false);
+        self.catch_up(priority)
+    }
+
+    /// Queues the write of the leader epoch checkpoint file, if it is stale.
+    pub(super) fn queue_epochs(&mut self, is_synced: bool) {
         let needs_write = self.resources.is_replicated && !self.epochs.is_stored;
-        if let Some(files) = self.files.as_ref().filter(|_| needs_write) {
-            let (path, content) =
-                (files.path_of(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
-            files
-                .reserve
-                .write(priority, DISK_BLOCK_BYTES, || disk::replace(&path, content.as_bytes()))?;
+        if let Some(files) = self.files.as_mut().filter(|_| needs_write) {
+            let path = files.folder.path.join(LEADER_EPOCH_FILE);
+            let bytes = encode_leader_epochs(&self.epochs.epochs).into_bytes();
+            files.queue([Operation::Replace { path, bytes, is_synced }]);
             self.epochs.is_stored = true;
         }
-        Ok(())
     }
 }
 

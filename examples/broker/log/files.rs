@@ -1,239 +1,235 @@
-//! The files of a log: segments, transaction indexes and producer snapshots, with Kafka's file
-//! names and formats.
+//! The folder of a log, with Kafka's file names.
 //!
-//! Neither segment names nor the file `start` have a checksum. Empty marker files detect corruption
-//! instead: `OFFSET.exists` for each segment, and `OFFSET.start` for the value in `start`. Logs
-//! written by earlier versions lack the marker files.
+//! A roll, a deletion, a truncation or a compaction takes several file operations, and any of them
+//! can fail. So the log changes in memory at once, and the operations are [queued](Files::queue) in
+//! an order in which a crash is harmless. Nothing else is written until they are all done.
 
-use super::replacement::{self, CLEANED};
-use crate::storage::disk::{self, DISK_BLOCK_BYTES, TEMP_EXTENSION, corrupt_file_error, with_path};
-use crate::storage::{DiskReserve, Priority};
-use kafka_coordination::producer::{snapshot_file_name, snapshot_offset};
-use std::collections::BTreeMap;
-use std::fs;
+use crate::storage::disk::{self, DISK_BLOCK_BYTES, with_suffix};
+use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority};
+use crate::tasks::block;
+use kafka_coordination::broker::AbortedTransaction;
+use kafka_coordination::log::SegmentFile;
+use kafka_coordination::partition::checkpoint::{
+    PARTITION_METADATA_FILE, encode_partition_metadata,
+};
+use kafka_coordination::{TopicId, TopicPartition};
+use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The extensions of files that are named by an offset.
-pub(super) const LOG_EXTENSION: &str = "log";
-pub(super) const TXN_INDEX_EXTENSION: &str = "txnindex";
-const EXISTS_EXTENSION: &str = "exists";
-/// An extension too, and the name of the file that has the log start offset after `DeleteRecords`.
-const START: &str = "start";
+/// The extensions of the files that are named by an offset.
+pub(super) const LOG: &str = "log";
+pub(super) const OFFSET_INDEX: &str = "index";
+pub(super) const TIME_INDEX: &str = "timeindex";
+pub(super) const TXN_INDEX: &str = "txnindex";
+pub(super) const SNAPSHOT: &str = "snapshot";
+/// Without the offset index, both Kafka and this broker rebuild all three. So it goes first.
+pub(super) const INDEXES: [&str; 3] = [OFFSET_INDEX, TIME_INDEX, TXN_INDEX];
 
-/// The directory of one log.
+/// The suffixes of a file that is being deleted, of the cleaner's output, and of its committed
+/// output.
+pub(super) const DELETED: &str = "deleted";
+pub(super) const CLEANED: &str = "cleaned";
+pub(super) const SWAP: &str = "swap";
+
+/// A log's place in a log directory.
 #[derive(Clone, Debug)]
-pub(super) struct Files {
-    directory: PathBuf,
-    pub(super) reserve: Arc<DiskReserve>,
+pub(crate) struct LogFolder {
+    pub(crate) path: PathBuf,
+    pub(crate) topic_id: TopicId,
+    pub(crate) reserve: Arc<DiskReserve>,
+    pub(crate) checkpoints: Arc<Checkpoints>,
 }
 
-/// The files found in a log's directory.
+/// A file operation that can be repeated after it has failed.
 #[derive(Debug)]
-pub(super) struct FileListing {
-    /// The file of each segment, by base offset.
-    pub(super) segments: BTreeMap<i64, PathBuf>,
-    /// The offsets of the producer snapshots.
-    pub(super) snapshots: Vec<i64>,
-    pub(super) start: Option<i64>,
+pub(super) enum Operation {
+    Write(PathBuf, Vec<u8>),
+    /// Like `Write`, but the file gets its name when it is complete, and with `is_synced` fsynced.
+    Replace { path: PathBuf, bytes: Vec<u8>, is_synced: bool },
+    Overwrite(PathBuf, u64, Vec<u8>),
+    Truncate(PathBuf, u64),
+    Rename(PathBuf, PathBuf),
+    Remove(PathBuf),
+    Sync(PathBuf),
+    /// Renames a file to `NAME.damaged`, and logs a warning with this reason.
+    Quarantine(PathBuf, String),
+}
+
+impl Operation {
+    pub(super) fn run(&self, reserve: &DiskReserve, priority: Priority) -> io::Result<()> {
+        let bytes = match self {
+            Self::Write(_, bytes) | Self::Replace { bytes, .. } => bytes.len(),
+            _ => 0,
+        };
+        reserve.write(priority, bytes, || match self {
+            Self::Write(path, bytes) => disk::write(path, &[bytes]),
+            Self::Replace { path, bytes, is_synced: false } => disk::replace(path, bytes),
+            Self::Replace { path, bytes, is_synced: true } => disk::replace_synced(path, bytes),
+            Self::Overwrite(path, position, bytes) => disk::overwrite(path, *position, bytes),
+            Self::Truncate(path, len) => disk::truncate(path, *len),
+            Self::Rename(from, to) => disk::if_found(disk::rename(from, to)).map(drop),
+            Self::Remove(path) => disk::remove(path),
+            Self::Sync(path) => disk::sync(path),
+            Self::Quarantine(path, reason) => {
+                let renamed = with_suffix(path, "damaged");
+                let (name, kept) = (path.display(), renamed.display());
+                tracing::warn!("{name}: {reason}. It is replaced, and kept as {kept}");
+                disk::if_found(disk::rename(path, &renamed)).map(drop)
+            }
+        })
+    }
+}
+
+/// The files of one log.
+#[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(super) struct Files {
+    pub(super) folder: LogFolder,
+    partition: TopicPartition,
+    pub(super) exists: bool,
+    queued: VecDeque<Operation>,
+    /// Whether the queue renames a compacted segment, which cannot be read until then.
+    pub(super) is_swapping: bool,
+    /// The `.deleted` files. Unlinking a large file takes long, so it happens without the lock.
+    pub(super) deleted: Vec<PathBuf>,
+    /// The base offset below which all files are fsynced.
+    pub(super) recovery_point: i64,
+    /// Whether any file may differ from what a clean shutdown leaves.
+    pub(super) has_changed: bool,
+    /// Whether a checkpoint may have an offset that must not apply to new records.
+    has_stale_checkpoint: bool,
 }
 
 impl Files {
-    /// Creates a handle to a log directory. The directory itself is created with the first batch.
-    pub(super) const fn new(directory: PathBuf, reserve: Arc<DiskReserve>) -> Self {
-        Self { directory, reserve }
-    }
-
-    /// Lists the files, and checks that no segment is missing. With `may_lose_tail`, trailing
-    /// segments may be missing. Changes nothing.
-    pub(super) fn list(&self, may_lose_tail: bool) -> io::Result<FileListing> {
-        let names = self.names()?;
-        let mut segments: BTreeMap<_, _> = offsets(&names, LOG_EXTENSION)
-            .map(|base| (base, self.path(base, LOG_EXTENSION)))
-            .collect();
-        let is_tail = |base| may_lose_tail && segments.range(base..).next().is_none();
-        let is_missing = |base: &i64| !segments.contains_key(base) && !is_tail(*base);
-        if let Some(missing) = offsets(&names, EXISTS_EXTENSION).find(is_missing) {
-            let marker = self.path(missing, EXISTS_EXTENSION);
-            let reason = format!("the segment is missing, though {} is there", marker.display());
-            return Err(corrupt_file_error(&self.path(missing, LOG_EXTENSION), reason));
+    pub(super) const fn new(folder: LogFolder, partition: TopicPartition) -> Self {
+        Self {
+            folder,
+            partition,
+            exists: false,
+            queued: VecDeque::new(),
+            is_swapping: false,
+            deleted: Vec::new(),
+            recovery_point: 0,
+            has_changed: false,
+            has_stale_checkpoint: true,
         }
-        if names.iter().any(|name| name == CLEANED) {
-            replacement::apply_to_listing(self, &mut segments)?;
-        }
-        let snapshots = names.iter().filter_map(|name| snapshot_offset(name)).collect();
-        Ok(FileListing { segments, snapshots, start: self.read_start(&names)? })
-    }
-
-    /// Repairs the files `start` and `cleaned`, if a power failure has left them empty or zeroed.
-    pub(super) fn repair_unflushed(&self) -> io::Result<()> {
-        let is_zeroed = |name| -> io::Result<_> {
-            Ok(disk::read(&self.path_of(name))?.is_some_and(|it| it.iter().all(|byte| *byte == 0)))
-        };
-        if is_zeroed(START)? {
-            // Two `.start` markers mean that `DeleteRecords` did not complete, so use the lower.
-            let start = offsets(&self.names()?, START).min().unwrap_or(0);
-            disk::replace(&self.path_of(START), start.to_string().as_bytes())?;
-        }
-        if is_zeroed(CLEANED)? {
-            // If the swap of compacted segments has already deleted a segment, the log ends there.
-            disk::remove(&self.path_of(CLEANED))?;
-        }
-        Ok(())
-    }
-
-    /// Finishes or undoes the file operations that a crash interrupted, in a log with these
-    /// segments.
-    pub(super) fn clean_up(&self, segments: &[i64]) -> io::Result<()> {
-        replacement::finish(self)?;
-        let names = self.names()?;
-        let mut unfinished =
-            names.iter().filter(|name| name.rsplit('.').next() == Some(TEMP_EXTENSION));
-        unfinished.try_for_each(|name| disk::remove(&self.path_of(name)))?;
-        let is_known = |base: &i64| segments.binary_search(base).is_ok();
-        for extension in [TXN_INDEX_EXTENSION, EXISTS_EXTENSION] {
-            let mut stray = offsets(&names, extension).filter(|base| !is_known(base));
-            stray.try_for_each(|base| disk::remove(&self.path(base, extension)))?;
-        }
-        if offsets(&names, EXISTS_EXTENSION).filter(is_known).count() < segments.len() {
-            for base in segments {
-                self.mark_existing(*base);
-            }
-        }
-        Ok(())
-    }
-
-    /// Creates an empty segment.
-    pub(super) fn create(&self, segment: i64, priority: Priority) -> io::Result<()> {
-        self.reserve.write(priority, 2 * DISK_BLOCK_BYTES, || {
-            disk::mutate(|| fs::create_dir_all(&self.directory))
-                .map_err(with_path(&self.directory))?;
-            disk::touch(&self.path(segment, LOG_EXTENSION))
-        })?;
-        self.mark_existing(segment);
-        Ok(())
-    }
-
-    /// Creates the `.exists` marker. Errors are ignored: the marker is optional, and startup
-    /// retries.
-    fn mark_existing(&self, segment: i64) {
-        let _ = disk::touch(&self.path(segment, EXISTS_EXTENSION));
-    }
-
-    /// Appends a batch to a segment of `len` bytes. On error nothing is appended.
-    pub(super) fn append(
-        &self,
-        segment: i64,
-        len: u64,
-        batch: &[u8],
-        priority: Priority,
-    ) -> io::Result<()> {
-        let path = self.path(segment, LOG_EXTENSION);
-        self.reserve.write(priority, batch.len(), || disk::append(&path, len, batch))
-    }
-
-    pub(super) fn delete(&self, segment: i64) -> io::Result<()> {
-        [EXISTS_EXTENSION, TXN_INDEX_EXTENSION, LOG_EXTENSION]
-            .into_iter()
-            .try_for_each(|extension| disk::remove(&self.path(segment, extension)))
-    }
-
-    pub(super) fn snapshot(&self, offset: i64) -> PathBuf {
-        self.path_of(&snapshot_file_name(offset))
-    }
-
-    /// Deletes the snapshots below an offset.
-    pub(super) fn delete_snapshots_before(&self, offset: i64) -> io::Result<()> {
-        let names = self.names()?;
-        let snapshots = names.iter().filter_map(|name| snapshot_offset(name));
-        snapshots.filter(|it| *it < offset).try_for_each(|it| disk::remove(&self.snapshot(it)))
-    }
-
-    /// Stores the log start offset. At every step a `.start` marker matches the file `start`.
-    pub(super) fn write_start_offset(&self, start: i64) -> io::Result<()> {
-        let names = self.names()?;
-        let old = self.read_start(&names)?.unwrap_or(0);
-        self.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
-            disk::touch(&self.path(old, START))?;
-            disk::touch(&self.path(start, START))?;
-            disk::replace(&self.path_of(START), start.to_string().as_bytes())
-        })?;
-        for stale in offsets(&names, START).chain([old]).filter(|offset| *offset != start) {
-            // The new start offset is stored, even if a stale marker cannot be deleted.
-            let _ = disk::remove(&self.path(stale, START));
-        }
-        Ok(())
-    }
-
-    fn read_start(&self, names: &[String]) -> io::Result<Option<i64>> {
-        let path = self.path_of(START);
-        let parse = |bytes: Vec<u8>| {
-            let content = String::from_utf8_lossy(&bytes);
-            let start = content.trim_start_matches('\u{feff}').trim().parse().ok();
-            start
-                .filter(|start| *start >= 0)
-                .ok_or_else(|| corrupt_file_error(&path, "this is no offset"))
-        };
-        let exists = names.iter().any(|name| name == START);
-        let start = if exists { disk::read(&path)?.map(parse).transpose()? } else { None };
-        let markers: Vec<_> = offsets(names, START).collect();
-        match markers.iter().max() {
-            Some(expected) if !markers.contains(&start.unwrap_or(0)) => Err(corrupt_file_error(
-                &path,
-                format_args!("missing or damaged: it should hold {expected}"),
-            )),
-            _ => Ok(start),
-        }
-    }
-
-    /// The error for a log start offset that is beyond the end of the log.
-    pub(super) fn start_beyond_end_error(&self, end: i64) -> io::Error {
-        corrupt_file_error(
-            &self.path_of(START),
-            format_args!("beyond the end of the log, offset {end}"),
-        )
-    }
-
-    /// Fsyncs these segments and the log start offset.
-    pub(super) fn sync_segments(&self, segments: impl Iterator<Item = i64>) -> io::Result<()> {
-        let paths = segments.map(|base| self.path(base, LOG_EXTENSION));
-        paths.chain([self.path_of(START)]).try_for_each(|path| disk::sync(&path))
-    }
-
-    /// Fsyncs the names of the files.
-    pub(super) fn sync_directory(&self) -> io::Result<()> {
-        disk::sync(&self.directory)
-    }
-
-    /// Fsyncs the files and their parent directories.
-    pub(super) fn sync(&self) -> io::Result<()> {
-        let names = self.names()?;
-        names.iter().try_for_each(|name| disk::sync(&self.path_of(name)))?;
-        // The partition's directory, the topic's directory, and `topics`.
-        let directories = if names.is_empty() { 0 } else { 3 };
-        self.directory.ancestors().take(directories).try_for_each(disk::sync)
-    }
-
-    pub(super) fn names(&self) -> io::Result<Vec<String>> {
-        disk::names(&self.directory)
-    }
-
-    /// The path of the file `name` in the log's directory.
-    pub(super) fn path_of(&self, name: &str) -> PathBuf {
-        self.directory.join(name)
     }
 
     pub(super) fn path(&self, offset: i64, extension: &str) -> PathBuf {
-        self.directory.join(format!("{offset:020}.{extension}"))
+        file_path(&self.folder.path, offset, extension)
+    }
+
+    /// Runs a write of about `bytes` bytes, with as much of the disk reserve as `priority` allows.
+    pub(super) fn write(
+        &self,
+        priority: Priority,
+        bytes: usize,
+        write: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.folder.reserve.write(priority, bytes, write)
+    }
+
+    pub(super) fn queue(&mut self, operations: impl IntoIterator<Item = Operation>) {
+        self.queued.extend(operations);
+        self.has_changed |= !self.queued.is_empty();
+    }
+
+    /// Runs the queued operations, up to the first that fails.
+    pub(super) fn catch_up(&mut self, priority: Priority) -> io::Result<()> {
+        if self.queued.is_empty() {
+            return Ok(());
+        }
+        block(|| {
+            while let Some(operation) = self.queued.front() {
+                operation.run(&self.folder.reserve, priority)?;
+                self.queued.pop_front();
+            }
+            (self.queued, self.is_swapping) = (VecDeque::new(), false);
+            Ok(())
+        })
+    }
+
+    /// Does all that must be on disk before the next append.
+    pub(super) fn prepare_append(&mut self, priority: Priority) -> io::Result<()> {
+        self.catch_up(priority)?;
+        if self.has_stale_checkpoint {
+            block(|| self.folder.checkpoints.store_if_lowered())?;
+            self.has_stale_checkpoint = false;
+        }
+        if !self.exists {
+            self.write(priority, DISK_BLOCK_BYTES, || disk::create_dir(&self.folder.path))?;
+            self.exists = true;
+            let path = self.folder.path.join(PARTITION_METADATA_FILE);
+            let bytes = encode_partition_metadata(self.folder.topic_id).into_bytes();
+            self.queue([Operation::Replace { path, bytes, is_synced: true }]);
+            self.catch_up(priority)?;
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    /// Changes the log's entries in the checkpoints, which are written within seconds.
+    pub(super) fn update_checkpoints(&self, change: impl FnOnce(&mut CheckpointedOffsets)) {
+        self.folder.checkpoints.update(&self.partition, change);
+    }
+
+    /// Like [`update_checkpoints`](Self::update_checkpoints), for offsets that may fall. They are
+    /// written before the next append.
+    pub(super) fn lower_checkpoints(&mut self, change: impl FnOnce(&mut CheckpointedOffsets)) {
+        self.update_checkpoints(change);
+        self.has_stale_checkpoint = true;
+    }
+
+    pub(super) fn raise_recovery_point(&mut self, base: i64) {
+        self.recovery_point = self.recovery_point.max(base);
+        self.update_checkpoints(|it| it.recovery_point = Some(self.recovery_point));
+    }
+
+    pub(super) fn create_segment(&mut self, base: i64) {
+        let paths = [LOG, TIME_INDEX, OFFSET_INDEX].map(|it| self.path(base, it));
+        self.queue(paths.map(|path| Operation::Write(path, Vec::new())));
+    }
+
+    pub(super) fn delete_segment(&mut self, base: i64) {
+        let path = self.path(base, LOG);
+        let deleted = with_suffix(&path, DELETED);
+        self.deleted.push(deleted.clone());
+        self.queue([Operation::Rename(path, deleted)]);
+        self.remove_indexes(base);
+    }
+
+    /// Keeps the batches of a segment as `B.log.damaged`.
+    pub(super) fn quarantine_segment(&mut self, base: i64, reason: impl Display) {
+        self.remove_indexes(base);
+        self.queue([Operation::Quarantine(self.path(base, LOG), reason.to_string())]);
+    }
+
+    pub(super) fn remove_indexes(&mut self, base: i64) {
+        self.queue(INDEXES.map(|it| Operation::Remove(self.path(base, it))));
+    }
+
+    pub(super) fn sync_folder(&mut self) {
+        self.queue([Operation::Sync(self.folder.path.clone())]);
     }
 }
 
-/// Parses the offsets from the file names that have this extension.
-fn offsets(names: &[String], extension: &str) -> impl Iterator<Item = i64> {
-    names.iter().filter_map(move |name| {
-        let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
-        let offset = digits.parse().ok().filter(|offset| (0..i64::MAX).contains(offset))?;
-        (digits == format!("{offset:020}")).then_some(offset)
-    })
+pub(super) const fn extension(file: SegmentFile) -> &'static str {
+    match file {
+        SegmentFile::Log => LOG,
+        SegmentFile::OffsetIndex => OFFSET_INDEX,
+        SegmentFile::TimeIndex => TIME_INDEX,
+    }
+}
+
+pub(super) fn file_path(folder: &Path, offset: i64, extension: &str) -> PathBuf {
+    folder.join(format!("{offset:020}.{extension}"))
+}
+
+pub(super) fn encode_txn_index<'a>(
+    entries: impl IntoIterator<Item = &'a AbortedTransaction>,
+) -> Vec<u8> {
+    entries.into_iter().flat_map(AbortedTransaction::to_bytes).collect()
 }

@@ -1,98 +1,102 @@
 //! The `LogStorage` through which `kafka_coordination` appends to a follower's log, truncates it,
 //! and rebuilds its producer state.
 
-use super::batches::parse;
-use super::files::{LOG_EXTENSION, TXN_INDEX_EXTENSION};
-use super::recovery::quarantine;
-use super::segments::IndexedSegment;
+use super::files::{LOG, Operation, SNAPSHOT, TXN_INDEX, extension};
 use super::space::storage_error;
-use super::{LocalLog, Log, RecoveryStats, replacement};
+use super::{LocalLog, Log, RecoveryStats};
+use crate::records::compression::invalid;
 use crate::storage::{Priority, disk};
-use bytes::Bytes;
+use crate::tasks::block;
 use kafka_coordination::broker::{
     AbortedTransaction, Checkpoint, FollowerUpdate, LogStorage, PartitionLog, UpdatedLog,
 };
-use kafka_coordination::log::BatchSummary;
 use kafka_coordination::partition::LogOperation;
 use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
+use std::ops::ControlFlow;
+
+/// How much more is replayed to restore the batches that producers may retry.
+pub(super) const RETRY_WINDOW_BYTES: u64 = 16 << 20;
 
 /// A [`LocalLog`] borrowed for one call into `kafka_coordination`.
 pub(super) struct LocalLogStorage<'a> {
     local: &'a mut LocalLog,
-    /// The transaction index, for the `Checkpoint` that is loaded at startup. Otherwise empty.
-    aborted: Vec<AbortedTransaction>,
     now: Timestamp,
-    /// The high watermark of the fetch response whose batches are appended.
-    leader_high_watermark: i64,
+    /// At startup, the transaction index, and the offset below which it is complete.
+    pub(super) aborted: Vec<AbortedTransaction>,
+    pub(super) aborted_until: i64,
+    pub(super) retry_window_bytes: u64,
     /// The offset of the producer snapshot that `checkpoint` returned last.
-    loaded_snapshot_offset: Option<i64>,
-    batches_replayed: usize,
+    loaded_snapshot: Option<i64>,
+    pub(super) stats: RecoveryStats,
+    /// Why the replay has failed.
+    pub(super) error: Option<io::Error>,
 }
 
 impl Log {
     /// Appends fetched batches or truncates, as `kafka_coordination` has decided in `update`.
-    pub(crate) fn update(
-        &mut self,
-        update: FollowerUpdate<'_>,
-        leader_high_watermark: i64,
-        now: Timestamp,
-    ) -> UpdatedLog {
+    pub(crate) fn update(&mut self, update: FollowerUpdate<'_>, now: Timestamp) -> UpdatedLog {
         self.update_producer_limit();
         let Self { state, local } = self;
-        let removes_records = matches!(
-            update.operation(),
-            LogOperation::Truncate { end_offset } if end_offset < state.end_offset()
-        );
-        let mut storage = LocalLogStorage {
-            leader_high_watermark,
-            ..LocalLogStorage::new(local, Vec::new(), now)
+        let is_fast = match update.operation() {
+            LogOperation::Append { .. } => true,
+            LogOperation::Truncate { end_offset } => end_offset >= state.end_offset(),
+            LogOperation::TruncateFully { .. } => false,
         };
-        let updated = state.update(update, &mut storage, now);
-        if removes_records {
-            local.rewrite_active_txn_index(state);
-        }
-        local.update_txn_index(state);
+        let apply = || state.update(update, &mut LocalLogStorage::new(local, now), now);
+        let updated = if is_fast { apply() } else { block(apply) };
         self.update_usage();
         updated
     }
 }
 
 impl<'a> LocalLogStorage<'a> {
-    pub(super) const fn new(
-        local: &'a mut LocalLog,
-        aborted: Vec<AbortedTransaction>,
-        now: Timestamp,
-    ) -> Self {
+    pub(super) fn new(local: &'a mut LocalLog, now: Timestamp) -> Self {
         Self {
             local,
-            aborted,
             now,
-            leader_high_watermark: -1,
-            loaded_snapshot_offset: None,
-            batches_replayed: 0,
+            aborted: Vec::new(),
+            aborted_until: i64::MAX,
+            retry_window_bytes: RETRY_WINDOW_BYTES,
+            loaded_snapshot: None,
+            stats: RecoveryStats::default(),
+            error: None,
         }
     }
 
-    /// Returns the counts of loaded snapshots and replayed batches.
-    pub(super) fn recovery_stats(&self) -> RecoveryStats {
-        let snapshots_loaded = usize::from(self.loaded_snapshot_offset.is_some());
-        RecoveryStats {
-            batches_replayed: self.batches_replayed,
-            snapshots_loaded,
-            truncated_bytes: 0,
+    fn load_snapshot(&mut self, at_most: i64) -> io::Result<Option<Checkpoint>> {
+        // `PartitionLog` calls again only if it could not load the previous snapshot.
+        if let Some(offset) = self.loaded_snapshot.take() {
+            self.quarantine_snapshot(offset, "its producers are inconsistent".to_owned());
+        }
+        while let Some(offset) = self.local.snapshot_to_load(at_most, self.retry_window_bytes)?
+            && let Some(files) = &self.local.files
+        {
+            let bytes = disk::read(&files.path(offset, SNAPSHOT))?.unwrap_or_default();
+            match Snapshot::parse(&bytes) {
+                Ok(snapshot) => {
+                    self.loaded_snapshot = Some(offset);
+                    let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
+                    return Ok(Some(Checkpoint { offset, producers, aborted_transactions: aborted }));
+                }
+                Err(error) => self.quarantine_snapshot(offset, error.to_string()),
+            }
+        }
+        Ok(None)
+    }
+
+    fn quarantine_snapshot(&mut self, offset: i64, reason: String) {
+        self.local.snapshots.offsets.remove(&offset);
+        if let Some(files) = &mut self.local.files {
+            files.queue([Operation::Quarantine(files.path(offset, SNAPSHOT), reason)]);
         }
     }
 }
 
 impl LogStorage for LocalLogStorage<'_> {
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
-        let (size, header) = (batch.bytes().len(), batch.header());
-        self.local.check_follower_space(size, header, self.leader_high_watermark, log)?;
-        // A copy, so that the rest of the response does not stay in memory with the log.
-        let bytes = Bytes::copy_from_slice(batch.bytes());
-        self.local.append(bytes, header, log, Priority::Normal, self.now)
+        self.local.append_unchanged(batch, log, Priority::Normal, self.now)
     }
 
     fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
@@ -104,23 +108,10 @@ impl LogStorage for LocalLogStorage<'_> {
     }
 
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
-        let files = self.local.files.clone()?;
-        // `PartitionLog` calls again only if it could not load the previous snapshot.
-        if let Some(offset) = self.loaded_snapshot_offset.take() {
-            self.local.snapshots.remove(&offset);
-            let _ = quarantine(&files.snapshot(offset), "its producers are inconsistent");
-        }
-        loop {
-            let offset = self.local.snapshot_to_load(at_most)?;
-            // A compaction may have just deleted the snapshot.
-            let bytes = disk::read(&files.snapshot(offset)).ok().flatten().unwrap_or_default();
-            if let Ok(snapshot) = Snapshot::parse(&bytes) {
-                self.loaded_snapshot_offset = Some(offset);
-                let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
-                return Some(Checkpoint { offset, producers, aborted_transactions: aborted });
-            }
-            self.local.snapshots.remove(&offset);
-        }
+        self.load_snapshot(at_most.min(self.aborted_until)).unwrap_or_else(|error| {
+            self.error = Some(error);
+            None
+        })
     }
 
     fn read_from(
@@ -128,12 +119,24 @@ impl LogStorage for LocalLogStorage<'_> {
         offset: i64,
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
-        let batches = &self.local.batches;
-        for bytes in (batches.index_of(offset)..).map_while(|index| batches.get(index)) {
-            each(&RecordBatch::read(&bytes).map_err(|error| error.code())?);
-            self.batches_replayed += 1;
+        self.stats.snapshots_loaded = self.loaded_snapshot.is_some().into();
+        if self.error.is_none() {
+            let replayed = self.local.segments.for_each_batch(offset, |batch, bytes| {
+                batch.check_checksum(bytes).map_err(invalid)?;
+                // The formats 0 and 1 have no producers.
+                if batch.base_offset.is_some() {
+                    each(&RecordBatch::read(bytes).map_err(invalid)?);
+                }
+                self.stats.batches_replayed += 1;
+                Ok(ControlFlow::Continue(()))
+            });
+            self.error = replayed.err();
         }
-        Ok(())
+        self.error.as_ref().map_or(Ok(()), |_| Err(ErrorCode::KafkaStorageError))
+    }
+
+    fn end_offset(&self) -> Option<i64> {
+        Some(self.local.end())
     }
 }
 
@@ -141,75 +144,83 @@ impl LocalLog {
     /// Removes the batches that have a record at or above `end_offset`. Files are deleted from the
     /// end, so a crash leaves a valid, partly truncated log.
     fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
-        let Some(segment) = self.segments.base_containing(end_offset) else {
+        self.catch_up(Priority::Cleanup)?;
+        let Some(segment) = self.segments.containing(end_offset) else {
             return self.truncate_fully(end_offset, now);
         };
-        let end = self.batches.end_below(end_offset).max(segment);
-        if end < self.start() {
+        let truncated = segment.truncated(end_offset, &mut self.segments.lookup_reader(), now);
+        let truncated = truncated.map_err(|error| self.segments.io_error(error))?;
+        let (base, end) = (truncated.base_offset, truncated.next_offset());
+        if end < self.start_offset {
             return self.truncate_fully(end_offset, now);
         }
-        self.begin_truncation(end)?;
-        while let Some(last) = self.segments.active_base().filter(|last| *last > segment) {
-            self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
-            self.batches.truncate(last);
-            self.segments.replace(last..i64::MAX, None);
+        self.check_not_compacting(end)?;
+        self.delete_snapshots(|offset| offset > end);
+        let later = self.segments.remove(base + 1..i64::MAX);
+        self.delete_files(later.into_iter().rev());
+        let lengths = self.segments.truncate_active(truncated);
+        if let Some(files) = &mut self.files {
+            files.queue([Operation::Remove(files.path(base, TXN_INDEX))]);
+            files.queue(lengths.map(|(it, len)| Operation::Truncate(files.path(base, extension(it)), len)));
+            files.queue([Operation::Sync(files.path(base, LOG))]);
         }
-        let removed = self.batches.size_within(end..i64::MAX) as u64;
-        let len = self.segments.active_bytes().saturating_sub(removed);
-        if let Some(files) = &self.files {
-            disk::remove(&files.path(segment, TXN_INDEX_EXTENSION))?;
-            disk::truncate(&files.path(segment, LOG_EXTENSION), len)?;
-        }
-        self.batches.truncate(end);
-        // The batches below the log start offset are only in the file.
-        let live = self.batches.read(segment, end, usize::MAX, false);
-        let mut active = IndexedSegment::new(segment, now);
-        active.segment.size_bytes = len - live.size as u64;
-        for batch in live.chunks.iter().flat_map(parse) {
-            active.append(&BatchSummary::from(&batch), &self.config.topic, now);
-        }
-        self.segments.replace(segment..i64::MAX, Some(active));
-        (self.first_dirty_offset, self.is_half_truncated) =
-            (self.first_dirty_offset.min(segment), false);
-        self.epochs.trim(self.start(), end);
-        // On failure the leader epoch checkpoint is written before the next batch.
-        let _ = self.write_epochs(Priority::Cleanup);
+        self.epochs.trim(self.start_offset, end);
+        self.finish_truncation();
+        // After an error, the files are changed before the next append.
+        let _ = self.catch_up(Priority::Cleanup);
         Ok(())
     }
 
     /// Removes all batches. The log then starts at this offset.
-    pub(super) fn truncate_fully(&mut self, start_offset: i64, now: Timestamp) -> io::Result<()> {
-        self.begin_truncation(-1)?;
-        while let Some(last) = self.segments.active_base() {
-            self.files.as_ref().map_or(Ok(()), |files| files.delete(last))?;
-            self.segments.replace(last..i64::MAX, None);
-        }
-        self.batches.reset(start_offset);
-        (self.first_dirty_offset, self.stored_start_offset) = (start_offset, start_offset);
-        self.epochs.clear();
-        if let Some(files) = &self.files {
-            files.create(start_offset, Priority::Cleanup)?;
-            files.write_start_offset(start_offset)?;
-        }
-        self.begin_segment(start_offset, now);
-        self.is_half_truncated = false;
-        // On failure the leader epoch checkpoint is written before the next batch.
-        let _ = self.write_epochs(Priority::Cleanup);
+    fn truncate_fully(&mut self, start_offset: i64, now: Timestamp) -> io::Result<()> {
+        self.check_not_compacting(-1)?;
+        self.files.as_mut().map_or(Ok(()), |files| files.prepare_append(Priority::Cleanup))?;
+        self.restart_at(start_offset, now);
+        self.finish_truncation();
+        // After an error, the files are changed before the next append.
+        let _ = self.catch_up(Priority::Cleanup);
         Ok(())
     }
 
-    /// Deletes the producer snapshots above the new end, and completes an interrupted swap of
-    /// compacted segments.
-    fn begin_truncation(&mut self, end: i64) -> io::Result<()> {
-        if self.is_closed || self.compacting_until.is_some_and(|until| end < until) {
+    /// Replaces all segments with an empty one.
+    pub(super) fn restart_at(&mut self, start_offset: i64, now: Timestamp) {
+        self.delete_snapshots(|_| true);
+        let bases = self.segments.remove(0..i64::MAX);
+        self.delete_files(bases.into_iter().rev());
+        self.begin_segment(start_offset, now);
+        (self.start_offset, self.cleaner.first_dirty_offset) = (start_offset, None);
+        self.epochs.clear();
+    }
+
+    fn check_not_compacting(&self, end: i64) -> io::Result<()> {
+        if self.is_closed || self.cleaner.running_until.is_some_and(|until| end < until) {
             return Err(io::Error::other("a log cannot be truncated while it is compacted"));
         }
-        if let Some(files) = self.files.as_ref().filter(|_| self.compacting_until.is_none()) {
-            replacement::finish(files)?;
-        }
-        self.delete_snapshots(|offset| offset > end)?;
-        self.segments.generation += 1;
-        (self.unindexed_marker, self.is_half_truncated) = (None, true);
         Ok(())
+    }
+
+    /// No power failure may bring back a removed file or epoch once there are new records.
+    fn finish_truncation(&mut self) {
+        self.segments.generation += 1;
+        self.queue_epochs(true);
+        if let Some(files) = &mut self.files {
+            files.sync_folder();
+        }
+        self.lower_checkpoints();
+    }
+
+    /// Limits the offsets in the checkpoints to a log that may have become shorter.
+    pub(super) fn lower_checkpoints(&mut self) {
+        let (base, start, end) = (self.segments.active_base(), self.start_offset, self.end());
+        let first_dirty = self.cleaner.first_dirty_offset.map(|it| it.min(base));
+        self.cleaner.first_dirty_offset = first_dirty;
+        let Some(files) = &mut self.files else { return };
+        let recovery_point = files.recovery_point.min(base);
+        files.recovery_point = recovery_point;
+        files.lower_checkpoints(|it| {
+            (it.recovery_point, it.first_dirty) = (Some(recovery_point), first_dirty);
+            it.log_start = Some(start).filter(|start| *start > 0);
+            it.high_watermark = it.high_watermark.map(|offset| offset.min(end));
+        });
     }
 }

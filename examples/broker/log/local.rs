@@ -1,89 +1,94 @@
 //! The stored batches of a log, and appending to them. Kafka: `LocalLog`.
 
-use super::batches::Batches;
+use super::compaction::CleanerState;
 use super::epochs::EpochCheckpoint;
-use super::files::Files;
+use super::files::{Files, TXN_INDEX, encode_txn_index};
 use super::segments::Segments;
+use super::snapshots::Snapshots;
 use super::space::{DirtyAppends, ResourceUsage, storage_error};
-use super::{LogConfig, LogContext, LogResources, replacement};
-use crate::storage::Priority;
-use bytes::Bytes;
+use super::{LogConfig, LogContext, LogResources};
+use crate::storage::{Priority, disk};
 use kafka_coordination::broker::PartitionLog;
-use kafka_coordination::log::{self, BatchSummary};
+use kafka_coordination::log::{self, BatchSummary, Segment};
 use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch};
 use kafka_coordination::{ErrorCode, Timestamp};
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-/// The batches, segments and files of a log.
+/// The default of `offsets.topic.segment.bytes` and `transaction.state.log.segment.bytes`. A single
+/// node creates these topics without that config.
+const INTERNAL_SEGMENT_BYTES: u64 = 100 << 20;
+
+/// The segments and files of a log.
 #[derive(Debug)]
 pub(super) struct LocalLog {
-    pub(super) batches: Batches,
     pub(super) segments: Segments,
+    pub(super) files: Option<Files>,
     pub(super) config: LogConfig,
     pub(super) resources: Arc<LogResources>,
     pub(super) usage: ResourceUsage,
     pub(super) dirty_appends: DirtyAppends,
-    pub(super) files: Option<Files>,
     pub(super) epochs: EpochCheckpoint,
-    /// The persisted log start offset: records below it are deleted or skipped by recovery.
-    pub(super) stored_start_offset: i64,
-    /// The offsets of the producer snapshots.
-    pub(super) snapshots: BTreeSet<i64>,
-    pub(super) batches_since_snapshot: usize,
-    /// The offset of the last batch, if it is a marker that the transaction index may lack.
-    pub(super) unindexed_marker: Option<i64>,
-    /// The first dirty offset. Compaction has cleaned the log below it.
-    pub(super) first_dirty_offset: i64,
-    /// The end offset of a running compaction. No segment below it is deleted or truncated.
-    pub(super) compacting_until: Option<i64>,
-    /// Whether a batch has failed a compaction, so that the log is no longer compacted.
-    pub(super) is_uncleanable: bool,
-    /// Whether a truncation has failed halfway. Nothing is appended until a truncation succeeds.
-    pub(super) is_half_truncated: bool,
+    pub(super) snapshots: Snapshots,
+    pub(super) cleaner: CleanerState,
+    /// The log start offset that the segments and the checkpoint have been adjusted to.
+    pub(super) start_offset: i64,
+    /// Whether there was an append since the last [check](super::Log::release_if_idle).
+    pub(super) is_in_use: bool,
     pub(super) is_closed: bool,
 }
 
 impl LocalLog {
-    /// Creates an empty log without files that starts at `start_offset`.
-    pub(super) fn new(context: &LogContext, start_offset: i64) -> Self {
+    pub(super) fn new(context: &LogContext, files: Option<Files>) -> Self {
+        let folder = files.as_ref().map(|files| &files.folder);
         Self {
-            batches: Batches::new(start_offset, &context.resources.record_memory),
-            segments: Segments::default(),
+            segments: Segments::new(folder.map(|it| it.path.as_path())),
             config: context.config.clone(),
             resources: Arc::clone(&context.resources),
-            usage: ResourceUsage::of(&context.resources),
+            usage: ResourceUsage::of(&context.resources, folder.map(|it| &it.reserve)),
+            files,
             dirty_appends: DirtyAppends::default(),
-            files: None,
             epochs: EpochCheckpoint::default(),
-            stored_start_offset: start_offset,
-            snapshots: BTreeSet::new(),
-            batches_since_snapshot: 0,
-            unindexed_marker: None,
-            first_dirty_offset: start_offset,
-            compacting_until: None,
-            is_uncleanable: false,
-            is_half_truncated: false,
+            snapshots: Snapshots::default(),
+            cleaner: CleanerState::default(),
+            start_offset: 0,
+            is_in_use: false,
             is_closed: false,
         }
-    }
-
-    pub(super) fn start(&self) -> i64 {
-        self.batches.start()
     }
 
     /// The offset after the last batch. It is below the log end offset after a truncation into a
     /// gap that compaction has left.
     pub(super) fn end(&self) -> i64 {
-        self.batches.end()
+        self.segments.active().map_or(0, Segment::next_offset)
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.segments.size_bytes().try_into().unwrap_or(usize::MAX)
+    }
+
+    /// Runs the queued file operations.
+    pub(super) fn catch_up(&mut self, priority: Priority) -> io::Result<()> {
+        self.files.as_mut().map_or(Ok(()), |files| files.catch_up(priority))
+    }
+
+    /// Stores a batch that has its offsets already.
+    pub(super) fn append_unchanged(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        state: &PartitionLog,
+        priority: Priority,
+        now: Timestamp,
+    ) -> Result<(), ErrorCode> {
+        self.append([batch.bytes(), &[]], batch.header(), &batch.into(), state, priority, now)
     }
 
     /// Stores a batch. On error readers see no change. `state` does not include the batch yet.
     pub(super) fn append(
         &mut self,
-        bytes: Bytes,
+        parts: [&[u8]; 2],
         header: &BatchHeader,
+        batch: &BatchSummary,
         state: &PartitionLog,
         priority: Priority,
         now: Timestamp,
@@ -91,23 +96,32 @@ impl LocalLog {
         if self.is_closed {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if self.is_half_truncated {
-            return Err(ErrorCode::KafkaStorageError);
+        let (bytes, config) = (batch.size_bytes as usize, self.topic_config());
+        let priority = self.reserved_space_priority(parts, header, state).unwrap_or(priority);
+        self.check_memory(bytes, priority, state)?;
+        let written = (|| {
+            self.ensure_reserve(bytes, priority)?;
+            self.files.as_mut().map_or(Ok(()), |files| files.prepare_append(priority))?;
+            if self.segments.active().is_none() {
+                self.begin_segment(0, now);
+                self.catch_up(priority)?;
+            }
+            if self.segments.active().is_some_and(|it| it.should_roll(batch, &config, now)) {
+                self.roll(header.base_offset, state, priority, now)?;
+            }
+            self.take_periodic_snapshot(state);
+            self.store_epoch(header, priority)?;
+            self.write(parts, bytes, priority)
+        })();
+        if let Err(error) = written {
+            // The disk may be full of obsolete records of the internal topics.
+            self.resources.wakeups.reclaim.notify_one();
+            return Err(storage_error(&error));
         }
-        self.update_txn_index(state);
-        let priority = self.reserved_space_priority(&bytes, header, state).unwrap_or(priority);
-        self.check_space(bytes.len(), priority, state)?;
-        let (summary, config) =
-            (BatchSummary::read(&bytes).map_err(|error| error.code())?, self.topic_config());
-        if self.segments.active().is_none_or(|it| it.should_roll(&summary, &config, now)) {
-            self.roll(state, priority, now).map_err(|error| storage_error(&error))?;
-        }
-        self.write(&bytes, header, state, priority).map_err(|error| storage_error(&error))?;
-        self.segments.append(&summary, &config, now);
-        self.dirty_appends.add(bytes.len(), priority);
-        self.unindexed_marker = header.is_control.then_some(header.base_offset);
-        self.batches_since_snapshot += 1;
-        self.batches.push(bytes, header);
+        self.segments.index(batch, &config, now);
+        self.dirty_appends.add(bytes, priority);
+        self.snapshots.bytes_since_last += bytes as u64;
+        self.is_in_use = true;
         Ok(())
     }
 
@@ -115,7 +129,7 @@ impl LocalLog {
     /// space when storage is full; `None` for other batches.
     fn reserved_space_priority(
         &self,
-        bytes: &[u8],
+        parts: [&[u8]; 2],
         header: &BatchHeader,
         state: &PartitionLog,
     ) -> Option<Priority> {
@@ -124,81 +138,86 @@ impl LocalLog {
             let is_in_txn = producer.and_then(ProducerEntry::current_transaction).is_some();
             return Some(if is_in_txn { Priority::Cleanup } else { Priority::FencingMarker });
         }
-        if !self.resources.is_internal {
-            return None;
-        }
-        let mut records = RecordBatch::read(bytes).and_then(|batch| batch.records()).ok()?;
+        let bytes = self.resources.is_internal.then(|| parts.concat())?;
+        let mut records = RecordBatch::read(&bytes).and_then(|batch| batch.records()).ok()?;
         let has_tombstone = records.any(|record| record.is_ok_and(|it| it.value.is_none()));
         has_tombstone.then_some(Priority::Cleanup)
     }
 
-    /// Writes a batch to the active segment.
-    fn write(
-        &mut self,
-        bytes: &[u8],
-        header: &BatchHeader,
-        state: &PartitionLog,
-        priority: Priority,
-    ) -> io::Result<()> {
-        self.take_periodic_snapshot(state);
-        self.store_epoch(header, priority)?;
-        match (&self.files, self.segments.active_base()) {
-            (Some(files), Some(segment)) => {
-                files.append(segment, self.segments.active_bytes(), bytes, priority)
-            }
-            _ => Ok(()),
+    fn write(&mut self, parts: [&[u8]; 2], bytes: usize, priority: Priority) -> io::Result<()> {
+        let (segments, open_files) = (&mut self.segments, &self.resources.open_files);
+        let Some(files) = &self.files else { return segments.write(parts, open_files) };
+        if segments.has_full_index_block() {
+            segments.write_entries(files, priority)?;
         }
+        files.write(priority, bytes, || segments.write(parts, open_files))
     }
 
-    /// The topic's configs, with the size at which a segment is rolled here: an index has 31 bits
-    /// for a position, and compaction holds a copy of one segment in memory.
+    /// The topic's configs, with the size at which a segment is rolled here. An index has 31 bits
+    /// for a position, and a segment in memory may be copied.
     pub(super) fn topic_config(&self) -> log::LogConfig {
+        let max_bytes = match &self.files {
+            None => self.resources.compaction_bytes as u64,
+            Some(_) if self.resources.is_internal && !self.resources.is_replicated => {
+                INTERNAL_SEGMENT_BYTES
+            }
+            Some(_) => u64::MAX,
+        };
         let mut config = self.config.topic;
-        config.segment_bytes = config.segment_bytes.min(i32::MAX.unsigned_abs().into());
-        if config.compact {
-            config.segment_bytes = config.segment_bytes.min(self.resources.compaction_bytes as u64);
-        }
+        config.segment_bytes = config.segment_bytes.min(max_bytes).min(i32::MAX as u64);
         config
     }
 
-    /// Rolls a new segment and takes a producer snapshot, unless the active segment is empty.
+    /// Seals the active segment, takes a producer snapshot, and begins a segment at `base`.
     pub(super) fn roll(
         &mut self,
+        base: i64,
         state: &PartitionLog,
         priority: Priority,
         now: Timestamp,
     ) -> io::Result<()> {
-        let end = self.end();
-        if self.segments.active_base() == Some(end) {
+        self.complete_indexes(state, priority)?;
+        // Without it, recovery replays more of the log.
+        let _ = self.take_snapshot(base, state, priority);
+        self.begin_segment(base, now);
+        self.resources.wakeups.flush.notify_one();
+        self.catch_up(priority)
+    }
+
+    /// Writes what the active segment's indexes lack. Until then nobody trusts them: after an unclean
+    /// shutdown they are rebuilt.
+    pub(super) fn complete_indexes(
+        &mut self,
+        state: &PartitionLog,
+        priority: Priority,
+    ) -> io::Result<()> {
+        self.segments.close_time_index();
+        let Some(files) = &mut self.files else { return Ok(()) };
+        files.has_changed = true;
+        files.catch_up(priority)?;
+        self.segments.release_active(files, priority)?;
+        let base = self.segments.active_base();
+        let (path, aborted) =
+            (files.path(base, TXN_INDEX), encode_txn_index(state.transaction_index(base..i64::MAX)));
+        if aborted.is_empty() {
             return Ok(());
         }
-        if let Some(files) = &self.files {
-            files.create(end, priority)?;
-            self.take_snapshot(state);
-        }
-        self.begin_segment(end, now);
-        Ok(())
+        files.write(priority, aborted.len(), || disk::write(&path, &[&aborted]))
     }
 
     pub(super) fn begin_segment(&mut self, base: i64, now: Timestamp) {
-        self.batches.concatenate_tail();
-        self.segments.begin(base, now);
+        self.segments.insert(Segment::new(base, now));
+        if let Some(files) = &mut self.files {
+            files.create_segment(base);
+        }
     }
 
-    /// Deletes the segments below the log start offset, with their snapshots.
-    pub(super) fn delete_old_segments(&mut self) -> io::Result<()> {
-        if self.compacting_until.is_some() {
-            return Ok(());
+    /// Deletes the files of these segments, in this order.
+    pub(super) fn delete_files(&mut self, bases: impl IntoIterator<Item = i64>) {
+        let Some(files) = &mut self.files else { return };
+        bases.into_iter().for_each(|base| files.delete_segment(base));
+        if !files.deleted.is_empty() {
+            self.resources.wakeups.flush.notify_one();
         }
-        while let Some(segment) = self.segments.first_below(self.start()) {
-            if let Some(files) = &self.files {
-                // Complete an interrupted swap of compacted segments first.
-                replacement::finish(files)?;
-                files.delete(segment)?;
-            }
-            self.segments.replace(segment..segment + 1, None);
-            self.delete_snapshots(|offset| offset <= segment)?;
-        }
-        Ok(())
     }
 }

@@ -1,47 +1,51 @@
 //! A partition's log: the [`PartitionLog`] of `kafka_coordination`, which validates appends and
-//! tracks offsets, and a [`LocalLog`], which stores whole record batches. All batches are in
-//! memory. With `--data-dir` they are also in files, from which [`recovery`] reopens the log.
+//! tracks offsets, and a [`LocalLog`], which stores whole record batches. With a log directory they
+//! are in Kafka's files, and the page cache is their only cache. Without one they are in memory.
 //!
-//! [`local`] appends batches. [`follower`] implements the `LogStorage` trait, through which a
-//! follower's log is appended to and truncated. [`retention`] and [`compaction`] remove records,
-//! [`replacement`] replaces old segments with their compacted copy, and [`space`] rejects batches
-//! that do not fit in memory or on disk.
+//! | file | contains |
+//! | --- | --- |
+//! | [`segments`], [`reader`] | the bytes of the segments and their indexes, and reading them |
+//! | [`files`] | the folder, and the queue of its renames and deletions |
+//! | [`local`], [`flush`] | appends and rolls; what is fsynced, and when |
+//! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
+//! | [`retention`], [`compaction`] | removing records |
+//! | [`listing`], [`scan`], [`recovery`] | opening a folder |
+//! | [`space`] | rejecting batches that do not fit in memory or on disk |
 
-mod batches;
 mod compaction;
 mod config;
 mod epochs;
 mod files;
+mod flush;
 mod follower;
-mod index;
+mod listing;
 mod local;
 mod manager;
+mod reader;
 mod recovery;
-mod replacement;
 mod retention;
-mod search;
+mod scan;
 mod segments;
 mod snapshots;
 mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use batches::LogSlice;
 pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{LogConfig, LogContext};
-pub(crate) use manager::{LogManager, UnopenedLog};
-pub(crate) use recovery::{RecoveryStats, VerifiedLog};
-pub(crate) use search::find_timestamp;
+pub(crate) use files::LogFolder;
+pub(crate) use flush::flush;
+pub(crate) use manager::{LogManager, Replica};
+pub(crate) use reader::{find_timestamp, read_blocking};
+pub(crate) use recovery::{LastShutdown, RecoveryStats, VerifiedLog};
 pub(crate) use space::LogResources;
 
 use crate::storage::Priority;
-use bytes::Bytes;
+use files::Files;
 use kafka_coordination::broker::{LogBatch, PartitionLog};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
 use local::LocalLog;
-use std::io;
-use std::ops::Range;
 
 /// Stores a batch that a [`PartitionLog`] appends.
 pub(crate) type StoreBatch<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
@@ -56,8 +60,21 @@ pub(crate) struct Log {
 impl Log {
     /// An empty log, in memory.
     pub(crate) fn new(partition: TopicPartition, context: &LogContext) -> Self {
+        Self::with_files(partition, context, None)
+    }
+
+    /// An empty log on disk. Its folder is created with the first batch.
+    pub(crate) fn create(
+        partition: TopicPartition,
+        context: &LogContext,
+        folder: LogFolder,
+    ) -> Self {
+        Self::with_files(partition.clone(), context, Some(Files::new(folder, partition)))
+    }
+
+    fn with_files(partition: TopicPartition, context: &LogContext, files: Option<Files>) -> Self {
         let state = PartitionLog::new(partition, context.producers.clone());
-        let mut log = Self { state, local: LocalLog::new(context, 0) };
+        let mut log = Self { state, local: LocalLog::new(context, files) };
         log.update_producer_limit();
         log
     }
@@ -73,10 +90,8 @@ impl Log {
         self.update_producer_limit();
         let Self { state, local } = self;
         let written = write(state, &mut |batch| {
-            let bytes = batch.parts().concat().into();
-            local.append(bytes, batch.header(), batch.log(), priority, now)
+            local.append(batch.parts(), batch.header(), &batch.into(), batch.log(), priority, now)
         });
-        local.update_txn_index(state);
         self.update_usage();
         written
     }
@@ -84,32 +99,16 @@ impl Log {
     /// Appends a batch that already has its offset and leader epoch, ignoring the space limits.
     pub(crate) fn import(&mut self, bytes: &[u8], now: Timestamp) -> Result<(), ErrorCode> {
         let batch = RecordBatch::read(bytes).map_err(|error| error.code())?;
-        let bytes = Bytes::copy_from_slice(bytes);
-        self.local.append(bytes, batch.header(), &self.state, Priority::Cleanup, now)?;
+        self.local.append_unchanged(&batch, &self.state, Priority::Cleanup, now)?;
         self.state.replay(&batch, now).map_err(|error| error.code())
     }
 
-    /// Reads whole batches, from the batch that contains `offsets.start` to the last batch that
-    /// ends within `offsets`. With `min_one_batch` the first batch may exceed `max_bytes`.
-    pub(crate) fn read(
-        &self,
-        offsets: Range<i64>,
-        max_bytes: usize,
-        min_one_batch: bool,
-    ) -> LogSlice {
-        self.local.batches.read(offsets.start, offsets.end, max_bytes, min_one_batch)
-    }
-
-    /// The total size of all batches, in bytes.
+    /// The total size of all segments, in bytes.
     pub(crate) fn size(&self) -> usize {
-        self.local.batches.size()
+        self.local.size()
     }
 
     pub(crate) fn update_config(&mut self, config: LogConfig) {
-        if config.max_bytes != self.local.config.max_bytes {
-            // After an error, the next retention check stores it.
-            let _ = self.store_start_offset();
-        }
         self.local.config = config;
         self.update_usage();
     }
@@ -120,17 +119,11 @@ impl Log {
         self.update_usage();
     }
 
-    /// Stores the log start offset, and fsyncs all files of the log.
-    pub(crate) fn flush(&mut self) -> io::Result<()> {
-        // After an error, recovery computes it from the retention.
-        let _ = self.store_start_offset();
-        self.local.files.as_ref().map_or(Ok(()), files::Files::sync)
-    }
-
-    /// Closes the log. Its files are kept and no longer modified.
+    /// Closes the log without flushing it. Its files are no longer used.
     pub(crate) fn close(&mut self) {
         self.local.is_closed = true;
         self.local.files = None;
+        self.local.segments.clear();
         self.update_usage();
     }
 }

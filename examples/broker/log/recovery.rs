@@ -1,39 +1,41 @@
 //! Log recovery: opening a log from its files, also after a crash.
 //!
-//! 1. [`Log::verify`] reads all batches and changes no file. Only a torn write at the end of a
-//!    segment is tolerated. Any other corruption is an error that names the file.
-//! 2. [`VerifiedLog::recover`] removes the torn write, and rebuilds what is derived from the
-//!    batches: the transaction indexes, the leader epochs and the producers.
+//! 1. [`Log::verify`] builds the log in memory, and only queues the repairs of its files. It scans
+//!    the segments that were not flushed, and those whose indexes are missing or damaged.
+//! 2. [`VerifiedLog::recover`] makes the repairs.
 //!
-//! A replica in a cluster may also have lost the end of its log, as after a power failure. The
-//! segments after the first missing record are quarantined, and their records are re-fetched from
-//! the leader. A power failure can also leave zeros anywhere in a file. So a broker that has
-//! registered after an unclean shutdown truncates the log at the first invalid batch, and repairs
-//! empty or zeroed files before it reads them.
+//! A torn write at the end of a segment is cut. Any other damage is an error that names the file,
+//! unless the controller knows that the broker may have lost records, and the segment was not
+//! flushed. The log then ends there, and the records are fetched from the leader again.
 
 use super::epochs::EpochCheckpoint;
-use super::files::{FileListing, Files, LOG_EXTENSION, TXN_INDEX_EXTENSION};
-use super::follower::LocalLogStorage;
-use super::{LocalLog, Log, LogContext, index};
-use crate::records::batch_fields;
-use crate::storage::Priority;
-use crate::storage::disk::{self, corrupt_file_error, with_path, with_suffix};
-use crate::torn_write;
-use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
-use kafka_coordination::log::BatchSummary;
-use kafka_coordination::producer::{RecordBatch, RecordBatchError, Snapshot};
-use kafka_coordination::{Timestamp, TopicPartition};
-use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::UNIX_EPOCH;
-use thiserror::Error;
+use super::files::{
+    Files, LOG, OFFSET_INDEX, Operation, SNAPSHOT, TIME_INDEX, TXN_INDEX, encode_txn_index,
+};
+use super::follower::{LocalLogStorage, RETRY_WINDOW_BYTES};
+use super::listing::Listing;
+use super::scan::{self, InvalidTail, SINGLE_NODE_EPOCH, Scanned};
+use super::{Log, LogContext, LogFolder};
+use crate::storage::disk::corrupt_file_error;
+use crate::storage::{CheckpointedOffsets, Priority};
+use kafka_coordination::broker::AbortedTransaction;
+use kafka_coordination::log::SegmentFile;
+use kafka_coordination::{Clock, SystemClock, Timestamp, TopicPartition};
+use std::io;
 use tracing::warn;
 
-/// The leader epoch of every batch of a single node.
-const SINGLE_NODE_EPOCH: i32 = 0;
+/// After a clean shutdown few retries are outstanding, and the start must not grow with the logs.
+const CLEAN_RETRY_WINDOW_BYTES: u64 = 1 << 20;
+
+/// How the last broker left a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LastShutdown {
+    /// All files are complete and flushed.
+    Clean,
+    Unclean,
+    /// Unclean, and the broker has registered so: the log may be cut at damage.
+    Reported,
+}
 
 /// Statistics of log recovery.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,352 +47,243 @@ pub(crate) struct RecoveryStats {
     pub(crate) truncated_bytes: usize,
 }
 
-/// A log whose batches have all been read and validated. Its files are still unchanged.
+/// A log that has been read and found valid. Its files are still unchanged.
 #[derive(Debug)]
 pub(crate) struct VerifiedLog {
     log: Log,
-    files: Files,
-    /// The stored log start offset, and the checkpointed high watermark.
-    start: i64,
-    high_watermark: i64,
-    snapshots: Vec<i64>,
-    /// The transaction index of all segments.
+    offsets: CheckpointedOffsets,
+    shutdown: LastShutdown,
+    /// The segments whose indexes are rebuilt.
+    scanned: Vec<i64>,
+    /// The transaction index of the other segments, and the offset below which that lacks nothing.
     aborted: Vec<AbortedTransaction>,
-    /// The segment tails to truncate.
-    invalid_tails: Vec<InvalidTail>,
-    /// The segments after the first missing record.
-    segments_after_loss: Vec<i64>,
-    /// Whether all records from offset 0 are present, so that they determine the indexes exactly.
-    has_all_records: bool,
-    had_unclean_shutdown: bool,
-}
-
-/// The end of a segment, from its first invalid batch on.
-#[derive(Debug)]
-struct InvalidTail {
-    segment: i64,
-    position: u64,
-    bytes: usize,
-    /// `None` for a torn write.
-    corruption: Option<io::Error>,
+    aborted_until: i64,
+    /// What is cut from the segments.
+    warnings: Vec<String>,
+    stats: RecoveryStats,
 }
 
 impl Log {
-    /// Reads the log in `directory`, which need not exist. `high_watermark` may be stale.
+    /// Reads the log in an existing folder. The high watermark in `offsets` may be stale.
     pub(crate) fn verify(
         partition: TopicPartition,
         context: &LogContext,
-        directory: PathBuf,
-        high_watermark: i64,
+        folder: LogFolder,
+        offsets: CheckpointedOffsets,
+        shutdown: LastShutdown,
     ) -> io::Result<VerifiedLog> {
-        let disk_reserve = Arc::clone(&context.resources.reserve);
-        let files = Files::new(directory, disk_reserve);
-        let (is_replicated, had_unclean_shutdown) =
-            (context.resources.is_replicated, context.had_unclean_shutdown);
-        if had_unclean_shutdown {
-            files.repair_unflushed()?;
-        }
-        let FileListing { segments, snapshots, start } = files.list(is_replicated)?;
-        let first = segments.keys().next().copied().unwrap_or(0);
-        let mut log = Self::new(partition.clone(), context);
-        log.local.batches.reset(first);
-        if is_replicated && !segments.is_empty() {
-            log.local.epochs = EpochCheckpoint::read(&files)?;
-        }
-        // This log replays only the transactional batches, to find the aborted transactions.
-        let mut transactions = PartitionLog::new(partition, log.state.producers().config().clone());
         let mut verified = VerifiedLog {
-            log,
-            files,
-            start: start.unwrap_or(first),
-            high_watermark,
-            snapshots,
+            log: Self::create(partition, context, folder),
+            offsets,
+            shutdown,
+            scanned: Vec::new(),
             aborted: Vec::new(),
-            invalid_tails: Vec::new(),
-            segments_after_loss: Vec::new(),
-            has_all_records: first == 0,
-            had_unclean_shutdown,
+            aborted_until: i64::MAX,
+            warnings: Vec::new(),
+            stats: RecoveryStats::default(),
         };
-        let next = segments.keys().skip(1).copied().map(Some).chain([None]);
-        for ((&base, path), next) in segments.iter().zip(next) {
-            if base == verified.log.local.end() {
-                verified
-                    .read_segment(path, base, next, &mut transactions)
-                    .map_err(with_path(path))?;
-            } else {
-                verified.segments_after_loss.push(base);
-            }
-        }
-        verified.aborted = transactions.transaction_index(0..i64::MAX).copied().collect();
-        if !is_replicated {
-            verified.check_nothing_is_lost()?;
-        }
+        let now = SystemClock::new().timestamp();
+        verified.read_segments()?;
+        verified.restore_offsets(now)?;
+        verified.replay(now)?;
         Ok(verified)
     }
 }
 
+fn files_of(files: &mut Option<Files>) -> io::Result<&mut Files> {
+    files.as_mut().ok_or_else(|| io::Error::other("the log has no files"))
+}
+
 impl VerifiedLog {
-    /// Reads the batches of a segment. `next` is the base offset of the following segment.
-    fn read_segment(
-        &mut self,
-        path: &Path,
-        base: i64,
-        next: Option<i64>,
-        transactions: &mut PartitionLog,
-    ) -> io::Result<()> {
-        let file = File::open(path)?;
-        let metadata = file.metadata()?;
-        let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let modified = Timestamp::from_millis(modified.as_millis().try_into().unwrap_or(i64::MAX));
+    fn read_segments(&mut self) -> io::Result<()> {
         let local = &mut self.log.local;
-        local.begin_segment(base, modified);
-        let mut file = BufReader::new(file.take(metadata.len()));
-        let (mut first_gap, mut first_unknown_epoch) = (None, None);
-        loop {
-            let (position, end) = (local.segments.active_bytes(), local.end());
-            let mut bytes = read_batch(&mut file)?;
-            if bytes.is_empty() {
-                break;
-            }
-            let batch = match check_batch(&bytes, end, next) {
-                Ok(batch) => batch,
-                Err(invalid) => {
-                    file.read_to_end(&mut bytes)?;
-                    let corruption = match invalid {
-                        InvalidBatch::Corrupt(_) if torn_write::is_torn(&bytes, end) => None,
-                        _ if self.had_unclean_shutdown => {
-                            Some(corruption_error_at(position, end, invalid))
-                        }
-                        _ => return Err(corruption_error_at(position, end, invalid)),
-                    };
-                    self.invalid_tails.push(InvalidTail {
-                        segment: base,
-                        position,
-                        bytes: bytes.len(),
-                        corruption,
-                    });
-                    break;
-                }
-            };
-            let (mut header, summary) = (*batch.header(), BatchSummary::from(&batch));
-            if header.base_offset > end {
-                first_gap.get_or_insert((position, end));
-            }
-            self.has_all_records &= header.base_offset == end && header.count > 0;
-            if header.is_transactional && header.producer_id >= 0 {
-                let replayed = transactions.replay(&batch, modified);
-                replayed.map_err(|error| corruption_error_at(position, end, error))?;
-                transactions.advance_high_watermark(transactions.end_offset());
-            }
-            if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH
-            {
-                first_unknown_epoch.get_or_insert(position);
-                header.partition_leader_epoch = SINGLE_NODE_EPOCH;
-                batch_fields::LEADER_EPOCH.set(&mut bytes, SINGLE_NODE_EPOCH.to_be_bytes());
-            }
-            local.epochs.recover(&header);
-            local.segments.append(&summary, &local.config.topic, modified);
-            local.batches.push(bytes.into_boxed_slice().into(), &header);
-            let start_for_size =
-                local.config.max_bytes.map(|max| local.batches.start_for_size(max));
-            let start = self.start.max(start_for_size.unwrap_or(0).min(self.high_watermark));
-            local.batches.advance_start_offset(start.min(local.end()));
+        let files = files_of(&mut local.files)?;
+        (files.exists, files.has_changed) = (true, self.shutdown != LastShutdown::Clean);
+        let may_lose_records = self.shutdown == LastShutdown::Reported;
+        let listing = Listing::read(files, &mut local.segments, may_lose_records)?;
+        let bases = listing.segments();
+        local.snapshots.offsets = listing.snapshots();
+        let mut has_epochs = true;
+        if local.resources.is_replicated {
+            let epochs = EpochCheckpoint::read(files)?;
+            (has_epochs, local.epochs) = (epochs.is_some(), epochs.unwrap_or_default());
         }
-        if let Some(position) = first_unknown_epoch {
-            let path = path.display();
-            warn!("{path}: byte {position}: an unknown leader epoch is ignored");
-        }
-        if local.resources.is_replicated { Ok(()) } else { self.check_no_gap(next, first_gap) }
-    }
-
-    /// Checks that the segment just read has no unexplained offset gap. Only for a single node: a
-    /// follower also replicates the gaps of its leader's compacted log.
-    fn check_no_gap(&self, next: Option<i64>, first_gap: Option<(u64, i64)>) -> io::Result<()> {
-        let end = self.log.local.end();
-        match (next, first_gap) {
-            (Some(next), _) if next != end => {
-                let reason = format!("records are missing up to the next segment, at {next}");
-                Err(corruption_error_at(self.log.local.segments.active_bytes(), end, reason))
-            }
-            // Compaction leaves gaps, but only in rolled segments, and a roll takes a snapshot.
-            (None, Some((position, offset))) if !self.snapshots.contains(&end) => {
-                Err(corruption_error_at(position, offset, "the next batch has a later offset"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check_nothing_is_lost(&self) -> io::Result<()> {
-        let local = &self.log.local;
-        if self.start > local.end() {
-            return Err(self.files.start_beyond_end_error(local.end()));
-        }
-        if let (None, Some(offset)) = (local.segments.active_base(), self.snapshots.first()) {
-            return Err(corrupt_file_error(
-                &self.files.snapshot(*offset),
-                "all segments are missing",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Repairs the files after a crash, and makes the log ready for use.
-    pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
-        let truncated_bytes = self.repair_segments()?;
-        self.rebuild_indexes()?;
-        let Self { mut log, files, start, high_watermark, snapshots, aborted, .. } = self;
-        let local = &mut log.local;
-        local.snapshots.extend(usable_snapshots(&files, snapshots, local)?);
-        (local.files, local.stored_start_offset) = (Some(files), start);
-        let active = local.segments.active_base().unwrap_or(0);
-        let index_entries = aborted.iter().filter(|it| it.last_offset >= active).count();
-        local.segments.txn_index_entries = index_entries;
-        if start > local.end() {
-            local.truncate_fully(start, now)?;
-        }
-        let (start, end) = (local.start(), local.end());
-        (local.first_dirty_offset, local.dirty_appends.bytes) = (start, local.batches.size());
-        local.epochs.trim(start, end);
-        if end > 0 {
-            // On failure the checkpoint is written before the next batch.
-            let _ = local.write_epochs(Priority::Cleanup);
-        }
-        local.delete_old_segments()?;
-
-        let mut storage = LocalLogStorage::new(local, aborted, now);
-        let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
-        let stats = RecoveryStats { truncated_bytes, ..storage.recovery_stats() };
-        replayed.map_err(|error| log.corruption_error_at(start, error))?;
-        // Stray snapshots are deleted only now: after a crash during a roll, a stray snapshot may
-        // hold the only state of a producer whose records were deleted.
-        log.local.snapshot_and_prune(&log.state);
-        log.update_usage();
-        Ok((log, stats))
-    }
-
-    /// Truncates segments, and quarantines those after a lost record. Returns the bytes truncated.
-    fn repair_segments(&self) -> io::Result<usize> {
-        let (files, local) = (&self.files, &self.log.local);
-        if local.segments.active_base().is_some() || local.resources.is_replicated {
-            files.clean_up(&local.segments.base_offsets())?;
-        }
-        for segment in &self.segments_after_loss {
-            let (path, end) = (files.path(*segment, LOG_EXTENSION), local.end());
-            quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
-        }
-        for InvalidTail { segment, position, bytes, corruption } in &self.invalid_tails {
-            let path = files.path(*segment, LOG_EXTENSION);
-            disk::truncate(&path, *position)?;
-            let path = path.display();
-            if let Some(corruption) = corruption {
-                warn!(
-                    "{path}: {corruption}. After an unclean shutdown, {bytes} bytes are cut there"
-                );
-            } else {
-                warn!("{path}: {bytes} bytes of a torn write are removed");
-            }
-        }
-        Ok(self.invalid_tails.iter().map(|tail| tail.bytes).sum())
-    }
-
-    /// Makes each transaction index match its segment.
-    fn rebuild_indexes(&self) -> io::Result<()> {
-        let local = &self.log.local;
-        let bases = local.segments.base_offsets();
-        let ends = bases.iter().skip(1).copied().chain([i64::MAX]);
-        let mut aborted = self.aborted.as_slice();
-        for (&base, end) in bases.iter().zip(ends) {
-            let (entries, later) =
-                aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
-            aborted = later;
-            let (path, expected) =
-                (self.files.path(base, TXN_INDEX_EXTENSION), index::encode(entries));
-            let found = disk::read(&path)?.unwrap_or_default();
-            if found == expected {
+        let recovery_point = self.offsets.recovery_point.unwrap_or(0);
+        for (index, &base) in bases.iter().enumerate() {
+            let later = bases.split_at(index + 1).1;
+            let end = later.first().copied();
+            let is_flushed = self.shutdown == LastShutdown::Clean
+                || end.is_some_and(|end| end <= recovery_point);
+            if is_flushed && has_epochs && listing.is_indexed(base) && self.resume(&listing, base, end)? {
                 continue;
             }
-            // After a crash the file lacks trailing entries, and after a lost tail it has extra
-            // entries. If records were deleted, the entries may differ.
-            let has_lost_tail = local.resources.is_replicated && found.starts_with(&expected);
-            if self.has_all_records && !expected.starts_with(&found) && !has_lost_tail {
-                quarantine(&path, "it does not match its segment")?;
+            if !self.scan(base, later, is_flushed)? {
+                break;
             }
-            // On a full disk the index file stays unchanged until the next startup.
-            let _ = disk::replace(&path, &expected);
         }
         Ok(())
     }
-}
 
-impl Log {
-    /// The error for a batch whose CRC is valid, but whose records cannot be read.
-    pub(crate) fn corruption_error_at(&self, offset: i64, reason: impl Display) -> io::Error {
-        let segment = self.local.files.as_ref().zip(self.local.segments.base_containing(offset));
-        let path =
-            segment.map(|(files, segment)| files.path(segment, LOG_EXTENSION)).unwrap_or_default();
-        corrupt_file_error(&path, format_args!("damaged at offset {offset}: {reason}"))
-    }
-}
-
-/// Reads the next batch by its length field, or as much of it as the file has.
-fn read_batch(file: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    file.take(batch_fields::LENGTH_END as u64).read_to_end(&mut bytes)?;
-    let length = u64::try_from(i32::from_be_bytes(batch_fields::LENGTH.get(&bytes))).unwrap_or(0);
-    file.take(length).read_to_end(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// Why bytes are not the next batch of a segment.
-#[derive(Debug, Error)]
-enum InvalidBatch {
-    #[error(transparent)]
-    Corrupt(#[from] RecordBatchError),
-    #[error("a batch at offset {0} is out of order")]
-    OutOfOrder(i64),
-}
-
-/// Parses a batch, and checks its CRC and that its offsets are in `end..next`.
-fn check_batch(bytes: &[u8], end: i64, next: Option<i64>) -> Result<RecordBatch<'_>, InvalidBatch> {
-    let batch = RecordBatch::read(bytes)?;
-    batch.check_checksum()?;
-    // The checksum covers neither the base offset nor the leader epoch.
-    let header = batch.header();
-    if header.base_offset < end || next.is_some_and(|next| header.last_offset() >= next) {
-        return Err(InvalidBatch::OutOfOrder(header.base_offset));
-    }
-    Ok(batch)
-}
-
-/// Returns the snapshots that are intact and within the log. Quarantines the other snapshots.
-fn usable_snapshots(files: &Files, offsets: Vec<i64>, local: &LocalLog) -> io::Result<Vec<i64>> {
-    let (mut usable, end) = (Vec::new(), local.end());
-    for offset in offsets {
-        let path = files.snapshot(offset);
-        match Snapshot::parse(&disk::read(&path)?.unwrap_or_default()) {
-            Err(error) => quarantine(&path, error)?,
-            Ok(_) if offset > end && local.resources.is_replicated => disk::remove(&path)?,
-            Ok(_) if offset > end => {
-                quarantine(
-                    &path,
-                    format_args!("the log has lost its records from offset {end} on"),
-                )?;
+    /// Returns false if the segment needs a scan.
+    fn resume(&mut self, listing: &Listing, base: i64, end: Option<i64>) -> io::Result<bool> {
+        let local = &mut self.log.local;
+        match scan::resume(&local.segments, files_of(&mut local.files)?, listing, base, end) {
+            Ok((segment, aborted)) => {
+                local.segments.insert(segment);
+                self.aborted.extend(aborted);
+                Ok(true)
             }
-            Ok(_) => usable.push(offset),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                self.warnings.push(format!("{error}. The indexes of the segment are rebuilt"));
+                Ok(false)
+            }
+            Err(error) => Err(error),
         }
     }
-    Ok(usable)
-}
 
-/// Renames an unusable file to `NAME.damaged`, and logs a warning.
-pub(super) fn quarantine(path: &Path, reason: impl Display) -> io::Result<()> {
-    let renamed = with_suffix(path, "damaged");
-    let (name, kept) = (path.display(), renamed.display());
-    warn!("{name}: {reason}. It is replaced, and kept as {kept}");
-    disk::rename(path, &renamed)
-}
+    /// Returns false if the log ends with this segment, and the `later` ones are set aside.
+    fn scan(&mut self, base: i64, later: &[i64], is_flushed: bool) -> io::Result<bool> {
+        let (local, end) = (&mut self.log.local, later.first().copied());
+        files_of(&mut local.files)?.remove_indexes(base);
+        let Scanned { new, invalid_tail, first_marker, first_gap } = local.scan(base, end)?;
+        let (size, next_offset) = (new.segment.size_bytes, new.segment.next_offset());
+        let may_cut = self.shutdown == LastShutdown::Reported && !is_flushed;
+        // Only compaction and a follower leave gaps, and the cleaner flushes the log first.
+        let is_gap_a_loss = invalid_tail.is_some()
+            || !is_flushed && !local.config.topic.compact && self.offsets.recovery_point.is_some();
+        let missing_until = end.filter(|end| is_gap_a_loss && next_offset < *end);
+        let (cut_bytes, corruption) = match invalid_tail {
+            Some(InvalidTail { corruption: Some(error), .. }) if !may_cut => return Err(error),
+            Some(InvalidTail { bytes, corruption }) => (bytes, corruption),
+            None => (0, None),
+        };
+        if let Some(end) = missing_until.filter(|_| !may_cut) {
+            let reason = format_args!("records are missing up to the next segment, at {end}");
+            return Err(local.segments.damage(base, size, reason));
+        }
+        // A single node never compacts its active segment, and a roll takes a snapshot.
+        let is_active = end.is_none() && !local.snapshots.offsets.contains(&next_offset);
+        if let Some(position) = first_gap.filter(|_| is_active && !local.resources.is_replicated) {
+            return Err(local.segments.damage(base, position, "the next batch has a later offset"));
+        }
+        let files = files_of(&mut local.files)?;
+        if missing_until.is_some() {
+            for base in later.iter().rev() {
+                let reason = format_args!("the log has lost its records from offset {next_offset} on");
+                files.quarantine_segment(*base, reason);
+            }
+            files.sync_folder();
+        }
+        if cut_bytes > 0 {
+            let path = files.path(base, LOG);
+            self.warnings.push(match corruption {
+                Some(error) => format!("{error}. After an unclean shutdown, {cut_bytes} bytes are cut there"),
+                None => format!("{}: {cut_bytes} bytes of a torn write are removed", path.display()),
+            });
+            files.queue([Operation::Truncate(path, size)]);
+            self.stats.truncated_bytes += usize::try_from(cut_bytes).unwrap_or(0);
+        }
+        local.segments.insert_in_memory(new);
+        self.scanned.push(base);
+        self.aborted_until = self.aborted_until.min(first_marker.unwrap_or(i64::MAX));
+        Ok(missing_until.is_none())
+    }
 
-fn corruption_error_at(position: u64, offset: i64, reason: impl Display) -> io::Error {
-    let message = format!("damaged at byte {position}, offset {offset}: {reason}");
-    io::Error::new(io::ErrorKind::InvalidData, message)
+    /// Fits the checkpointed offsets, the snapshots and the leader epochs to the segments.
+    fn restore_offsets(&mut self, now: Timestamp) -> io::Result<()> {
+        let local = &mut self.log.local;
+        let (first, end, is_replicated) =
+            (local.segments.first_base(), local.end(), local.resources.is_replicated);
+        let start = self.offsets.log_start.unwrap_or(0).max(first);
+        let files = files_of(&mut local.files)?;
+        if !is_replicated && start > end {
+            let reason = format_args!("log-start-offset-checkpoint has {start}, beyond the end of the log, offset {end}");
+            return Err(corrupt_file_error(&files.folder.path, reason));
+        }
+        let beyond = local.snapshots.offsets.split_off(&end.saturating_add(1));
+        for &offset in &beyond {
+            let path = files.path(offset, SNAPSHOT);
+            files.queue([match local.segments.active() {
+                _ if is_replicated => Operation::Remove(path),
+                None => return Err(corrupt_file_error(&path, "all segments are missing")),
+                Some(_) => {
+                    let reason = format!("the log has lost its records from offset {end} on");
+                    Operation::Quarantine(path, reason)
+                }
+            }]);
+        }
+        if !beyond.is_empty() {
+            files.sync_folder();
+        }
+        let is_all_flushed = self.shutdown == LastShutdown::Clean && self.scanned.is_empty();
+        let flushed = if is_all_flushed { end } else { self.offsets.recovery_point.unwrap_or(0) };
+        files.recovery_point = local.segments.containing(flushed).map_or(first, |it| it.base_offset);
+        let first_dirty = self.offsets.first_dirty.filter(|it| *it <= end);
+        (local.start_offset, local.cleaner.first_dirty_offset) = (start, first_dirty);
+        // Such a snapshot may list a transaction whose marker the cleaner has removed.
+        local.delete_snapshots(|offset| offset < first_dirty.unwrap_or(0).max(first));
+        if start > end {
+            local.restart_at(start, now);
+            self.scanned.clear();
+        }
+        if !is_replicated {
+            local.epochs.recover(SINGLE_NODE_EPOCH, start);
+        }
+        local.epochs.trim(start, local.end());
+        Ok(())
+    }
+
+    /// Rebuilds the producers and the transaction index.
+    fn replay(&mut self, now: Timestamp) -> io::Result<()> {
+        let Log { state, local } = &mut self.log;
+        let (start, end) = (local.start_offset, local.end());
+        // On a single node every stored record is committed.
+        let committed =
+            if local.resources.is_replicated { self.offsets.high_watermark.unwrap_or(0) } else { end };
+        let mut storage = LocalLogStorage::new(local, now);
+        (storage.aborted, storage.aborted_until) = (std::mem::take(&mut self.aborted), self.aborted_until);
+        storage.retry_window_bytes = match self.shutdown {
+            LastShutdown::Clean => CLEAN_RETRY_WINDOW_BYTES,
+            LastShutdown::Unclean | LastShutdown::Reported => RETRY_WINDOW_BYTES,
+        };
+        let replayed = state.recover(&mut storage, start, committed.min(end), now);
+        self.stats = RecoveryStats { truncated_bytes: self.stats.truncated_bytes, ..storage.stats };
+        storage.error.map_or(Ok(()), Err)?;
+        replayed.map_err(|error| self.log.corruption_error_at(start, error))
+    }
+
+    /// Repairs the files, and makes the log ready for use.
+    pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
+        let Self { mut log, scanned, warnings, stats, .. } = self;
+        for warning in warnings {
+            warn!("{warning}");
+        }
+        let Log { state, local } = &mut log;
+        if !scanned.is_empty() {
+            local.queue_epochs(false);
+        }
+        let (files, segments) = (files_of(&mut local.files)?, &mut local.segments);
+        for base in scanned {
+            let end = segments.containing(base).map_or(base, |it| it.next_offset());
+            let aborted = encode_txn_index(state.transaction_index(base..end));
+            let times = segments.take_tail(base, SegmentFile::TimeIndex);
+            // The others are flushed in the background, and scanned again until then.
+            let is_synced = base < files.recovery_point;
+            for (extension, bytes) in [(TXN_INDEX, aborted), (TIME_INDEX, times)] {
+                if extension != TXN_INDEX || !bytes.is_empty() {
+                    files.queue([Operation::Write(files.path(base, extension), bytes)]);
+                    files.queue(is_synced.then(|| Operation::Sync(files.path(base, extension))));
+                }
+            }
+            let bytes = segments.take_tail(base, SegmentFile::OffsetIndex);
+            files.queue([Operation::Replace { path: files.path(base, OFFSET_INDEX), bytes, is_synced }]);
+        }
+        files.catch_up(Priority::Cleanup)?;
+        segments.swapped.clear();
+        local.lower_checkpoints();
+        local.dirty_appends.bytes = local.size();
+        // After an error, the next retention check deletes the remaining files.
+        let _ = log.delete_below_start(now);
+        Ok((log, stats))
+    }
 }

@@ -2,91 +2,93 @@
 //!
 //! `PartitionLog` owns the log start offset. This module proposes a new value, never above the high
 //! watermark. Once the log start offset has advanced, this module
-//! [deletes](Log::delete_below_start) the records below that offset.
+//! [deletes](Log::delete_below_start) the segments below that offset.
 
-use super::space::storage_error;
 use super::{LocalLog, Log};
 use crate::storage::Priority;
-use kafka_coordination::log::expired_segments;
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::Timestamp;
+use kafka_coordination::log::{LogConfig, expired_segments};
 use std::io;
 
 impl LocalLog {
-    pub(super) const fn may_delete_records(&self) -> bool {
-        self.config.topic.delete || !self.config.topic.compact
+    /// The `retention.bytes` that each append enforces. The active segment stays until the next
+    /// retention check, so that consumers can read what was just written.
+    pub(super) fn eager_retention_bytes(&self) -> Option<u64> {
+        let is_eager = self.config.has_max_size || self.files.is_none();
+        let config = &self.config.topic;
+        config.retention_bytes.filter(|_| is_eager && config.delete).map(|bytes| bytes.max(1))
     }
 }
 
 impl Log {
-    /// The log start offset that the maximum size requires, if the offset has to advance.
-    pub(crate) fn start_offset_by_size(&self) -> Option<i64> {
-        let start = self.local.batches.start_for_size(self.local.config.max_bytes?);
-        Some(start.min(self.state.high_watermark())).filter(|start| *start > self.local.start())
+    /// The log start offset that the size requires after an append, if the offset has to advance.
+    pub(crate) fn start_offset_by_size(&self, now: Timestamp) -> Option<i64> {
+        let (segments, bytes) = (&self.local.segments, self.local.eager_retention_bytes()?);
+        if segments.size_bytes() - segments.list().first()?.size_bytes < bytes {
+            return None;
+        }
+        let mut config = self.local.config.topic;
+        (config.retention_bytes, config.retention_ms) = (Some(bytes), None);
+        self.start_offset_by(&config, now)
     }
 
     /// The log start offset that `retention.bytes` and `retention.ms` require, if the offset has to
     /// advance.
-    pub(crate) fn start_offset_by_retention(&mut self, now: Timestamp) -> Option<i64> {
-        let by_size = self.start_offset_by_size();
-        let (segments, config) = (self.local.live_segments(), &self.local.config.topic);
-        let expired = expired_segments(&segments, self.state.offsets(), config, now);
-        if expired.count == 0 {
-            return by_size;
-        }
-        // Take a producer snapshot: some producers' state is only in the records to be deleted.
-        self.local.snapshot_and_prune(&self.state);
-        by_size.max(Some(expired.start_offset))
+    pub(crate) fn start_offset_by_retention(&self, now: Timestamp) -> Option<i64> {
+        self.start_offset_by(&self.local.config.topic, now)
+    }
+
+    fn start_offset_by(&self, config: &LogConfig, now: Timestamp) -> Option<i64> {
+        let expired = expired_segments(self.local.segments.list(), self.state.offsets(), config, now);
+        Some(expired.start_offset).filter(|start| *start > self.state.start_offset())
     }
 
     /// Whether `cleanup.policy` allows `DeleteRecords`.
     pub(crate) const fn may_delete_records(&self) -> bool {
-        self.local.may_delete_records()
+        self.local.config.topic.delete || !self.local.config.topic.compact
     }
 
-    /// Persists the log start offset, if the files have records below it. They would return after a
-    /// restart with a longer retention.
-    pub(crate) fn store_start_offset(&mut self) -> Result<(), ErrorCode> {
-        let start = self.state.start_offset();
-        let has_earlier_records = self.local.segments.containing(start - 1).is_some();
-        if has_earlier_records { self.persist_start_offset(start) } else { Ok(()) }
+    /// Whether the log start offset has advanced since the last deletion.
+    pub(crate) fn has_records_below_start(&self) -> bool {
+        self.local.start_offset < self.state.start_offset().min(self.local.end())
     }
 
-    /// Persists a log start offset that retention would not recompute after a restart.
-    pub(crate) fn persist_start_offset(&mut self, offset: i64) -> Result<(), ErrorCode> {
-        let local = &mut self.local;
-        let offset = offset.min(local.end());
-        // Retention may have advanced the in-memory start offset past `offset` but failed to delete
-        // the files.
-        if offset <= local.stored_start_offset {
+    /// Notes the log start offset for the next checkpoint, and deletes the segments below it. After
+    /// an error, or during a compaction, a later call deletes those that are left.
+    pub(crate) fn delete_below_start(&mut self, now: Timestamp) -> io::Result<()> {
+        let deleted = self.delete_segments_below_start(now);
+        self.update_usage();
+        deleted
+    }
+
+    fn delete_segments_below_start(&mut self, now: Timestamp) -> io::Result<()> {
+        let Self { state, local } = self;
+        let start = state.start_offset().min(local.end());
+        if start > local.start_offset {
+            local.start_offset = start;
+            local.epochs.trim(start, i64::MAX);
+            if let Some(files) = &local.files {
+                files.update_checkpoints(|it| it.log_start = Some(start));
+            }
+        }
+        if local.cleaner.running_until.is_some() {
             return Ok(());
         }
-        local.snapshot_and_prune(&self.state);
-        let stored = local.files.as_ref().map_or(Ok(()), |files| files.write_start_offset(offset));
-        stored.map_err(|error| storage_error(&error))?;
-        local.stored_start_offset = offset;
-        Ok(())
-    }
-
-    /// Whether records below the log start offset are still in memory.
-    pub(crate) fn has_records_below_start(&self) -> bool {
-        self.local.start() < self.state.start_offset().min(self.local.end())
-    }
-
-    /// Drops the batches below the log start offset from memory, and then deletes their segments.
-    /// After an error the next call deletes the files that are left.
-    pub(crate) fn delete_below_start(&mut self, now: Timestamp) -> io::Result<()> {
-        let start = self.state.start_offset().min(self.local.end());
-        self.local.batches.advance_start_offset(start);
-        self.local.epochs.trim(start, i64::MAX);
-        self.update_usage();
-        let local = &mut self.local;
-        local.delete_old_segments()?;
-        if start == local.end() && local.segments.active_bytes() > 0 && !local.is_closed {
-            // Roll an empty segment, whose name preserves the log end offset once all records are
-            // deleted.
-            local.roll(&self.state, Priority::Cleanup, now)?;
-            local.delete_old_segments()?;
+        // The name of an empty segment preserves the log end offset once all records are deleted.
+        let is_emptied = start == local.end() && start > local.segments.active_base();
+        let rolled =
+            if is_emptied { local.roll(start, state, Priority::Cleanup, now) } else { Ok(()) };
+        let first = local.segments.containing(start).map_or(0, |it| it.base_offset);
+        if first > local.segments.first_base() {
+            if !local.snapshots.offsets.contains(&first) {
+                // Some producers' state is only in the deleted records. A full disk must not keep
+                // them from being deleted.
+                let _ = local.take_snapshot(local.end(), state, Priority::Cleanup);
+            }
+            let bases = local.segments.remove(0..first);
+            local.delete_files(bases);
+            local.delete_snapshots(|offset| offset < first);
         }
-        Ok(())
+        rolled.and(local.catch_up(Priority::Cleanup))
     }
 }

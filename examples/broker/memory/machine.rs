@@ -28,3 +28,8 @@ pub(crate) fn raise_open_files_limit() -> usize {
     let limit = rlimit::increase_nofile_limit(MAX_OPEN_FILES as u64).ok();
     limit.and_then(|limit| limit.try_into().ok()).unwrap_or(MAX_OPEN_FILES)
 }
+
+/// How many active segments may stay open: a quarter of the limit on open files.
+pub(crate) fn max_open_segments() -> usize {
+    raise_open_files_limit() / 4
+}

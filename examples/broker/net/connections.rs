@@ -59,7 +59,7 @@ impl Connections {
     /// is for handshakes, which get file descriptors only if a listener is secured.
     pub(crate) fn new(max: usize, is_secured: bool) -> (Arc<Self>, Arc<Self>) {
         let max_files = machine::raise_open_files_limit();
-        let files = max_files - (max_files / 4).min(1_000);
+        let files = max_files - machine::max_open_segments() - (max_files / 8).min(1_000);
         let handshakes =
             if is_secured { (max.min(files) / 8).clamp(MIN_HANDSHAKES, MAX_HANDSHAKES) } else { 0 };
         (

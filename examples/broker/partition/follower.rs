@@ -2,7 +2,6 @@
 
 use super::Partition;
 use crate::log::Log;
-use crate::storage::Priority;
 use kafka_coordination::broker::{FetchedRecords, FollowerUpdate, ReplicaFetch};
 use tracing::error;
 
@@ -10,23 +9,22 @@ impl Partition {
     /// Handles this partition's data in a fetch response: appends its batches, or truncates the
     /// log.
     pub(crate) fn handle_fetched(&self, fetch: &ReplicaFetch, records: &FetchedRecords<'_>) {
-        // Locks the log. A full log of an internal topic is compacted first, to free space.
-        let mut log = self.log_with_capacity(Some(Priority::Normal));
+        let mut log = self.log();
         let update =
             self.replicas.update(|it, now| it.handle_fetched(fetch, &mut log.state, records, now));
         if let Some(update) = update {
-            self.execute(&mut log, update, records.high_watermark());
+            self.execute(&mut log, update);
         }
         self.delete_old_records(&mut log);
     }
 
     /// Executes a truncation that does not come from a fetch response.
     pub(crate) fn truncate(&self, update: FollowerUpdate<'_>) {
-        self.execute(&mut self.log(), update, -1);
+        self.execute(&mut self.log(), update);
     }
 
-    fn execute(&self, log: &mut Log, update: FollowerUpdate<'_>, leader_high_watermark: i64) {
-        let updated = log.update(update, leader_high_watermark, self.replicas.timestamp());
+    fn execute(&self, log: &mut Log, update: FollowerUpdate<'_>) {
+        let updated = log.update(update, self.replicas.timestamp());
         let result = self.replicas.update(|it, now| it.log_updated(updated, &mut log.state, now));
         if let Err(code) = result {
             let (topic, partition) = (&self.topic, self.id.partition);
@@ -38,12 +36,6 @@ impl Partition {
     /// `retention.bytes`.
     fn delete_old_records(&self, log: &mut Log) {
         if log.has_records_below_start() {
-            let start = log.state.start_offset();
-            // A log start offset that follows from `retention.bytes` is recomputed on restart. If
-            // storing fails, the leader sends the offset again.
-            if log.start_offset_by_size().is_none_or(|by_size| by_size < start) {
-                let _ = log.persist_start_offset(start);
-            }
             // After an error, the next retention check deletes the remaining files.
             let _ = log.delete_below_start(self.replicas.timestamp());
         }

@@ -2,7 +2,7 @@
 //! in a mutex, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas or the fetch sessions.
-//! Those of a shard and a log are held during I/O, as is that of the disk reserve.
+//! Those of a shard and a log are held during appends, and during reads from the page cache.
 //!
 //! | file | contains |
 //! | --- | --- |
@@ -21,15 +21,16 @@ mod share;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::Log;
+use crate::log::{Log, read_blocking};
 use crate::storage::Priority;
 use crate::sync::lock;
+use bytes::Bytes;
 use kafka_coordination::broker::{Appended, PartitionLog, ReplicaChange};
 use kafka_coordination::log::TimestampAndOffset;
 use kafka_coordination::partition::{PartitionError, RemovalReason};
 use kafka_coordination::transaction::TransactionMarker;
 use kafka_coordination::wire::dispatch::{
-    FetchCall, FetchExchange, ListOffsetsCall, PreparedAppend, Reply,
+    BatchRead, FetchCall, FetchExchange, ListOffsetsCall, PreparedAppend, Reply,
 };
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
@@ -60,7 +61,6 @@ pub(crate) struct AppendResult {
     pub(crate) reply: Reply,
     /// `Some` if the batch is in the log.
     pub(crate) appended: Option<Appended>,
-    pub(crate) is_storage_error: bool,
     /// `Some` if the response waits for the followers.
     pub(crate) replication_wait: Option<ReplicationWait>,
 }
@@ -102,19 +102,20 @@ impl Partition {
         let mut log = self.log();
         self.replicas.update(|replication, _| replication.remove(&mut log.state, reason));
         self.replicas.unregister(self);
-        log.close();
+        log.stop_compaction();
         drop(log);
-        // Wait for a compaction to finish its current segment, before another log can use the
-        // directory.
-        drop(lock(&self.compacting));
+        // No compaction may use the folder once another log can.
+        let _compacting = lock(&self.compacting);
+        self.log().close();
     }
 
-    /// Flushes the log to disk, and closes it.
+    /// Flushes the log for a clean shutdown, and closes it.
     pub(crate) fn close(&self) -> io::Result<()> {
+        self.log().stop_compaction();
         // A compaction must not replace a file that has been flushed.
         let _compacting = lock(&self.compacting);
         let mut log = self.log_with_current_hwm();
-        let flushed = log.flush();
+        let flushed = log.flush_for_shutdown();
         log.close();
         flushed
     }
@@ -129,20 +130,15 @@ impl Partition {
 
     /// Appends a produced batch.
     pub(crate) fn append(&self, mut append: PreparedAppend) -> AppendResult {
-        let (mut log, now, mut stored) = (self.log(), self.replicas.timestamp(), Ok(()));
+        let (mut log, now) = (self.log(), self.replicas.timestamp());
         let request = self.replicas.begin_produce(&mut append, &mut log.state);
-        let appended = log.write(Priority::Normal, now, |state, store| {
-            append.append(state, now, |batch| {
-                stored = store(batch);
-                stored
-            })
-        });
+        let appended =
+            log.write(Priority::Normal, now, |state, store| append.append(state, now, store));
         let (reply, replication_wait) = self.replicas.produced(append, request, &mut log.state);
         if appended.is_some() {
             self.enforce_retention_bytes(&mut log);
         }
-        let is_storage_error = stored == Err(ErrorCode::KafkaStorageError);
-        AppendResult { reply, appended, is_storage_error, replication_wait }
+        AppendResult { reply, appended, replication_wait }
     }
 
     /// Appends a transaction marker to a partition that does not host a coordinator.
@@ -164,10 +160,28 @@ impl Partition {
         let mut log = self.log();
         let read =
             self.replicas.update(|it, now| fetch.start_replicated(call, it, &mut log.state, now));
-        if let Some(read) = read {
-            let slice = log.read(read.offsets, read.max_bytes, read.min_one_batch);
-            fetch.complete(call, &log.state, slice.chunks);
+        match read.map(|read| self.read_batches(log, read)) {
+            Some((log, Ok(batches))) => fetch.complete(call, &log.state, [batches]),
+            Some((_, Err(error))) => fetch.fail(call, error),
+            None => {}
         }
+    }
+
+    /// Reads stored batches for a response. If they are not in the page cache, the log is unlocked
+    /// during the read, and may have changed when it is returned.
+    pub(crate) fn read_batches<'a>(
+        &'a self,
+        log: MutexGuard<'a, Log>,
+        BatchRead { offsets, max_bytes, min_one_batch, .. }: BatchRead,
+    ) -> (MutexGuard<'a, Log>, Result<Bytes, ErrorCode>) {
+        let (read, log) = match log.read(offsets.clone(), max_bytes, min_one_batch) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                drop(log);
+                (read_blocking(&self.log, offsets, max_bytes, min_one_batch), self.log())
+            }
+            read => (read, log),
+        };
+        (log, read.map_err(|error| Log::read_error(&error)))
     }
 
     /// Finds the first record with this timestamp or a later one, or with `None` the first of the

@@ -268,10 +268,6 @@ impl Replicas {
         self.lock().internal_partitions.remove(&partition.id);
     }
 
-    pub(super) fn internal_partitions(&self) -> Vec<Arc<Partition>> {
-        self.lock().internal_partitions.values().filter_map(Weak::upgrade).collect()
-    }
-
     /// Waits for the next request to another broker or to the controller. Only one task may wait at
     /// a time.
     pub(crate) async fn next_request(&self) -> ReplicationEffect {

@@ -1,7 +1,7 @@
 //! Advancing the log start offset, and compaction. Both stop at the high watermark.
 
 use super::{Partition, ReplicationWait};
-use crate::log::{Log, compact};
+use crate::log::{self, Log};
 use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use std::io;
@@ -11,7 +11,7 @@ use std::sync::MutexGuard;
 const HIGH_WATERMARK: i64 = -1;
 
 impl Partition {
-    /// Serves one partition of `DeleteRecords`.
+    /// Serves one partition of `DeleteRecords`. Store the checkpoints before the response.
     pub(crate) fn delete_records(
         &self,
         offset: i64,
@@ -24,12 +24,9 @@ impl Partition {
         }
         let high_watermark = log.state.high_watermark();
         let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
-        // The new start offset is validated and stored first, so that a failed request has no
-        // effect.
         if !(0..=high_watermark).contains(&offset) {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        log.persist_start_offset(offset)?;
         let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
         // After an error, the next retention check deletes the remaining files.
         let _ = log.delete_below_start(self.replicas.timestamp());
@@ -41,15 +38,12 @@ impl Partition {
     pub(crate) fn enforce_retention(&self) -> io::Result<()> {
         let mut log = self.log_with_current_hwm();
         let start = log.start_offset_by_retention(self.replicas.timestamp());
-        let deleted = self.advance_start(&mut log, start);
-        // After an error, which is logged, the next check stores it.
-        let _ = log.store_start_offset();
-        deleted
+        self.advance_start(&mut log, start)
     }
 
     /// Enforces only the retention size, after an append.
     pub(super) fn enforce_retention_bytes(&self, log: &mut Log) {
-        if let Some(start) = log.start_offset_by_size() {
+        if let Some(start) = log.start_offset_by_size(self.replicas.timestamp()) {
             // After an error, the next retention check deletes the remaining files.
             let _ = self.advance_start(log, Some(start));
         }
@@ -64,13 +58,28 @@ impl Partition {
         log.delete_below_start(self.replicas.timestamp())
     }
 
-    /// Compacts the log, if it is due.
-    pub(crate) fn compact(&self) -> io::Result<()> {
-        // Only for the side effects: free space in a full log, and update the high watermark.
-        drop(self.log_with_capacity(None));
-        drop(self.log_with_current_hwm());
+    /// The dirty ratio, if the log is due for compaction.
+    pub(crate) fn dirty_ratio_if_due(&self) -> Option<f64> {
+        self.log_with_current_hwm().dirty_ratio_if_due(self.replicas.timestamp())
+    }
+
+    /// Runs a round of compaction if the log is due, and returns whether it was.
+    pub(crate) fn compact(&self) -> io::Result<bool> {
         let _compacting = lock(&self.compacting);
-        compact(&self.log, self.replicas.timestamp()).map(drop)
+        log::compact(&self.log, self.replicas.timestamp())
+    }
+
+    /// Compacts a coordinator's log ahead of schedule, if it `is_due`. Most records in such a log
+    /// are usually obsolete, so this frees space.
+    pub(crate) fn reclaim(&self, is_due: fn(&Log) -> bool) -> io::Result<()> {
+        let _compacting = lock(&self.compacting);
+        let is_due = is_due(&self.log_with_current_hwm());
+        if is_due { log::reclaim(&self.log, self.replicas.timestamp()) } else { Ok(()) }
+    }
+
+    /// Unlinks the deleted segments, and fsyncs the sealed ones.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        log::flush(&self.log)
     }
 
     /// Locks the log, and brings its high watermark up to date.

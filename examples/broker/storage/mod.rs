@@ -41,7 +41,7 @@ use kafka_coordination::lifecycle::CleanShutdown;
 use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
 pub(crate) use metadata::{Metadata, StoredTopic};
 pub(crate) use parallel::in_parallel;
-pub(crate) use reserve::{DiskReserve, Priority};
+pub(crate) use reserve::{DiskReserve, Priority, ReserveShare};
 use serde_json::Value;
 pub(crate) use startup::Startup;
 use std::path::{Path, PathBuf};

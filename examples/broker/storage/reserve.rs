@@ -9,9 +9,12 @@
 use super::disk::{self, DISK_BLOCK_BYTES, with_path};
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
+use crate::tasks::block_if_large;
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 /// The bytes reserved in addition to the shares of the logs.
@@ -31,54 +34,112 @@ pub(crate) enum Priority {
     Cleanup,
 }
 
-/// The disk reserve. The default has no file, for a broker without `--data-dir`.
-#[derive(Debug, Default)]
+/// The disk reserve of one log directory.
+#[derive(Debug)]
 pub(crate) struct DiskReserve {
-    path: Option<PathBuf>,
+    path: PathBuf,
     log_shares: Arc<Budget>,
-    /// The length of the file.
-    len: Mutex<usize>,
+    /// How many logs need each size for compaction. One log is compacted at a time, so only the
+    /// largest counts.
+    compaction_shares: Mutex<BTreeMap<usize, usize>>,
+    compaction_bytes: AtomicUsize,
+    /// The length of the file, which changes only while `resizing` is held.
+    len: AtomicUsize,
+    resizing: Mutex<()>,
+}
+
+/// The space that one log may need.
+#[derive(Debug)]
+pub(crate) struct ReserveShare {
+    reserve: Arc<DiskReserve>,
+    own: Allocation,
+    compaction_bytes: usize,
+}
+
+impl ReserveShare {
+    pub(crate) fn of(reserve: &Arc<DiskReserve>) -> Self {
+        let own = Allocation::of(&reserve.log_shares);
+        Self { reserve: Arc::clone(reserve), own, compaction_bytes: 0 }
+    }
+
+    pub(crate) fn set(&mut self, own_bytes: usize, compaction_bytes: usize) {
+        self.own.set(own_bytes);
+        let new = compaction_bytes.next_multiple_of(GROWTH_STEP_BYTES);
+        let old = std::mem::replace(&mut self.compaction_bytes, new);
+        if new != old {
+            let mut shares = lock(&self.reserve.compaction_shares);
+            if let Some(count) = shares.remove(&old).filter(|count| *count > 1) {
+                shares.insert(old, count - 1);
+            }
+            if new > 0 {
+                *shares.entry(new).or_default() += 1;
+            }
+            let largest = shares.keys().next_back().copied();
+            self.reserve.compaction_bytes.store(largest.unwrap_or(0), Relaxed);
+        }
+    }
+
+    /// Grows the file for an append, after which the log needs `compaction_bytes` for compaction.
+    pub(crate) fn ensure(&self, compaction_bytes: usize) -> io::Result<()> {
+        let covered = self.reserve.compaction_bytes.load(Relaxed);
+        self.reserve.ensure(compaction_bytes.saturating_sub(covered) + DISK_BLOCK_BYTES)
+    }
+}
+
+impl Drop for ReserveShare {
+    fn drop(&mut self) {
+        self.set(0, 0);
+    }
 }
 
 impl DiskReserve {
     /// Opens the reserve file at `path`. The file is created when the first records are appended.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
-        let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
-        Ok(Self { path: Some(path), log_shares: Arc::default(), len: Mutex::new(len) })
-    }
-
-    /// Creates an empty share of the reserve, for one log.
-    pub(crate) fn new_share(&self) -> Allocation {
-        Allocation::of(&self.log_shares)
+        Ok(Self {
+            path,
+            log_shares: Arc::default(),
+            compaction_shares: Mutex::default(),
+            compaction_bytes: AtomicUsize::new(0),
+            len: metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0).into(),
+            resizing: Mutex::default(),
+        })
     }
 
     fn required_bytes(&self) -> usize {
-        BASE_RESERVE_BYTES + self.log_shares.used()
+        BASE_RESERVE_BYTES + self.log_shares.used() + self.compaction_bytes.load(Relaxed)
     }
 
     /// Grows the file to cover all shares plus `extra_bytes`. Partial growth is kept after an
-    /// error.
+    /// error. If the file has the right size, it takes no lock.
     pub(crate) fn ensure(&self, extra_bytes: usize) -> io::Result<()> {
-        let Some(path) = &self.path else { return Ok(()) };
         let required_bytes = self.required_bytes() + extra_bytes;
         let target_len = required_bytes.next_multiple_of(GROWTH_STEP_BYTES);
-        let mut len = lock(&self.len);
-        if *len > 2 * target_len {
-            self.shrink(&mut len, target_len);
-        }
-        if *len >= required_bytes {
+        let len = self.len.load(Relaxed);
+        if (required_bytes..=2 * target_len).contains(&len) {
             return Ok(());
         }
+        block_if_large(len.abs_diff(target_len), || {
+            let _resizing = lock(&self.resizing);
+            let len = self.len.load(Relaxed);
+            if len > 2 * target_len {
+                self.shrink(target_len);
+            }
+            let grown = if len < required_bytes { self.grow(target_len - len) } else { Ok(()) };
+            if self.len.load(Relaxed) >= required_bytes { Ok(()) } else { grown }
+        })
+    }
+
+    fn grow(&self, bytes: usize) -> io::Result<()> {
+        let path = &self.path;
         let opened = disk::mutate(|| OpenOptions::new().create(true).append(true).open(path));
         let file = opened.map_err(with_path(path))?;
-        let missing = target_len - *len;
-        let mut steps = (0..missing)
-            .step_by(GROWTH_STEP_BYTES)
-            .map(|done| GROWTH_STEP_BYTES.min(missing - done));
+        let mut steps =
+            (0..bytes).step_by(GROWTH_STEP_BYTES).map(|done| GROWTH_STEP_BYTES.min(bytes - done));
         let grown = steps.try_for_each(|bytes| disk::write_all(&file, [&vec![0; bytes]]));
-        *len = file.metadata().map_err(with_path(path))?.len().try_into().unwrap_or(usize::MAX);
-        if *len >= required_bytes { Ok(()) } else { grown.map_err(with_path(path)) }
+        let len = file.metadata().map_err(with_path(path))?.len();
+        self.len.store(len.try_into().unwrap_or(usize::MAX), Relaxed);
+        grown.map_err(with_path(path))
     }
 
     /// Runs `write`, which writes about `bytes` bytes and must change nothing if it fails. If the
@@ -98,10 +159,11 @@ impl DiskReserve {
             Priority::FencingMarker => self.required_bytes() - BASE_RESERVE_BYTES / 2,
             Priority::Cleanup => 0,
         };
-        let mut len = lock(&self.len);
+        let _resizing = lock(&self.resizing);
+        let len = self.len.load(Relaxed);
         // Free only what this write needs at first, since other programs may take any free space.
         for target in [len.saturating_sub(bytes + DISK_BLOCK_BYTES).max(min_len), min_len] {
-            if is_disk_full(&written) && self.shrink(&mut len, target) {
+            if is_disk_full(&written) && self.shrink(target) {
                 written = write();
             }
         }
@@ -109,11 +171,11 @@ impl DiskReserve {
     }
 
     /// Truncates the file. Returns whether that has freed space.
-    fn shrink(&self, len: &mut usize, target: usize) -> bool {
-        let path = self.path.as_ref().filter(|_| target < *len);
-        let has_shrunk = path.is_some_and(|path| disk::truncate(path, target as u64).is_ok());
+    fn shrink(&self, target: usize) -> bool {
+        let has_shrunk =
+            target < self.len.load(Relaxed) && disk::truncate(&self.path, target as u64).is_ok();
         if has_shrunk {
-            *len = target;
+            self.len.store(target, Relaxed);
         }
         has_shrunk
     }

@@ -58,6 +58,13 @@ pub trait LogStorage {
         offset: i64,
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode>;
+
+    /// The log end offset, if it can be above the last batch that [`read_from`](Self::read_from)
+    /// passes on: after an empty last segment that follows a gap, or after batches of the formats 0
+    /// and 1. Without it those offsets would be used again. O(1).
+    fn end_offset(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// A pending append to a follower's log, or a pending truncation.
@@ -148,6 +155,7 @@ impl PartitionLog {
             }
         });
         read_result.map_err(|code| LogError::Storage { code }).and(replay_result)?;
+        log.end_offset = log.end_offset.max(storage.end_offset().unwrap_or(0));
         log.advance_start_offset(start_offset);
         log.advance_high_watermark(high_watermark);
         self.replace_with(log);

@@ -1,241 +1,302 @@
 //! Log compaction. The cleaner of `kafka_coordination` decides which records stay.
 //!
-//! 1. [`Log::plan`] decides under the log's lock whether the log is dirty enough, and takes the
-//!    cleanable batches.
-//! 2. Each group of segments is rewritten in turn, without the lock, while the log is in use.
-//! 3. [`Log::replace`] swaps each rewritten group in, under the lock. So compaction needs extra
-//!    memory and disk space for only one segment.
+//! 1. A [`Round`] is planned under the log's lock, flushes the log, and maps the keys.
+//! 2. Each group of segments is rewritten in turn, without the lock, while the log is in use. The
+//!    new files are named `.cleaned`, are fsynced, and are renamed to `.swap`, which commits them.
+//! 3. [`Log::replace`] swaps the new segment in, under the lock.
 //!
-//! Unlike in Kafka, a rewritten segment keeps its last batch, empty if necessary: recovery takes a
-//! segment that ends below the next base offset for one that has lost records.
-//!
-//! After a batch has failed a pass, the log is not compacted again until the broker restarts.
+//! After a batch has failed a round, the log is not compacted again until the broker restarts.
 
 #[cfg(test)]
 mod tests;
 
-use super::batches::{Batches, parse};
-use super::files::Files;
-use super::segments::IndexedSegment;
-use super::{Log, replacement};
+use super::files::{CLEANED, INDEXES, LOG, Operation, SWAP, encode_txn_index, file_path};
+use super::reader::SEQUENTIAL_BYTES;
+use super::segments::NewSegment;
+use super::{Log, LogFolder, flush};
+use crate::records::Streams;
 use crate::records::compression::invalid;
-use crate::records::{Streams, batch_fields};
 use crate::storage::Priority;
+use crate::storage::disk::{self, with_suffix};
 use crate::sync::lock;
-use bytes::Bytes;
 use kafka_coordination::log::{
-    BatchSummary, CleanedGroup, Cleaner, CleanerError, CleaningPlan, LogConfig, OffsetMap,
+    BatchSummary, CleanedGroup, Cleaner, CleaningPlan, LogConfig, OffsetMap,
 };
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::collections::VecDeque;
-use std::io;
-use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::io::{self, ErrorKind};
+use std::ops::{ControlFlow, Range};
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::{Duration, UNIX_EPOCH};
 use tracing::warn;
+
+/// What a log knows of its cleaner.
+#[derive(Debug, Default)]
+pub(super) struct CleanerState {
+    /// Compaction has cleaned the log below this offset.
+    pub(super) first_dirty_offset: Option<i64>,
+    /// The end offset of a running round. No segment below it is deleted or truncated.
+    pub(super) running_until: Option<i64>,
+    /// Whether a batch has failed a round, or the log is being closed.
+    is_stopped: bool,
+}
 
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CompactionTrigger {
     /// `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     Schedule,
-    /// The offset map of the previous pass could not hold all keys.
-    Continuation,
     /// Space is needed, so on a single node tombstones and markers are removed at once.
     OutOfSpace,
 }
 
-/// What a pass takes from the log, so that it needs no lock.
+/// What a round takes from the log, so that it needs no lock.
 #[derive(Debug)]
-struct PassInput {
-    /// The offsets and the batches of each segment that is still to be rewritten.
-    segments: VecDeque<(Range<i64>, Vec<Bytes>)>,
-    /// The base offsets of all segments, also of the uncleanable ones.
-    bases: Vec<i64>,
-    first_uncleanable_offset: i64,
+struct RoundInput {
     config: LogConfig,
-    files: Option<Files>,
+    folder: Option<LogFolder>,
     decompression_bytes: usize,
 }
 
-/// One pass over a log.
+/// One round over a log.
 #[derive(Debug)]
-struct CompactionPass {
-    input: PassInput,
+struct Round {
+    input: RoundInput,
     cleaner: Cleaner,
 }
 
 /// The compacted segment that replaces a group of consecutive segments.
 #[derive(Debug)]
-struct RewrittenSegment {
+struct RewrittenGroup {
     group: CleanedGroup,
-    segment: IndexedSegment,
-    batches: Batches,
+    new: NewSegment,
+    /// The extensions of its files.
+    extensions: Vec<&'static str>,
+    /// What is left of the commit after an error. It is finished, never undone.
+    commit: VecDeque<Operation>,
 }
 
-/// Compacts a log if it is dirty enough. Returns whether it was compacted.
+/// Runs one round if the log is dirty enough. Returns whether it did.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
     run(log, now, CompactionTrigger::Schedule)
 }
 
 /// Compacts a coordinator's log up to the last stable offset, to free memory and disk space.
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
-    let rolled = lock(log).begin_reclaim(now);
-    let reclaimed = rolled.and_then(|()| run(log, now, CompactionTrigger::OutOfSpace));
+    let reclaimed = (|| {
+        let end = lock(log).begin_reclaim(now)?;
+        while run(log, now, CompactionTrigger::OutOfSpace)?
+            && lock(log).local.cleaner.first_dirty_offset < Some(end)
+        {}
+        flush(log)
+    })();
     // After an error, count one byte as newly appended, so that the next scheduled check retries.
-    reclaimed.map(drop).inspect_err(|_| lock(log).local.dirty_appends.bytes += 1)
+    reclaimed.inspect_err(|_| lock(log).local.dirty_appends.bytes += 1)
 }
 
-fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::Result<bool> {
-    let mut target_offset = None;
-    while let Some(pass) = CompactionPass::begin(log, now, trigger)? {
-        let target_offset = *target_offset.get_or_insert(pass.input.first_uncleanable_offset);
-        if pass.finish(log, Ok(None))? >= target_offset {
-            break;
-        }
-        if trigger == CompactionTrigger::Schedule {
-            trigger = CompactionTrigger::Continuation;
-        }
+fn run(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> io::Result<bool> {
+    let round = Round::begin(log, now, trigger);
+    match round.and_then(|it| it.map(|round| round.finish(log, Ok(None), now)).transpose()) {
+        Err(error) if error.kind() == ErrorKind::Interrupted => Ok(false),
+        finished => finished.map(|it| it.is_some()),
     }
-    Ok(target_offset.is_some())
 }
 
-fn failed_at(batch: &RecordBatch<'_>, error: &CleanerError) -> io::Error {
-    invalid(format!("offset {}: {error}", batch.header().base_offset))
-}
-
-impl PassInput {
-    const fn codec(&self, batch: &RecordBatch<'_>) -> Streams {
-        Streams { limit: self.decompression_bytes, batch_bytes: batch.bytes().len() }
+impl RoundInput {
+    /// Passes the batches of the segments in `offsets` to `each`. Fails with `Interrupted` if the
+    /// round is cancelled.
+    fn read(
+        &self,
+        log: &Mutex<Log>,
+        offsets: Range<i64>,
+        mut each: impl FnMut(&RecordBatch<'_>, &Streams) -> io::Result<ControlFlow<()>>,
+    ) -> io::Result<()> {
+        let view = lock(log).local.readable()?.view(offsets);
+        let mut unchecked_bytes = SEQUENTIAL_BYTES;
+        view.for_each_batch(0, |_, bytes| {
+            if unchecked_bytes >= SEQUENTIAL_BYTES {
+                unchecked_bytes = 0;
+                lock(log).may_compact().then_some(()).ok_or(ErrorKind::Interrupted)?;
+            }
+            unchecked_bytes += bytes.len();
+            let codec = Streams { limit: self.decompression_bytes, batch_bytes: bytes.len() };
+            each(&RecordBatch::read(bytes).map_err(invalid)?, &codec)
+        })
     }
 
     /// Finds the latest offset of each key in the dirty segments.
-    fn map(&self, mut map: OffsetMap) -> io::Result<Cleaner> {
-        let offsets = map.offsets();
-        let dirty = self.segments.iter().filter(|(it, _)| offsets.contains(&it.start));
-        for batch in dirty.flat_map(|(_, chunks)| chunks).flat_map(parse) {
-            let added = map.add(&batch, Some(&self.codec(&batch)));
-            if added.map_err(|error| failed_at(&batch, &error))?.is_break() {
-                break;
-            }
-        }
-        let cleaner = map.finish().map_err(invalid)?;
-        if let Some(files) = &self.files {
+    fn map(&self, log: &Mutex<Log>, mut map: OffsetMap) -> io::Result<Cleaner> {
+        if let Some(folder) = &self.folder {
             // A record must survive a power failure before those that it supersedes are removed. So
-            // must its commit marker, which may be in any later segment.
-            files.sync_segments(self.bases.iter().copied().filter(|it| *it >= offsets.start))?;
+            // must its commit marker, which may be in any later segment, and the log start offset.
+            flush(log)?;
+            let unflushed = lock(log).local.unflushed_through(i64::MAX, -1);
+            unflushed.iter().try_for_each(|path| disk::sync(path))?;
+            folder.checkpoints.store()?;
         }
-        Ok(cleaner)
+        self.read(log, map.offsets(), |batch, codec| map.add(batch, Some(codec)).map_err(invalid))?;
+        map.finish().map_err(invalid)
+    }
+
+    /// Moves the batches of a new segment from memory to its file.
+    fn write_batches(&self, new: &mut NewSegment) -> io::Result<()> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        let path = suffixed(folder, new.segment.base_offset, LOG, CLEANED);
+        let (bytes, len) = (&new.batches, new.segment.size_bytes - new.batches.len() as u64);
+        // Compaction frees space, so on a full disk it may use the disk reserve.
+        folder.reserve.write(Priority::Cleanup, bytes.len(), || disk::append(&path, len, bytes))?;
+        new.batches.clear();
+        Ok(())
+    }
+
+    /// Completes and fsyncs the files of a new segment, and commits them.
+    fn commit(&self, log: &Mutex<Log>, rewritten: &mut RewrittenGroup) -> io::Result<()> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        let RewrittenGroup { group, new, extensions, commit } = rewritten;
+        let path = |extension, suffix| suffixed(folder, group.offsets.start, extension, suffix);
+        self.write_batches(new)?;
+        // Records without timestamps expire by the modification time.
+        let modified = Duration::from_millis(group.modified.as_millis().try_into().unwrap_or(0));
+        disk::set_modified(&path(LOG, CLEANED), UNIX_EPOCH + modified)?;
+        let aborted = Some(encode_txn_index(&group.aborted)).filter(|it| !it.is_empty());
+        let contents = [std::mem::take(&mut new.offset_index), std::mem::take(&mut new.time_index)];
+        for (extension, bytes) in INDEXES.into_iter().zip(contents.into_iter().chain(aborted)) {
+            Operation::Write(path(extension, CLEANED), bytes).run(&folder.reserve, Priority::Cleanup)?;
+            extensions.push(extension);
+        }
+        extensions.iter().try_for_each(|it| disk::sync(&path(it, CLEANED)))?;
+        // A snapshot may list a transaction as ongoing, and this round may remove its marker.
+        let mut locked = lock(log);
+        locked.local.delete_snapshots(|offset| offset < group.offsets.end);
+        locked.local.catch_up(Priority::Cleanup)?;
+        drop(locked);
+        commit.extend(extensions.iter().map(|it| Operation::Rename(path(it, CLEANED), path(it, SWAP))));
+        commit.push_back(Operation::Sync(folder.path.clone()));
+        while commit.front().is_some_and(|it| it.run(&folder.reserve, Priority::Cleanup).is_ok()) {
+            commit.pop_front();
+        }
+        Ok(())
     }
 }
 
-impl CompactionPass {
-    fn begin(
-        log: &Mutex<Log>,
-        now: Timestamp,
-        trigger: CompactionTrigger,
-    ) -> io::Result<Option<Self>> {
-        let Some((input, map)) = lock(log).plan(now, trigger)? else { return Ok(None) };
-        let cleaner = input.map(map).inspect_err(|error| lock(log).end_pass(Some(error)))?;
+fn suffixed(folder: &LogFolder, base: i64, extension: &str, suffix: &str) -> PathBuf {
+    with_suffix(&file_path(&folder.path, base, extension), suffix)
+}
+
+impl Round {
+    fn begin(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> io::Result<Option<Self>> {
+        let Some((input, map)) = lock(log).begin_round(now, trigger)? else { return Ok(None) };
+        let cleaner = input.map(log, map).inspect_err(|error| lock(log).end_round(Some(error), now))?;
         Ok(Some(Self { input, cleaner }))
     }
 
-    /// Rewrites the next segment group that compaction changes, and replaces its files.
-    fn rewrite_next(&mut self) -> io::Result<Option<RewrittenSegment>> {
-        let Self { input, cleaner } = self;
-        while let Some(offsets) = cleaner.group() {
-            let count = input.segments.partition_point(|(it, _)| it.start < offsets.end);
-            let old: Vec<_> = input.segments.drain(..count).collect();
-            // The new batches count against the memory budget only once they are swapped in.
-            let mut batches = Batches::new(offsets.start, &Arc::default());
-            let mut has_changed = old.len() > 1;
-            for batch in old.iter().flat_map(|(_, chunks)| chunks).flat_map(parse) {
-                let kept = cleaner.clean(&batch, Some(&input.codec(&batch)));
-                let kept = match kept.map_err(|error| failed_at(&batch, &error))? {
-                    Some(kept) => Bytes::copy_from_slice(kept),
-                    None if batch.header().last_offset() + 1 == offsets.end => {
-                        batch_fields::without_records(batch.bytes()).into()
-                    }
-                    None => Bytes::new(),
-                };
-                has_changed |= kept != batch.bytes();
-                if !kept.is_empty() {
-                    batches.push(kept, batch.header());
-                }
+    /// Rewrites and commits the next group that compaction changes.
+    fn rewrite_next(&mut self, log: &Mutex<Log>) -> io::Result<Option<RewrittenGroup>> {
+        while let Some(offsets) = self.cleaner.group() {
+            let rewritten = self.rewrite(log, offsets.clone());
+            if let Ok(Some(rewritten)) = rewritten {
+                return Ok(Some(rewritten));
             }
-            let group = cleaner.finish_group().map_err(invalid)?;
-            if !has_changed || batches.len() == 0 {
-                continue;
-            }
-            batches.concatenate_tail();
-            let chunks = batches.read(offsets.start, offsets.end, usize::MAX, true).chunks;
-            let mut segment = IndexedSegment::new(offsets.start, group.modified);
-            for batch in chunks.iter().flat_map(parse) {
-                segment.append(&BatchSummary::from(&batch), &input.config, group.modified);
-            }
-            if let Some(files) = &input.files {
-                // A snapshot may list a transaction as ongoing, and this pass may remove that
-                // transaction's marker.
-                files.delete_snapshots_before(offsets.end)?;
-                let bases: Vec<_> = old.iter().map(|(it, _)| it.start).collect();
-                replacement::replace(files, &bases, &chunks, &group)?;
-            }
-            return Ok(Some(RewrittenSegment { group, segment, batches }));
+            // A `.cleaned` file that stayed would undo the commit of a later group.
+            let discarded = lock(log).discard_cleaned(offsets.start);
+            rewritten.and(discarded)?;
         }
         Ok(None)
     }
 
-    /// Swaps in `first_group`, which is already rewritten, then rewrites and swaps in all remaining
-    /// groups. Returns the new first dirty offset.
+    fn rewrite(&mut self, log: &Mutex<Log>, offsets: Range<i64>) -> io::Result<Option<RewrittenGroup>> {
+        let Self { input, cleaner } = self;
+        let mut new = NewSegment::new(offsets.start, Timestamp::from_millis(0));
+        input.read(log, offsets, |batch, codec| {
+            if let Some(kept) = cleaner.clean(batch, Some(codec)).map_err(invalid)? {
+                new.index(&BatchSummary::read(kept).map_err(invalid)?, &input.config);
+                new.batches.extend_from_slice(kept);
+            }
+            if new.batches.len() >= SEQUENTIAL_BYTES {
+                input.write_batches(&mut new)?;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let group = cleaner.finish_group().map_err(invalid)?;
+        if !group.is_changed {
+            return Ok(None);
+        }
+        new.close(group.modified);
+        let mut rewritten = RewrittenGroup { group, new, extensions: vec![LOG], commit: VecDeque::new() };
+        input.commit(log, &mut rewritten)?;
+        Ok(Some(rewritten))
+    }
+
+    /// Swaps in `first_group`, which is already rewritten, and then all remaining groups.
     fn finish(
         mut self,
         log: &Mutex<Log>,
-        first_group: io::Result<Option<RewrittenSegment>>,
-    ) -> io::Result<i64> {
-        let mut next = first_group.transpose().or_else(|| self.rewrite_next().transpose());
-        let mut locked_log = lock(log);
-        while !locked_log.local.is_closed
-            && let Some(Ok(rewritten)) = next.take_if(|next| next.is_ok())
-        {
-            locked_log.replace(rewritten);
-            drop(locked_log);
-            next = self.rewrite_next().transpose();
-            locked_log = lock(log);
+        first_group: io::Result<Option<RewrittenGroup>>,
+        now: Timestamp,
+    ) -> io::Result<()> {
+        let replaced = (|| {
+            let mut first_group = first_group?.map(Ok);
+            while let Some(next) = first_group.take().or_else(|| self.rewrite_next(log).transpose()) {
+                let next = next?;
+                lock(log).replace(next)?;
+                // The next group may need the space of the old segments.
+                flush(log)?;
+            }
+            Ok(())
+        })();
+        let mut log = lock(log);
+        if replaced.is_ok() {
+            let first_dirty = Some(self.cleaner.end_offset());
+            log.local.cleaner.first_dirty_offset = first_dirty;
+            if let Some(files) = &log.local.files {
+                files.update_checkpoints(|it| it.first_dirty = first_dirty);
+            }
         }
-        locked_log.end_pass(next.as_ref().and_then(|next| next.as_ref().err()));
-        if locked_log.local.is_closed {
-            return Ok(i64::MAX);
-        }
-        next.transpose()?;
-        locked_log.local.first_dirty_offset = self.cleaner.end_offset();
-        Ok(locked_log.local.first_dirty_offset)
+        log.end_round(replaced.as_ref().err(), now);
+        replaced
     }
 }
 
 impl Log {
-    /// Plans a compaction pass and marks it as running, if the log is dirty enough.
-    fn plan(
+    const fn may_compact(&self) -> bool {
+        self.local.config.topic.compact && !self.local.cleaner.is_stopped && !self.local.is_closed
+    }
+
+    /// Cancels a running round within moments, and allows no other.
+    pub(crate) const fn stop_compaction(&mut self) {
+        self.local.cleaner.is_stopped = true;
+    }
+
+    /// The dirty ratio, if the log is due for compaction.
+    pub(crate) fn dirty_ratio_if_due(&self, now: Timestamp) -> Option<f64> {
+        self.plan(now).filter(CleaningPlan::is_due).map(|plan| plan.dirty_ratio())
+    }
+
+    fn plan(&self, now: Timestamp) -> Option<CleaningPlan> {
+        let (local, cleaner) = (&self.local, &self.local.cleaner);
+        if !self.may_compact() || cleaner.running_until.is_some() {
+            return None;
+        }
+        let (segments, config) = (local.segments.list(), local.topic_config());
+        CleaningPlan::new(segments, self.state.offsets(), cleaner.first_dirty_offset, &config, now)
+            .filter(|plan| plan.first_dirty_offset() < plan.first_uncleanable_offset())
+    }
+
+    /// Plans a round and marks it as running, if the log is dirty enough.
+    fn begin_round(
         &mut self,
         now: Timestamp,
         trigger: CompactionTrigger,
-    ) -> io::Result<Option<(PassInput, OffsetMap)>> {
-        let (local, config) = (&self.local, self.local.topic_config());
-        if !config.compact
-            || local.is_closed
-            || local.is_uncleanable
-            || local.compacting_until.is_some()
-        {
-            return Ok(None);
+    ) -> io::Result<Option<(RoundInput, OffsetMap)>> {
+        if self.may_compact() {
+            // The round does not map the values below the log start offset, and may remove their
+            // tombstones. So that offset must be in the checkpoint.
+            self.delete_below_start(now)?;
         }
-        let (segments, checkpoint) = (local.live_segments(), Some(local.first_dirty_offset));
-        let plan = CleaningPlan::new(&segments, self.state.offsets(), checkpoint, &config, now)
-            .filter(|plan| plan.first_dirty_offset() < plan.first_uncleanable_offset())
-            .filter(|plan| plan.is_due() || trigger != CompactionTrigger::Schedule);
-        let Some(plan) = plan else { return Ok(None) };
-        // The pass does not see the values below the log start offset, and may remove their
-        // tombstones. So they must not return after a restart.
-        self.store_start_offset().map_err(|code| io::Error::other(code.to_string()))?;
-
+        let is_forced = trigger == CompactionTrigger::OutOfSpace;
+        let Some(plan) = self.plan(now).filter(|it| it.is_due() || is_forced) else { return Ok(None) };
         let (local, until) = (&mut self.local, plan.first_uncleanable_offset());
         // Kafka's followers cannot append a batch that is larger than `segment.bytes`.
         let batch_bytes = self.state.segment_bytes().filter(|_| local.resources.is_replicated);
@@ -243,61 +304,72 @@ impl Log {
             .with_map_bytes_max(local.resources.compaction_bytes)
             .with_batch_bytes_max(batch_bytes.map_or(u64::MAX, |bytes| bytes as u64));
         // In a cluster a lagging replica must still find the tombstones and markers.
-        if trigger == CompactionTrigger::OutOfSpace && !local.resources.is_replicated {
+        if is_forced && !local.resources.is_replicated {
             plan = plan.without_delete_retention();
         }
         let map = self.state.begin_cleaning(plan).map_err(io::Error::other)?;
-        let bases = || segments.iter().map(|segment| segment.base_offset);
-        let cleanable = bases().zip(bases().skip(1)).take_while(|(_, end)| *end <= until);
-        let read =
-            |(base, end)| (base..end, local.batches.read(base, end, usize::MAX, false).chunks);
-        let input = PassInput {
-            segments: cleanable.map(read).collect(),
-            bases: bases().collect(),
-            first_uncleanable_offset: until,
-            config,
-            files: local.files.clone(),
+        let input = RoundInput {
+            config: local.topic_config(),
+            folder: local.files.as_ref().map(|files| files.folder.clone()),
             decompression_bytes: local.resources.decompression_bytes,
         };
-        local.compacting_until = Some(until);
+        local.cleaner.running_until = Some(until);
         Ok(Some((input, map)))
     }
 
-    fn end_pass(&mut self, error: Option<&io::Error>) {
-        self.local.compacting_until = None;
-        if self.local.is_closed {
-            return;
-        }
-        // Deletes the segments that expired during the pass. The next retention check retries.
-        let _ = self.local.delete_old_segments();
-        if let Some(error) = error.filter(|it| it.kind() == io::ErrorKind::InvalidData) {
-            self.local.is_uncleanable = true;
+    fn end_round(&mut self, error: Option<&io::Error>, now: Timestamp) {
+        self.local.cleaner.running_until = None;
+        // Deletes the segments that expired during the round. The next retention check retries.
+        let _ = self.delete_below_start(now);
+        if let Some(error) = error.filter(|it| it.kind() == ErrorKind::InvalidData) {
+            self.stop_compaction();
             let TopicPartition { topic, partition, .. } = self.state.partition();
             warn!(%topic, partition, %error, "the log is not compacted until a restart");
         }
     }
 
-    /// Makes all batches compactable, by rolling the active segment.
-    fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<()> {
+    /// Makes all batches compactable, by rolling the active segment. Returns the log end offset.
+    fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<i64> {
+        let (may_compact, end) = (self.may_compact(), self.local.end());
         let local = &mut self.local;
         local.clear_dirty_appends();
-        if !local.is_closed && !local.is_uncleanable && local.batches.size() > 0 {
-            local.roll(&self.state, Priority::Cleanup, now)?;
-            // Keep the log dirty even without new records: earlier passes may have left tombstones.
-            local.first_dirty_offset = local.first_dirty_offset.min(local.end() - 1);
+        if may_compact && local.size() > 0 {
+            if end > local.segments.active_base() {
+                local.roll(end, &self.state, Priority::Cleanup, now)?;
+            }
+            // Keep the log dirty even without new records: earlier rounds may have left tombstones.
+            let first_dirty = &mut local.cleaner.first_dirty_offset;
+            *first_dirty = first_dirty.map(|it| it.min(end - 1));
         }
-        Ok(())
+        Ok(end)
     }
 
-    /// Replaces the batches of a segment group with the compacted batches. O(later batches).
-    fn replace(&mut self, RewrittenSegment { group, segment, batches }: RewrittenSegment) {
-        let local = &mut self.local;
-        local.segments.replace(group.offsets.clone(), Some(segment));
+    /// Deletes the uncommitted files of a new segment.
+    fn discard_cleaned(&mut self, base: i64) -> io::Result<()> {
+        let Some(files) = &mut self.local.files else { return Ok(()) };
+        let extensions = INDEXES.into_iter().chain([LOG]);
+        let paths: Vec<_> = extensions.map(|it| suffixed(&files.folder, base, it, CLEANED)).collect();
+        files.queue(paths.into_iter().map(Operation::Remove));
+        files.catch_up(Priority::Cleanup)
+    }
+
+    /// Replaces the segments of a group with the compacted segment.
+    fn replace(&mut self, rewritten: RewrittenGroup) -> io::Result<()> {
+        let (RewrittenGroup { group, new, extensions, commit }, local) = (rewritten, &mut self.local);
+        let old = local.segments.remove(group.offsets.clone());
+        local.segments.insert_in_memory(new);
         local.segments.generation += 1;
-        local.batches.splice(group.offsets.clone(), batches);
-        // The files of the earlier snapshots are already deleted.
-        local.snapshots.retain(|offset| *offset >= group.offsets.end);
+        if let Some(files) = &mut local.files {
+            files.queue(commit);
+            old.into_iter().for_each(|base| files.delete_segment(base));
+            for extension in extensions {
+                let path = files.path(group.offsets.start, extension);
+                files.queue([Operation::Rename(with_suffix(&path, SWAP), path)]);
+            }
+            files.is_swapping = true;
+        }
         self.state.apply_cleaned(&group);
         self.update_usage();
+        self.local.catch_up(Priority::Cleanup)
     }
 }

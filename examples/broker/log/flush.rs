@@ -1,0 +1,97 @@
+//! What is fsynced, and when: sealed segments in the background, and the rest at a clean shutdown.
+
+use super::files::{INDEXES, LOG, SNAPSHOT};
+use super::{LocalLog, Log};
+use crate::storage::Priority;
+use crate::storage::disk::{self, with_path};
+use crate::sync::lock;
+use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::{io, mem};
+
+/// Unlinks the deleted segments, fsyncs the sealed ones, and then raises the recovery point. The log
+/// is not locked meanwhile.
+pub(crate) fn flush(log: &Mutex<Log>) -> io::Result<()> {
+    let mut locked = lock(log);
+    let local = &mut locked.local;
+    let (base, generation) = (local.segments.active_base(), local.segments.generation);
+    let Some(files) = &mut local.files else { return Ok(()) };
+    files.catch_up(Priority::Cleanup)?;
+    let (mut deleted, is_due) = (mem::take(&mut files.deleted), files.recovery_point < base);
+    if !is_due && deleted.is_empty() {
+        return Ok(());
+    }
+    let sealed = if is_due { local.unflushed_through(base - 1, base) } else { Vec::new() };
+    drop(locked);
+
+    deleted.retain(|path| disk::remove(path).is_err());
+    let synced = sealed.iter().try_for_each(|path| disk::sync(path));
+    let local = &mut lock(log).local;
+    if let Some(files) = &mut local.files {
+        files.deleted.append(&mut deleted);
+        if synced.is_ok() && local.segments.generation == generation {
+            files.raise_recovery_point(base);
+        }
+    }
+    synced
+}
+
+impl LocalLog {
+    /// The files to fsync for the segments and the snapshots up to these offsets. Not all exist.
+    pub(super) fn unflushed_through(&self, segment: i64, snapshot: i64) -> Vec<PathBuf> {
+        let Some(files) = &self.files else { return Vec::new() };
+        let mut paths = Vec::new();
+        for segment in self.segments.within(files.recovery_point..segment.saturating_add(1)) {
+            let extensions = [LOG].into_iter().chain(INDEXES);
+            paths.extend(extensions.map(|it| files.path(segment.base_offset, it)));
+        }
+        let snapshots = self.snapshots.offsets.range(files.recovery_point..);
+        let snapshots = snapshots.take_while(|it| **it <= snapshot);
+        paths.extend(snapshots.map(|it| files.path(*it, SNAPSHOT)));
+        paths.extend([files.folder.path.join(LEADER_EPOCH_FILE), files.folder.path.clone()]);
+        paths
+    }
+}
+
+impl Log {
+    /// Frees the file descriptor and the index entries of a log without appends since the last call.
+    pub(crate) fn release_if_idle(&mut self) -> io::Result<()> {
+        let LocalLog { files: Some(files), segments, is_in_use, .. } = &mut self.local else {
+            return Ok(());
+        };
+        if mem::take(is_in_use) {
+            return Ok(());
+        }
+        files.catch_up(Priority::Cleanup)?;
+        // On a full disk the entries stay in memory, and the next append reports the error.
+        let _ = segments.release_active(files, Priority::Normal);
+        Ok(())
+    }
+
+    /// Completes and fsyncs the files for a clean shutdown, after which Kafka trusts all of them. A
+    /// log that has not changed since the last clean shutdown is not touched.
+    pub(crate) fn flush_for_shutdown(&mut self) -> io::Result<()> {
+        let Self { state, local } = self;
+        if !local.files.as_ref().is_some_and(|files| files.has_changed) {
+            return Ok(());
+        }
+        let Some(active) = local.segments.active().cloned() else {
+            return local.catch_up(Priority::Cleanup);
+        };
+        local.complete_indexes(state, Priority::Cleanup)?;
+        local.take_snapshot(local.end(), state, Priority::Cleanup)?;
+        local.prune_snapshots(state);
+        local.write_epochs(Priority::Cleanup)?;
+        let paths = local.unflushed_through(i64::MAX, i64::MAX);
+        let Some(files) = &mut local.files else { return Ok(()) };
+        files.catch_up(Priority::Cleanup)?;
+        // This cuts what a failed append has left.
+        let path = files.path(active.base_offset, LOG);
+        disk::open_at_end(&path, active.size_bytes).map_err(with_path(&path))?;
+        paths.iter().try_for_each(|path| disk::sync(path))?;
+        files.raise_recovery_point(active.base_offset);
+        files.has_changed = false;
+        Ok(())
+    }
+}
