@@ -15,7 +15,7 @@ use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
 use kafka_coordination::{LogDirectoryId, Timestamp, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -91,7 +91,7 @@ impl LogManager {
                 stored.partition(|(replica, _)| released.contains_key(&replica.id));
             let verify = |(replica, directory): (&Replica, &LogDir)| {
                 let path = directory.folder(&replica.partition());
-                let log = self.verify(replica, directory, path, self.last_shutdown(directory))?;
+                let log = self.verify(replica, directory, &path, self.last_shutdown(directory))?;
                 Ok((replica.id, log))
             };
             let mut verified = in_parallel(unchanged, verify)?;
@@ -99,8 +99,7 @@ impl LogManager {
             // start has not converted it.
             in_parallel(converted.clone(), |(replica, directory)| {
                 let Some(&Some(path)) = released.get(&replica.id) else { return Ok(()) };
-                self.verify(replica, directory, path.into(), self.last_shutdown(directory))
-                    .map(drop)
+                self.verify(replica, directory, path, self.last_shutdown(directory)).map(drop)
             })?;
             before_changes()?;
             startup.commit()?;
@@ -129,7 +128,7 @@ impl LogManager {
         {
             let path = directory.folder(&replica.partition());
             return Ok(self
-                .verify(replica, directory, path, LastShutdown::Unclean)?
+                .verify(replica, directory, &path, LastShutdown::Unclean)?
                 .recover(now)?
                 .0);
         }
@@ -175,11 +174,11 @@ impl LogManager {
         &self,
         replica: &Replica,
         directory: &LogDir,
-        path: PathBuf,
+        path: &Path,
         shutdown: LastShutdown,
     ) -> io::Result<Box<VerifiedLog>> {
         let (partition, folder) =
-            (replica.partition(), log_folder(replica, directory, path.clone()));
+            (replica.partition(), log_folder(replica, directory, path.to_owned()));
         let offsets = directory.checkpoints.get(&partition);
         let verified = Log::verify(partition, &self.context(replica), folder, offsets, shutdown);
         verified.map(Box::new).map_err(|error| {

@@ -192,7 +192,7 @@ impl<'a> Observer<'a> {
             self.described_voters = self.connection.voters(to, self.replica.config()).await;
         }
         let (epoch, voters) = self.described_voters.as_ref()?;
-        let directory_id = DirectoryId::try_from(self.quorum.identity.directory_id).ok()?;
+        let directory_id = DirectoryId::try_from(self.quorum.store.first_directory_id()).ok()?;
         (*epoch == leader_epoch && !voters.contains(&id)).then(|| ReplicaKey::new(id, directory_id))
     }
 

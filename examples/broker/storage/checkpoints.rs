@@ -94,7 +94,8 @@ struct State {
 impl State {
     fn get(&self, partition: &TopicPartition) -> CheckpointedOffsets {
         let mut offsets = self.entries.get(partition).copied().unwrap_or_default();
-        offsets.recovery_point = offsets.recovery_point.or(self.has_recovery_points.then_some(0));
+        offsets.recovery_point =
+            offsets.recovery_point.or_else(|| self.has_recovery_points.then_some(0));
         offsets
     }
 
@@ -170,8 +171,8 @@ impl Checkpoints {
     /// Removes the entries of all other logs, in memory.
     pub(super) fn retain(&self, partitions: &BTreeSet<TopicPartition>) {
         let mut state = lock(&self.state);
-        let stale = state.entries.keys().filter(|it| !partitions.contains(it));
-        for partition in stale.cloned().collect::<Vec<_>>() {
+        let others = state.entries.keys().filter(|it| !partitions.contains(it));
+        for partition in others.cloned().collect::<Vec<_>>() {
             state.remove(&partition);
         }
     }

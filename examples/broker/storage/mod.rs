@@ -111,6 +111,11 @@ impl Store {
         iter::once(&self.first).chain(&self.others)
     }
 
+    /// The id with which a member fetches the metadata log.
+    pub(crate) fn first_directory_id(&self) -> LogDirectoryId {
+        self.first.id.unwrap_or_default()
+    }
+
     /// The id of a member's cluster.
     pub(crate) fn cluster_id(&self) -> Option<&str> {
         self.identity.as_ref().map(|identity| identity.cluster_id.as_str())

@@ -55,7 +55,9 @@ impl Member {
         let listeners = [EndpointEntry { name: "PLAINTEXT".into(), ..EndpointEntry::default() }];
         let end_points = (&listeners).into();
         member.load(RegisterBrokerRecord { broker_id: 7, end_points, ..Default::default() });
-        topics.iter().for_each(|topic| member.load_topic(*topic));
+        for topic in topics {
+            member.load_topic(*topic);
+        }
         member.broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
         member.broker.publisher.open(&member.loader.publish().unwrap())?;
         Ok(member)
@@ -202,7 +204,7 @@ async fn a_clean_start_and_stop_do_no_file_operation_for_an_unchanged_log() {
         let member = Member::start(&paths(&root), "", &[topic]).unwrap();
         member.produce(&mut member.connect().await, topic).await;
         member.stop().unwrap();
-        operations.push((0..).find(|successes| {
+        operations.push((0..1_000).find(|successes| {
             let copy = root.copy_as_if_crashed("unchanged-copy").unwrap();
             injection::fail_after(*successes, 1);
             let stopped = Member::start(&paths(&copy), "", &[topic]).map(|it| it.stop().is_ok());
@@ -211,7 +213,7 @@ async fn a_clean_start_and_stop_do_no_file_operation_for_an_unchanged_log() {
             has_no_failure && stopped.unwrap()
         }));
     }
-    assert_eq!(operations[0], operations[1]);
+    assert!(operations[0].is_some() && operations[0] == operations[1], "{operations:?}");
 }
 
 #[tokio::test]

@@ -96,7 +96,7 @@ impl Secured {
         let broker = RegisterBrokerRecord { end_points, ..Default::default() }.into();
         assert!(self.loader.load_records(0, features.into_iter().chain([broker])).is_empty());
         self.broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
-        self.broker.publisher.open(&self.loader.publish().unwrap(), true).unwrap();
+        self.broker.publisher.open(&self.loader.publish().unwrap()).unwrap();
     }
 
     fn commit<'a>(&mut self, records: impl IntoIterator<Item = MetadataRecord<'a>>) {
