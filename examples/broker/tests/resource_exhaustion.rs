@@ -44,6 +44,14 @@ async fn start(args: Args) -> (TestBroker, Client) {
     (test_broker, client)
 }
 
+/// Starts a broker that compacts the logs of its coordinators whenever they are full.
+async fn start_reclaiming(args: Args) -> (TestBroker, Client) {
+    let (test_broker, client) = start(args).await;
+    let scheduler = test_broker.broker.scheduler();
+    tokio::spawn(async move { scheduler.reclaim_space().await });
+    (test_broker, client)
+}
+
 fn group(id: &str) -> GroupId {
     StrBytes::from_string(id.to_owned()).into()
 }
@@ -112,9 +120,8 @@ async fn write_while_failing(successes: usize, failures: usize) {
     );
     assert_eq!(committed_offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
     // A restart may repeat a marker, so log offsets cannot be compared.
-    let read =
-        test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
-    let (bytes, mut non_transactional) = (read.chunks.concat(), 0);
+    let bytes = test_broker.broker.topics().partition("t", 0).unwrap().log().bytes();
+    let mut non_transactional = 0;
     let mut rest = &bytes[..];
     while let Ok((batch, remaining)) = RecordBatch::read_first(rest) {
         (non_transactional, rest) =
@@ -152,7 +159,7 @@ async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
 #[tokio::test]
 async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     let directory = Directory::new("reserve-groups").unwrap();
-    let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
+    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 200).await.unwrap();
     // Each tombstone repeats the group id, so together they exceed `BASE_RESERVE_BYTES`.
     let id = "g".repeat(500);
@@ -161,8 +168,11 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     assert!(!commit(&mut client, "new", &topic, 10, 1).await);
 
     assert!(delete_group(&mut client, &id).await);
+    scheduler::reclaim_logs(&test_broker.broker.topics());
+    scheduler::flush_logs(&test_broker.broker.topics());
     assert!(commit(&mut client, "new", &topic, 10, 2).await);
     super::topics::delete(&mut client, &filler).await.unwrap();
+    test_broker.broker.logs.store.as_ref().unwrap().delete_removed_logs().unwrap();
     assert_eq!(
         client.produce(&topic, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap(),
         (0, 0)
@@ -199,6 +209,8 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
             assert_eq!(partition.delete_records(offset, 0).map(drop), Ok(()));
             assert_eq!(partition.log().start(), offset);
         }
+        test_broker.broker.logs.checkpoint(&test_broker.broker.replicas).unwrap();
+        scheduler::flush_logs(&topics);
     };
     // This frees no segment.
     delete_before(1);
@@ -228,6 +240,7 @@ async fn a_full_disk_allows_compaction() {
     let filler = fill_disk(&mut client, &directory).await;
 
     scheduler::compact_logs(&test_broker.broker.topics());
+    scheduler::flush_logs(&test_broker.broker.topics());
     assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY_BYTES, 11);
     assert_eq!(
         client.produce(&filler, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap().0,
@@ -238,7 +251,7 @@ async fn a_full_disk_allows_compaction() {
 
 #[tokio::test]
 async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
-    let (test_broker, mut client) = start(small_memory_args()).await;
+    let (test_broker, mut client) = start_reclaiming(small_memory_args()).await;
     let topic = client.create("t", 10).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
@@ -333,12 +346,11 @@ async fn logs_missing_from_the_journal_are_reported_and_kept() {
 #[tokio::test]
 async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let directory = Directory::new("compressed").unwrap();
-    let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
+    let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
-    let id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
     let crash_copy = directory.copy_as_if_crashed("compressed-image").unwrap();
-    let path = crash_copy.path().join(format!("topics/{id}/0/00000000000000000000.log"));
+    let path = crash_copy.path().join(format!("{OFFSETS_TOPIC}-0/00000000000000000000.log"));
     let uncompressed = fs::read(&path).unwrap();
     let batch = RecordBatch::read(&uncompressed).unwrap();
     let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
@@ -355,7 +367,7 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
 /// that log's memory limit.
 #[tokio::test]
 async fn a_transaction_that_adds_many_partitions_one_by_one_commits() {
-    let (test_broker, mut client) = start(small_memory_args()).await;
+    let (test_broker, mut client) = start_reclaiming(small_memory_args()).await;
     let topic = client.create("t", 1_500).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 600_000).await.unwrap();

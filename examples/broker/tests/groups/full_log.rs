@@ -15,12 +15,21 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, OffsetCommitRequest};
 use kafka_protocol::protocol::StrBytes;
 use std::ops::Range;
+use tokio::task::JoinHandle;
 
 const PARTITIONS: i32 = 200;
 const MIB: usize = 1 << 20;
 
 fn args(memory_bytes: usize) -> Args {
     Args { memory_bytes: Some(memory_bytes), ..Args::default() }
+}
+
+/// Starts a broker that compacts the logs of its coordinators whenever they are full.
+async fn start(args: Args) -> Result<(TestBroker, JoinHandle<()>), Failure> {
+    let (test_broker, server) = TestBroker::start(args).await?;
+    let scheduler = test_broker.broker.scheduler();
+    tokio::spawn(async move { scheduler.reclaim_space().await });
+    Ok((test_broker, server))
 }
 
 /// Returns the first partition's error code.
@@ -55,7 +64,7 @@ async fn fill(client: &mut Client, topic: &TestTopic) -> Result<usize, Failure> 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_offsets_are_refused_while_existing_groups_still_commit() -> Result<(), Failure> {
     for (name, min_groups) in [("t", 400), (&*"t".repeat(200).leak(), 115)] {
-        let (test_broker, server) = TestBroker::start(args(16 * MIB)).await?;
+        let (test_broker, server) = start(args(16 * MIB)).await?;
         let mut client = Client::connect(test_broker.address).await?;
         let topic = client.create(name, PARTITIONS).await?;
         let groups = fill(&mut client, &topic).await?;
@@ -101,7 +110,7 @@ async fn groups_that_were_stored_with_more_memory_still_commit() -> Result<(), F
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_an_open_transaction_keeps_from_compaction_is_limited() -> Result<(), Failure> {
-    let (test_broker, server) = TestBroker::start(args(MIB)).await?;
+    let (test_broker, server) = start(args(MIB)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("t".repeat(200).leak(), PARTITIONS).await?;
     assert_eq!(commit(&mut client, 0, &topic, 0..PARTITIONS).await?, 0);
@@ -120,7 +129,7 @@ async fn a_log_that_an_open_transaction_keeps_from_compaction_is_limited() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_transactions_are_refused_while_open_ones_still_end() -> Result<(), Failure> {
-    let (test_broker, server) = TestBroker::start(args(16 * MIB)).await?;
+    let (test_broker, server) = start(args(16 * MIB)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let mut topics = Vec::new();
     for index in 0..200 {

@@ -161,7 +161,7 @@ impl Node {
 }
 
 pub(super) fn log_bytes(partition: &Partition) -> Vec<u8> {
-    partition.log().read(0..i64::MAX, usize::MAX, true).chunks.concat()
+    partition.log().bytes()
 }
 
 pub(super) const fn orders_topic(id: u128) -> TestTopic {

@@ -29,7 +29,6 @@ use std::sync::Arc;
 
 const MINUTE_MS: i32 = 60_000;
 const TWO_BROKERS: &[&[&str]] = &[&[], &[]];
-const LOW_MEMORY_ON_BROKER_1: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
 const BOTH_REPLICAS: &[i32] = &[0, 1];
 
 fn record() -> Bytes {
@@ -218,6 +217,8 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
         assert_eq!(send(&mut client, &topic, records, Some(MINUTE_MS)).await, (0, offset));
     }
     assert_eq!(delete_records(&mut client, &topic, 3).await, (0, 3));
+    let follower = &cluster.nodes[1].broker;
+    follower.logs.checkpoint(&follower.replicas).unwrap();
     let (reopened, _directory) = cluster.reopen(1, &[]);
     assert_eq!(reopened.topics().partition("orders", 0).unwrap().log().start(), 3);
     let rejected = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
@@ -229,7 +230,8 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
 }
 
 #[tokio::test]
-async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
+async fn a_follower_with_a_full_disk_pauses_reports_its_lag_and_then_catches_up() {
+    // The log is larger than the follower's memory.
     let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "100000"]]).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
@@ -238,90 +240,21 @@ async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
         let records = batch(&[1], 10_000).unwrap();
         assert_eq!(send(&mut client, &topic, records, Some(MINUTE_MS)).await, (0, offset));
     }
+    let [leader, follower] = [0, 1].map(|id| Arc::clone(&cluster.nodes[id].broker));
+    let lags = || (leader.replicas.max_follower_lag(), follower.replicas.max_fetcher_lag());
+    assert_eq!(lags(), (0, 0), "the follower has not fetched");
+    injection::fill_disk(cluster.nodes[1].directory.path());
     cluster.nodes[1].start_fetching();
-    let (follower, leader) = (cluster.nodes[1].replica(), &cluster.nodes[0].broker);
     let fetches = || leader.stats.fetches.full.value() + leader.stats.fetches.incremental.value();
     wait_until("the follower retries its fetch", || fetches() > 5).await;
-    assert!((5..10).contains(&follower.log().end()));
+    assert_eq!(lags(), (15, 15));
+    assert_eq!((leader.replicas.max_fetcher_lag(), follower.replicas.max_follower_lag()), (0, 0));
     let is_changing_isr =
         |it: &kafka_coordination::partition::Partition| it.has_pending_isr_change();
     assert!(!leader.replicas.inspect(|it| it.manager().partitions().any(is_changing_isr)));
 
-    assert_eq!(delete_records(&mut client, &topic, 12).await, (0, 12));
+    injection::clear();
     cluster.await_convergence([0, 1], 15).await;
-}
-
-/// Appends `batch_count` batches, each 1% of the memory limit in [`LOW_MEMORY_ON_BROKER_1`].
-async fn produce_batches(client: &mut Client, topic: &TestTopic, batch_count: usize) {
-    for _ in 0..batch_count {
-        assert_eq!(send(client, topic, batch(&[1], 10_000).unwrap(), None).await.0, 0);
-    }
-}
-
-#[tokio::test]
-async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
-    for (isr, leader_batches) in [(&[0][..], 20), (BOTH_REPLICAS, 5)] {
-        let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
-        let followed_topic = cluster.create(BOTH_REPLICAS, &[]);
-        let led_topic = TestTopic { name: StrBytes::from_static_str("led"), ..orders_topic(8) };
-        cluster.commit_metadata(&topic_records(&led_topic, &[1], &[]));
-        cluster.commit_metadata(&partition_change(&followed_topic, None, BOTH_REPLICAS, isr));
-        produce_batches(&mut cluster.nodes[0].client().await, &followed_topic, 150).await;
-        cluster.nodes[1].start_fetching();
-        let fetches = &cluster.nodes[0].broker.stats.fetches;
-        wait_until("the follower retries its fetch", || {
-            fetches.full.value() + fetches.incremental.value() > 5
-        })
-        .await;
-        assert!(cluster.nodes[1].replica().log().end() > 70);
-        produce_batches(&mut cluster.nodes[1].client().await, &led_topic, leader_batches).await;
-    }
-}
-
-#[tokio::test]
-async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
-    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
-    let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
-    produce_batches(&mut cluster.nodes[0].client().await, &topic, 88).await;
-    cluster.nodes[1].start_fetching();
-    cluster.await_convergence([0, 1], 88).await;
-}
-
-#[tokio::test]
-async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
-    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
-    let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
-    let mut client = cluster.nodes[0].client().await;
-    produce_batches(&mut client, &topic, 110).await;
-    cluster.nodes[1].start_fetching();
-    let follower = cluster.nodes[1].replica();
-    wait_until("the follower reaches its memory limit", || follower.log().end() > 70).await;
-    assert_eq!(delete_records(&mut client, &topic, 60).await, (0, 60));
-    cluster.await_convergence([0, 1], 110).await;
-}
-
-#[tokio::test]
-async fn both_the_leader_and_a_paused_follower_report_its_lag() {
-    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
-    let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit_metadata(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
-    let mut client = cluster.nodes[0].client().await;
-    produce_batches(&mut client, &topic, 110).await;
-    let [leader, follower] = [0, 1].map(|id| Arc::clone(&cluster.nodes[id].broker.replicas));
-    let lags = || (leader.max_follower_lag(), follower.max_fetcher_lag());
-    assert_eq!(lags(), (0, 0), "the follower has not fetched");
-    cluster.nodes[1].start_fetching();
-    let replica = cluster.nodes[1].replica();
-    wait_until("both report the lag", || {
-        let missing = 110 - replica.log().end();
-        (1..40).contains(&missing) && lags() == (missing, missing)
-    })
-    .await;
-    assert_eq!((leader.max_fetcher_lag(), follower.max_follower_lag()), (0, 0));
-    assert_eq!(delete_records(&mut client, &topic, 60).await, (0, 60));
-    cluster.await_convergence([0, 1], 110).await;
     wait_until("the lag ends", || lags() == (0, 0)).await;
 }
 
@@ -350,7 +283,8 @@ async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
         (unknown.session_id, vec![0])
     );
     for node in &cluster.nodes {
-        assert!(!node.directory.path().join(format!("topics/{}", old.id)).exists());
+        node.broker.logs.store.as_ref().unwrap().delete_removed_logs().unwrap();
+        assert_eq!(node.directory.files("log").unwrap().len(), 1, "the old log is deleted");
     }
 }
 
@@ -365,8 +299,9 @@ async fn a_reassigned_replica_is_deleted_or_renamed_as_stray() {
 
     let (reopened, directory) = cluster.reopen(1, &reassignment);
     assert!(reopened.topics().replicas().next().is_none());
-    assert!(directory.files("log").unwrap()[0].parent().unwrap().ends_with("0.stray"));
+    assert!(directory.files("log").unwrap()[0].to_str().unwrap().contains("-stray/"));
     cluster.commit_metadata(&reassignment);
+    cluster.nodes[1].broker.logs.store.as_ref().unwrap().delete_removed_logs().unwrap();
     assert!(cluster.nodes[1].directory.files("log").unwrap().is_empty());
 }
 
