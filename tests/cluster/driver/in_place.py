@@ -147,7 +147,8 @@ class Turns:
 
 
 def in_place(report: Report, cluster: Cluster) -> None:
-    cluster.tools("features", "--bootstrap-controller", cluster.site.controllers, "disable", "--feature", "share.version")
+    controllers = "--bootstrap-controller", cluster.site.controllers
+    cluster.tools("features", *controllers, "disable", "--feature", "share.version")
     broker = InPlaceBroker(cluster.site, 11, cluster.program, CONFIGS)
     cluster.brokers.append(broker)
     broker.start()

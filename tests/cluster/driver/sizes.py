@@ -94,7 +94,8 @@ class Bench:
         return int(re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{self.broker.process.pid}/status").read_text())[1]) / 1024
 
     def restarts(self, with_kafka: bool) -> dict[str, float]:
-        row = {"MiB resident after the writes": self.resident_megabytes(), "clean stop after the writes, s": self.stop()}
+        row = {"MiB resident after the writes": self.resident_megabytes()}
+        row["clean stop after the writes, s"] = self.stop()
         row["clean start, s"] = self.start()
         row["MiB resident after it"] = self.resident_megabytes()
         self.broker.process.kill()
@@ -230,7 +231,7 @@ def measure_partitions(bench: Bench, partitions: int, kafka_partitions: int) -> 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/cluster/sizes", description=__doc__)
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
-    parser.add_argument("--megabytes", type=int, default=1000, metavar="N", help="and 10 times that; 0 skips it (1,000)")
+    parser.add_argument("--megabytes", type=int, default=1000, metavar="N", help="and 10 times that, or 0 (1,000)")
     parser.add_argument("--partitions", type=int, default=2000, metavar="N", help="likewise (2,000)")
     parser.add_argument("--kafka-partitions", type=int, default=2000, metavar="N", help="the most for Kafka (2,000)")
     options = parser.parse_args()

@@ -262,8 +262,10 @@ async fn compacted(records: Vec<u8>) -> (io::Result<()>, Bytes) {
         assert_eq!(send(&mut client, &topic, records.into(), None).await.0, 0);
     }
     let replica = cluster.nodes[0].replica();
-    let result = replica.compact();
-    (result, replica.log().read(0..i64::MAX, 0, true).chunks.concat().into())
+    let result = replica.compact().map(drop);
+    let mut bytes = log_bytes(&replica);
+    bytes.truncate(bytes.len() - RecordBatch::read_first(&bytes).unwrap().1.len());
+    (result, bytes.into())
 }
 
 /// A delete horizon makes the timestamp of each record longer.
