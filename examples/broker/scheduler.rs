@@ -118,7 +118,8 @@ pub(crate) fn compact_logs(topics: &Topics) {
     reclaim_if(topics, Log::is_full_and_dirty);
     let mut candidates: Vec<_> = topics.replicas().map(|partition| (0.0, partition)).collect();
     while !candidates.is_empty() {
-        candidates.retain_mut(|(ratio, it)| it.dirty_ratio_if_due().map(|it| *ratio = it).is_some());
+        candidates
+            .retain_mut(|(ratio, it)| it.dirty_ratio_if_due().map(|it| *ratio = it).is_some());
         candidates.sort_by(|a, b| f64::total_cmp(&b.0, &a.0));
         // A round that has filled its offset map leaves the log dirty. A log that is being written to
         // waits for the next check, or it could keep the others from being checked again.

@@ -48,7 +48,11 @@ pub(crate) struct LogFolder {
 pub(super) enum Operation {
     Write(PathBuf, Vec<u8>),
     /// Like `Write`, but the file gets its name when it is complete, and with `is_synced` fsynced.
-    Replace { path: PathBuf, bytes: Vec<u8>, is_synced: bool },
+    Replace {
+        path: PathBuf,
+        bytes: Vec<u8>,
+        is_synced: bool,
+    },
     Overwrite(PathBuf, u64, Vec<u8>),
     Truncate(PathBuf, u64),
     Rename(PathBuf, PathBuf),

@@ -78,7 +78,11 @@ impl<'a> LocalLogStorage<'a> {
                 Ok(snapshot) => {
                     self.loaded_snapshot = Some(offset);
                     let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
-                    return Ok(Some(Checkpoint { offset, producers, aborted_transactions: aborted }));
+                    return Ok(Some(Checkpoint {
+                        offset,
+                        producers,
+                        aborted_transactions: aborted,
+                    }));
                 }
                 Err(error) => self.quarantine_snapshot(offset, error.to_string()),
             }
@@ -161,7 +165,9 @@ impl LocalLog {
         let lengths = self.segments.truncate_active(truncated);
         if let Some(files) = &mut self.files {
             files.queue([Operation::Remove(files.path(base, TXN_INDEX))]);
-            files.queue(lengths.map(|(it, len)| Operation::Truncate(files.path(base, extension(it)), len)));
+            files.queue(
+                lengths.map(|(it, len)| Operation::Truncate(files.path(base, extension(it)), len)),
+            );
             files.queue([Operation::Sync(files.path(base, LOG))]);
         }
         self.epochs.trim(self.start_offset, end);

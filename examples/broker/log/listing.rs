@@ -44,7 +44,10 @@ impl Listing {
         let uncommitted = cleaned.first().map(|(offset, _)| swaps.split_off(&(*offset, "")));
         for (suffix, removed) in [(SWAP, uncommitted.unwrap_or_default()), (CLEANED, cleaned)] {
             for (offset, extension) in removed {
-                files.queue([Operation::Remove(with_suffix(&files.path(offset, extension), suffix))]);
+                files.queue([Operation::Remove(with_suffix(
+                    &files.path(offset, extension),
+                    suffix,
+                ))]);
             }
         }
         segments.swapped = offsets(&swaps, LOG).collect();

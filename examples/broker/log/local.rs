@@ -197,8 +197,10 @@ impl LocalLog {
         files.catch_up(priority)?;
         self.segments.release_active(files, priority)?;
         let base = self.segments.active_base();
-        let (path, aborted) =
-            (files.path(base, TXN_INDEX), encode_txn_index(state.transaction_index(base..i64::MAX)));
+        let (path, aborted) = (
+            files.path(base, TXN_INDEX),
+            encode_txn_index(state.transaction_index(base..i64::MAX)),
+        );
         if aborted.is_empty() {
             return Ok(());
         }

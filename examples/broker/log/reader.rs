@@ -55,9 +55,8 @@ impl SegmentReader for Reader<'_> {
             return Ok(from_position(&tail.bytes, tail.start, at).unwrap_or_default());
         }
         let buffered = self.buffered.filter(|(key, _)| *key == (base, file)).map(|it| it.1);
-        let is_enough = |start: &u64| {
-            from_position(&self.buffer, *start, at).is_some_and(|it| it.len() >= len)
-        };
+        let is_enough =
+            |start: &u64| from_position(&self.buffer, *start, at).is_some_and(|it| it.len() >= len);
         if let Some(start) = buffered.filter(is_enough) {
             return Ok(from_position(&self.buffer, start, at).unwrap_or_default());
         }
@@ -73,7 +72,13 @@ impl SegmentReader for Reader<'_> {
 }
 
 impl Reader<'_> {
-    fn read_file(&mut self, base: i64, file: SegmentFile, at: u64, len: usize) -> io::Result<Vec<u8>> {
+    fn read_file(
+        &mut self,
+        base: i64,
+        file: SegmentFile,
+        at: u64,
+        len: usize,
+    ) -> io::Result<Vec<u8>> {
         let (segments, key) = (self.segments, (base, file));
         let named = |error| with_path(&segments.path(base, file).unwrap_or_default())(error);
         let handle = match (segments.open_file(base, file), &mut self.open) {
@@ -102,8 +107,11 @@ impl Reader<'_> {
             Err(error) => return Ok(Err(error)),
         };
         let needed = batch.size_bytes as usize;
-        let bytes =
-            if needed > available { &[] } else { self.read(base, SegmentFile::Log, position, needed)? };
+        let bytes = if needed > available {
+            &[]
+        } else {
+            self.read(base, SegmentFile::Log, position, needed)?
+        };
         let incomplete = RecordBatchError::Incomplete { needed, available };
         Ok(bytes.get(..needed).map(|bytes| (batch, bytes)).ok_or(incomplete))
     }
@@ -325,7 +333,9 @@ pub(crate) fn read_blocking(
     max_bytes: usize,
     min_one_batch: bool,
 ) -> io::Result<Bytes> {
-    read_unlocked(log, &offsets, |view, _| view.read(offsets.clone(), max_bytes, min_one_batch, true))
+    read_unlocked(log, &offsets, |view, _| {
+        view.read(offsets.clone(), max_bytes, min_one_batch, true)
+    })
 }
 
 /// Finds the first record with this timestamp or a later one, or with `None` the first of the

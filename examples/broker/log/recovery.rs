@@ -114,7 +114,11 @@ impl VerifiedLog {
             let end = later.first().copied();
             let is_flushed = self.shutdown == LastShutdown::Clean
                 || end.is_some_and(|end| end <= recovery_point);
-            if is_flushed && has_epochs && listing.is_indexed(base) && self.resume(&listing, base, end)? {
+            if is_flushed
+                && has_epochs
+                && listing.is_indexed(base)
+                && self.resume(&listing, base, end)?
+            {
                 continue;
             }
             if !self.scan(base, later, is_flushed)? {
@@ -169,7 +173,8 @@ impl VerifiedLog {
         let files = files_of(&mut local.files)?;
         if missing_until.is_some() {
             for base in later.iter().rev() {
-                let reason = format_args!("the log has lost its records from offset {next_offset} on");
+                let reason =
+                    format_args!("the log has lost its records from offset {next_offset} on");
                 files.quarantine_segment(*base, reason);
             }
             files.sync_folder();
@@ -177,8 +182,12 @@ impl VerifiedLog {
         if cut_bytes > 0 {
             let path = files.path(base, LOG);
             self.warnings.push(match corruption {
-                Some(error) => format!("{error}. After an unclean shutdown, {cut_bytes} bytes are cut there"),
-                None => format!("{}: {cut_bytes} bytes of a torn write are removed", path.display()),
+                Some(error) => {
+                    format!("{error}. After an unclean shutdown, {cut_bytes} bytes are cut there")
+                }
+                None => {
+                    format!("{}: {cut_bytes} bytes of a torn write are removed", path.display())
+                }
             });
             files.queue([Operation::Truncate(path, size)]);
             self.stats.truncated_bytes += usize::try_from(cut_bytes).unwrap_or(0);
@@ -197,7 +206,9 @@ impl VerifiedLog {
         let start = self.offsets.log_start.unwrap_or(0).max(first);
         let files = files_of(&mut local.files)?;
         if !is_replicated && start > end {
-            let reason = format_args!("log-start-offset-checkpoint has {start}, beyond the end of the log, offset {end}");
+            let reason = format_args!(
+                "log-start-offset-checkpoint has {start}, beyond the end of the log, offset {end}"
+            );
             return Err(corrupt_file_error(&files.folder.path, reason));
         }
         let beyond = local.snapshots.offsets.split_off(&end.saturating_add(1));
@@ -217,7 +228,8 @@ impl VerifiedLog {
         }
         let is_all_flushed = self.shutdown == LastShutdown::Clean && self.scanned.is_empty();
         let flushed = if is_all_flushed { end } else { self.offsets.recovery_point.unwrap_or(0) };
-        files.recovery_point = local.segments.containing(flushed).map_or(first, |it| it.base_offset);
+        files.recovery_point =
+            local.segments.containing(flushed).map_or(first, |it| it.base_offset);
         let first_dirty = self.offsets.first_dirty.filter(|it| *it <= end);
         (local.start_offset, local.cleaner.first_dirty_offset) = (start, first_dirty);
         // Such a snapshot may list a transaction whose marker the cleaner has removed.
@@ -238,10 +250,14 @@ impl VerifiedLog {
         let Log { state, local } = &mut self.log;
         let (start, end) = (local.start_offset, local.end());
         // On a single node every stored record is committed.
-        let committed =
-            if local.resources.is_replicated { self.offsets.high_watermark.unwrap_or(0) } else { end };
+        let committed = if local.resources.is_replicated {
+            self.offsets.high_watermark.unwrap_or(0)
+        } else {
+            end
+        };
         let mut storage = LocalLogStorage::new(local, now);
-        (storage.aborted, storage.aborted_until) = (std::mem::take(&mut self.aborted), self.aborted_until);
+        (storage.aborted, storage.aborted_until) =
+            (std::mem::take(&mut self.aborted), self.aborted_until);
         storage.retry_window_bytes = match self.shutdown {
             LastShutdown::Clean => CLEAN_RETRY_WINDOW_BYTES,
             LastShutdown::Unclean | LastShutdown::Reported => RETRY_WINDOW_BYTES,
@@ -276,7 +292,11 @@ impl VerifiedLog {
                 }
             }
             let bytes = segments.take_tail(base, SegmentFile::OffsetIndex);
-            files.queue([Operation::Replace { path: files.path(base, OFFSET_INDEX), bytes, is_synced }]);
+            files.queue([Operation::Replace {
+                path: files.path(base, OFFSET_INDEX),
+                bytes,
+                is_synced,
+            }]);
         }
         files.catch_up(Priority::Cleanup)?;
         segments.swapped.clear();

@@ -39,7 +39,8 @@ impl Log {
     }
 
     fn start_offset_by(&self, config: &LogConfig, now: Timestamp) -> Option<i64> {
-        let expired = expired_segments(self.local.segments.list(), self.state.offsets(), config, now);
+        let expired =
+            expired_segments(self.local.segments.list(), self.state.offsets(), config, now);
         Some(expired.start_offset).filter(|start| *start > self.state.start_offset())
     }
 

@@ -74,7 +74,8 @@ pub(super) fn resume(
     stored.offset_entries = entries(OFFSET_INDEX, Segment::OFFSET_ENTRY_BYTES)?;
     stored.time_entries = entries(TIME_INDEX, Segment::TIME_ENTRY_BYTES)?;
     let reader = &mut segments.lookup_reader();
-    let segment = stored.resume(reader, stored.modified).map_err(|error| segments.io_error(error))?;
+    let segment =
+        stored.resume(reader, stored.modified).map_err(|error| segments.io_error(error))?;
     match end {
         Some(end) if segment.next_offset() > end => {
             return Err(segments.damage(base, 0, "it overlaps the next segment"));
@@ -86,14 +87,18 @@ pub(super) fn resume(
     let content = if listing.has(base, TXN_INDEX) { disk::read(&path)? } else { None };
     let (entries, rest) = content.as_deref().unwrap_or_default().as_chunks();
     let is_valid = |entries: &Vec<AbortedTransaction>| {
-        let is_within = |it: &AbortedTransaction| (base..segment.next_offset()).contains(&it.last_offset);
+        let is_within =
+            |it: &AbortedTransaction| (base..segment.next_offset()).contains(&it.last_offset);
         rest.is_empty()
             && entries.is_sorted_by(|a, b| a.last_offset < b.last_offset)
             && entries.iter().all(|it| is_within(it) && it.first_offset <= it.last_offset)
     };
     let aborted = entries.iter().map(AbortedTransaction::from_bytes).collect::<Option<Vec<_>>>();
     let aborted = aborted.filter(is_valid);
-    Ok((segment, aborted.ok_or_else(|| corrupt_file_error(&path, "it does not match its segment"))?))
+    Ok((
+        segment,
+        aborted.ok_or_else(|| corrupt_file_error(&path, "it does not match its segment"))?,
+    ))
 }
 
 /// Verifies the CRCs from the last entry of the offset index on.
@@ -124,7 +129,8 @@ impl LocalLog {
         let Segment { size_bytes: size, modified, .. } = stat(segments, base)?;
         let mut config = self.config.topic;
         if resources.record_memory.available() == 0 {
-            config.index_interval_bytes = config.index_interval_bytes.max(SPARSE_INDEX_INTERVAL_BYTES);
+            config.index_interval_bytes =
+                config.index_interval_bytes.max(SPARSE_INDEX_INTERVAL_BYTES);
         }
         let min_bytes = usize::try_from(size).unwrap_or(usize::MAX).min(SEQUENTIAL_BYTES);
         let (mut reader, mut new) = (segments.reader(min_bytes), NewSegment::new(base, modified));
@@ -146,7 +152,8 @@ impl LocalLog {
             let first = batch.base_offset.unwrap_or(batch.last_offset);
             if first < next_offset || end.is_some_and(|end| batch.last_offset >= end) {
                 let corruption = damage(format!("a batch at offset {first} is out of order"));
-                invalid_tail = Some(InvalidTail { bytes: size - position, corruption: Some(corruption) });
+                invalid_tail =
+                    Some(InvalidTail { bytes: size - position, corruption: Some(corruption) });
                 break;
             }
             first_gap = first_gap.or((first > next_offset).then_some(position));
@@ -157,9 +164,16 @@ impl LocalLog {
                     epochs.recover(epoch, first);
                 } else if let Some(files) = files.as_mut().filter(|_| epoch != SINGLE_NODE_EPOCH) {
                     let path = files.path(base, LOG);
-                    warn!("{}: byte {position}: an unknown leader epoch is ignored", path.display());
+                    warn!(
+                        "{}: byte {position}: an unknown leader epoch is ignored",
+                        path.display()
+                    );
                     let at = position + batch_fields::LENGTH_END as u64;
-                    files.queue([Operation::Overwrite(path, at, SINGLE_NODE_EPOCH.to_be_bytes().into())]);
+                    files.queue([Operation::Overwrite(
+                        path,
+                        at,
+                        SINGLE_NODE_EPOCH.to_be_bytes().into(),
+                    )]);
                 }
             }
             new.index(&batch, &config);
@@ -182,7 +196,9 @@ fn is_torn(
         let bytes = reader.read(base, SegmentFile::Log, at, len)?;
         Ok(bytes.get(..len).unwrap_or(bytes).to_vec())
     };
-    let length = i32::from_be_bytes(batch_fields::LENGTH.get(&read(tail.start, BatchSummary::HEADER_BYTES)?));
+    let length = i32::from_be_bytes(
+        batch_fields::LENGTH.get(&read(tail.start, BatchSummary::HEADER_BYTES)?),
+    );
     let head = read(tail.start, usize::try_from(length).unwrap_or(0) + BatchSummary::HEADER_BYTES)?;
     for at in (tail.start + head.len() as u64..tail.end).step_by(SEQUENTIAL_BYTES) {
         if read(at, SEQUENTIAL_BYTES)?.iter().any(|byte| *byte != 0) {

@@ -161,7 +161,8 @@ impl Segments {
     /// Adds a segment, and keeps its bytes as tails.
     pub(super) fn insert_in_memory(&mut self, new: NewSegment) {
         let base = new.segment.base_offset;
-        for (file, mut bytes) in FILES.into_iter().zip([new.batches, new.offset_index, new.time_index])
+        for (file, mut bytes) in
+            FILES.into_iter().zip([new.batches, new.offset_index, new.time_index])
         {
             bytes.shrink_to_fit();
             if !bytes.is_empty() {

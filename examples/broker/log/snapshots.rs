@@ -89,6 +89,7 @@ impl LocalLog {
         };
         let extra_bytes =
             self.segments.bytes_from(previous)?.saturating_sub(self.segments.bytes_from(newest)?);
-        Ok(Some(if extra_bytes <= max_extra_bytes { previous } else { newest }).filter(|it| *it > 0))
+        Ok(Some(if extra_bytes <= max_extra_bytes { previous } else { newest })
+            .filter(|it| *it > 0))
     }
 }

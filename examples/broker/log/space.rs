@@ -93,7 +93,11 @@ impl LogResources {
 
     /// The resources of the logs of an internal topic, which have their own memory for batches.
     pub(crate) fn internal(&self, record_bytes: usize) -> Self {
-        Self { record_memory: Arc::new(Budget::new(record_bytes)), is_internal: true, ..self.clone() }
+        Self {
+            record_memory: Arc::new(Budget::new(record_bytes)),
+            is_internal: true,
+            ..self.clone()
+        }
     }
 }
 
@@ -273,7 +277,8 @@ impl LocalLog {
     /// be compacted yet get no more than the budget.
     fn may_overflow(&self, bytes: usize, state: &PartitionLog) -> bool {
         let memory = &self.resources.record_memory;
-        let unstable = || self.segments.bytes_from(state.latest_offset(IsolationLevel::ReadCommitted));
+        let unstable =
+            || self.segments.bytes_from(state.latest_offset(IsolationLevel::ReadCommitted));
         self.resources.is_internal
             && memory.used() + bytes <= memory.max().saturating_mul(OVERFLOW_FACTOR)
             && unstable().is_ok_and(|it| it + bytes as u64 <= memory.max() as u64)

@@ -163,7 +163,8 @@ impl RoundInput {
         let aborted = Some(encode_txn_index(&group.aborted)).filter(|it| !it.is_empty());
         let contents = [std::mem::take(&mut new.offset_index), std::mem::take(&mut new.time_index)];
         for (extension, bytes) in INDEXES.into_iter().zip(contents.into_iter().chain(aborted)) {
-            Operation::Write(path(extension, CLEANED), bytes).run(&folder.reserve, Priority::Cleanup)?;
+            Operation::Write(path(extension, CLEANED), bytes)
+                .run(&folder.reserve, Priority::Cleanup)?;
             extensions.push(extension);
         }
         extensions.iter().try_for_each(|it| disk::sync(&path(it, CLEANED)))?;
@@ -172,7 +173,9 @@ impl RoundInput {
         locked.local.delete_snapshots(|offset| offset < group.offsets.end);
         locked.local.catch_up(Priority::Cleanup)?;
         drop(locked);
-        commit.extend(extensions.iter().map(|it| Operation::Rename(path(it, CLEANED), path(it, SWAP))));
+        commit.extend(
+            extensions.iter().map(|it| Operation::Rename(path(it, CLEANED), path(it, SWAP))),
+        );
         commit.push_back(Operation::Sync(folder.path.clone()));
         while commit.front().is_some_and(|it| it.run(&folder.reserve, Priority::Cleanup).is_ok()) {
             commit.pop_front();
@@ -186,9 +189,14 @@ fn suffixed(folder: &LogFolder, base: i64, extension: &str, suffix: &str) -> Pat
 }
 
 impl Round {
-    fn begin(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> io::Result<Option<Self>> {
+    fn begin(
+        log: &Mutex<Log>,
+        now: Timestamp,
+        trigger: CompactionTrigger,
+    ) -> io::Result<Option<Self>> {
         let Some((input, map)) = lock(log).begin_round(now, trigger)? else { return Ok(None) };
-        let cleaner = input.map(log, map).inspect_err(|error| lock(log).end_round(Some(error), now))?;
+        let cleaner =
+            input.map(log, map).inspect_err(|error| lock(log).end_round(Some(error), now))?;
         Ok(Some(Self { input, cleaner }))
     }
 
@@ -206,7 +214,11 @@ impl Round {
         Ok(None)
     }
 
-    fn rewrite(&mut self, log: &Mutex<Log>, offsets: Range<i64>) -> io::Result<Option<RewrittenGroup>> {
+    fn rewrite(
+        &mut self,
+        log: &Mutex<Log>,
+        offsets: Range<i64>,
+    ) -> io::Result<Option<RewrittenGroup>> {
         let Self { input, cleaner } = self;
         let mut new = NewSegment::new(offsets.start, Timestamp::from_millis(0));
         input.read(log, offsets, |batch, codec| {
@@ -224,7 +236,8 @@ impl Round {
             return Ok(None);
         }
         new.close(group.modified);
-        let mut rewritten = RewrittenGroup { group, new, extensions: vec![LOG], commit: VecDeque::new() };
+        let mut rewritten =
+            RewrittenGroup { group, new, extensions: vec![LOG], commit: VecDeque::new() };
         input.commit(log, &mut rewritten)?;
         Ok(Some(rewritten))
     }
@@ -238,7 +251,8 @@ impl Round {
     ) -> io::Result<()> {
         let replaced = (|| {
             let mut first_group = first_group?.map(Ok);
-            while let Some(next) = first_group.take().or_else(|| self.rewrite_next(log).transpose()) {
+            while let Some(next) = first_group.take().or_else(|| self.rewrite_next(log).transpose())
+            {
                 let next = next?;
                 lock(log).replace(next)?;
                 // The next group may need the space of the old segments.
@@ -296,7 +310,9 @@ impl Log {
             self.delete_below_start(now)?;
         }
         let is_forced = trigger == CompactionTrigger::OutOfSpace;
-        let Some(plan) = self.plan(now).filter(|it| it.is_due() || is_forced) else { return Ok(None) };
+        let Some(plan) = self.plan(now).filter(|it| it.is_due() || is_forced) else {
+            return Ok(None);
+        };
         let (local, until) = (&mut self.local, plan.first_uncleanable_offset());
         // Kafka's followers cannot append a batch that is larger than `segment.bytes`.
         let batch_bytes = self.state.segment_bytes().filter(|_| local.resources.is_replicated);
@@ -348,14 +364,16 @@ impl Log {
     fn discard_cleaned(&mut self, base: i64) -> io::Result<()> {
         let Some(files) = &mut self.local.files else { return Ok(()) };
         let extensions = INDEXES.into_iter().chain([LOG]);
-        let paths: Vec<_> = extensions.map(|it| suffixed(&files.folder, base, it, CLEANED)).collect();
+        let paths: Vec<_> =
+            extensions.map(|it| suffixed(&files.folder, base, it, CLEANED)).collect();
         files.queue(paths.into_iter().map(Operation::Remove));
         files.catch_up(Priority::Cleanup)
     }
 
     /// Replaces the segments of a group with the compacted segment.
     fn replace(&mut self, rewritten: RewrittenGroup) -> io::Result<()> {
-        let (RewrittenGroup { group, new, extensions, commit }, local) = (rewritten, &mut self.local);
+        let (RewrittenGroup { group, new, extensions, commit }, local) =
+            (rewritten, &mut self.local);
         let old = local.segments.remove(group.offsets.clone());
         local.segments.insert_in_memory(new);
         local.segments.generation += 1;

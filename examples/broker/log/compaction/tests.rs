@@ -4,10 +4,9 @@
 mod fixture;
 
 use super::compact;
-use crate::log::batches::Batches;
-use crate::log::{Log, LogContext, LogResources};
+use crate::log::{Log, LogResources};
 use crate::self_test::client;
-use crate::storage::disk::injection;
+use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use fixture::{
     Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, NON_IDEMPOTENT_PRODUCER, PRODUCERS,
@@ -40,12 +39,14 @@ fn step() -> impl Strategy<Value = Step> {
         21 => client_step(),
         2 => Just(Step::Compact),
         1 => Just(Step::ReclaimSpace),
-        2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::FailIo(after, count)),
+        2 => (0_usize..50, 1_usize..6).prop_map(|(after, count)| Step::FailIo(after, count)),
         2 => (concurrent_steps(), concurrent_steps())
             .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
         3 => (1_i64..150).prop_map(Step::AdvanceTime),
         2 => Just(Step::Restart),
-        2 => (0_usize..25).prop_map(Step::CrashAfter),
+        1 => Just(Step::ShutDown),
+        2 => Just(Step::Flush),
+        2 => (0_usize..50).prop_map(Step::CrashAfter),
     ]
 }
 
@@ -85,6 +86,7 @@ fn rounds() -> impl Iterator<Item = Step> {
             write(2, 4, Some(round)),
             end(1, round % 2 == 0),
             end(0, true),
+            Step::Flush,
             Step::EnforceRetention,
             Step::Compact,
             Step::AdvanceTime(DELETE_RETENTION_MS),
@@ -110,6 +112,37 @@ fn the_log_survives_a_crash_before_any_file_operation() {
             (0..NON_IDEMPOTENT_PRODUCER)
                 .for_each(|producer| fixture.step(Step::Retry { producer }));
             if !has_crashed {
+                assert!(operations > 60, "{operations}");
+                break;
+            }
+        }
+    }
+}
+
+/// The log then has all flushed records, no deleted one, and the latest value of each key.
+#[test]
+fn the_log_survives_a_power_failure_before_any_file_operation() {
+    for (has_delete_policy, loss) in
+        [(false, Loss::Data), (true, Loss::Data), (true, Loss::DataAndNames)]
+    {
+        let mut context = config(has_delete_policy);
+        context.resources =
+            Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
+        for operations in 0.. {
+            let mut fixture = Fixture::new(context.clone(), true, "producer");
+            injection::track_flushes(fixture.directory.as_ref().unwrap().path());
+            fixture.power_failure = Some(loss);
+            injection::crash_after(operations);
+            let has_crashed = rounds().any(|step| {
+                fixture.step(step);
+                fixture.has_lost_power
+            });
+            let is_clean = !has_crashed && lock(&fixture.log).shut_down().is_ok();
+            if !has_crashed {
+                fixture.step(if is_clean { Step::ShutDown } else { Step::Restart });
+            }
+            fixture.check();
+            if is_clean {
                 assert!(operations > 60, "{operations}");
                 break;
             }
@@ -254,24 +287,18 @@ fn assert_power_failures_lose_no_key(producer: i64) {
     let mut context = config(false);
     context.resources = Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
     for operations in 0.. {
-        injection::SYNCED.set(Some(Vec::new()));
         let mut fixture = Fixture::new(context.clone(), true, "producer");
+        injection::track_flushes(fixture.directory.as_ref().unwrap().path());
         (0..KEY_COUNT).for_each(|key| write(&mut fixture, 2, &[(key, Some(0))]));
-        lock(&fixture.log).flush().unwrap();
+        fixture.step(Step::ShutDown);
         (0..KEY_COUNT).for_each(|key| write(&mut fixture, producer, &[(key / 2, Some(1))]));
         fixture.step(Step::EndTransaction { producer, commits: true });
         injection::crash_after(operations);
         let is_complete = compact(&fixture.log, fixture.time()).is_ok() && !injection::is_failing();
-        injection::clear();
-        let (directory, synced) =
-            (fixture.directory.as_ref().unwrap(), injection::SYNCED.take().unwrap());
-        for (path, content) in directory.contents() {
-            let kept = synced.iter().filter(|it| content.starts_with(it)).map(Vec::len).max();
-            std::fs::write(path, &content[..kept.unwrap_or(0)]).unwrap();
-        }
-        let unclean = LogContext { had_unclean_shutdown: true, ..context.clone() };
-        let (log, _) = Log::open(&unclean, directory.path(), fixture.time()).unwrap();
-        let keys: BTreeSet<_> = read(&log).into_iter().map(|(_, key, _)| key).collect();
+        fixture.power_failure = Some(Loss::Data);
+        fixture.step(Step::Restart);
+        let keys: BTreeSet<_> =
+            read(&lock(&fixture.log)).into_iter().map(|(_, key, _)| key).collect();
         assert_eq!(keys.len(), usize::from(KEY_COUNT), "{operations}");
         if is_complete {
             assert!(!offsets(&fixture).contains(&0));
@@ -284,14 +311,15 @@ fn assert_power_failures_lose_no_key(producer: i64) {
 #[test]
 fn a_value_that_retention_has_deleted_does_not_outlive_its_tombstone() {
     let mut context = config(true);
-    (context.config.topic.segment_bytes, context.config.max_bytes) = (150, Some(300));
+    context.config.topic.segment_bytes = 150;
     let mut fixture = Fixture::new(context.clone(), true, "producer");
     for record in [(0, Some(0)), (1, Some(0)), (0, None), (2, Some(0)), (3, Some(0))] {
         write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[record]);
     }
-    fixture.step(Step::ReclaimSpace);
+    // As on a follower, which stores the offset with the next checkpoint.
+    lock(&fixture.log).state.advance_start_offset(1);
+    super::reclaim(&fixture.log, fixture.time()).unwrap();
     assert_eq!(offsets(&fixture), [1, 3, 4]);
-    context.config.max_bytes = None;
     let directory = fixture.directory.as_ref().unwrap();
     let (opened, _) = Log::open(&context, directory.path(), fixture.time()).unwrap();
     assert_eq!(read(&opened), read(&lock(&fixture.log)));
@@ -397,10 +425,10 @@ fn a_batch_that_cannot_be_rewritten_fails_the_round() {
         failed_rounds.push(compact(&fixture.log, now).is_err());
         fixture.now += DELETE_RETENTION_MS;
     }
-    let tombstone = lock(&fixture.log).read(3..4, usize::MAX, true).chunks.concat();
+    let tombstone = lock(&fixture.log).read(3..4, usize::MAX, true).unwrap();
     assert_eq!(RecordBatch::read(&tombstone).map(|it| it.header().count), Ok(1));
     assert_eq!(failed_rounds, [true, false, false, false], "the log is skipped after a failure");
-    assert_eq!(lock(&fixture.log).local.first_dirty_offset, 0);
+    assert_eq!(lock(&fixture.log).local.cleaner.first_dirty_offset, None);
     fixture.step(Step::Restart);
     compact(&fixture.log, fixture.time()).unwrap_err();
 }
@@ -412,20 +440,17 @@ fn a_corrupt_batch_supersedes_nothing_and_fails_the_round() {
     for key in 0..3 {
         write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(7))]);
     }
-    let mut log = lock(&fixture.log);
-    let mut corrupt = log.read(1..2, usize::MAX, true).chunks.concat();
+    let directory = fixture.directory.as_ref().unwrap();
+    let path = directory.files("log").unwrap().remove(1);
+    let mut corrupt = std::fs::read(&path).unwrap();
     // The key is followed by the value, its length, and the number of headers.
     *corrupt.iter_mut().nth_back(4).unwrap() ^= 1;
-    let header = *RecordBatch::read(&corrupt).unwrap().header();
-    let mut batches = Batches::new(1, &Arc::default());
-    batches.push(corrupt.into(), &header);
-    log.local.batches.splice(1..2, batches);
-    drop(log);
+    std::fs::write(&path, corrupt).unwrap();
 
-    let stored = || lock(&fixture.log).read(0..3, usize::MAX, true).chunks.concat();
-    let (before, result) = (stored(), compact(&fixture.log, fixture.time()));
+    let stored = || lock(&fixture.log).bytes();
+    let (before, error) = (stored(), compact(&fixture.log, fixture.time()).unwrap_err());
     assert_eq!(stored(), before);
-    assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+    assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! the file's name.
 
 use super::crash::{NOW, log_context, observed_state, random_producers};
-use crate::log::{Log, LogContext, RecoveryStats};
+use super::leader::parse;
+use crate::log::{LastShutdown, Log, LogContext, RecoveryStats};
 use crate::tests::crash::Directory;
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,17 +19,16 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(name: &str, log_start_offset: i64) -> Self {
+    fn new(name: &str) -> Self {
         let (directory, context) = (Directory::new(name).unwrap(), log_context(None));
         let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
         let mut random_producers = random_producers(1);
-        while log.local.segments.base_offsets().len() < 3
-            || log.local.segments.active_bytes() < 250
+        while log.local.segments.list().len() < 3
+            || log.local.segments.active().unwrap().size_bytes < 250
             || directory.files("txnindex").unwrap().is_empty()
         {
             random_producers.step(&mut log);
         }
-        log.delete_records(log_start_offset, NOW).unwrap();
         Self { files: directory.contents(), directory, context, log }
     }
 
@@ -57,9 +57,7 @@ impl Fixture {
 
     fn assert_intact(&self, opened: &Log, what: &str) {
         assert_eq!(observed_state(opened), observed_state(&self.log), "{what}");
-        let bytes =
-            |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).chunks.concat();
-        assert!(bytes(opened) == bytes(&self.log), "{what}");
+        assert!(opened.bytes() == self.log.bytes(), "{what}");
     }
 }
 
@@ -87,7 +85,7 @@ fn flip(path: &Path, bytes: &[u8], bit: usize) {
 
 #[test]
 fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
-    let fixture = Fixture::new("flipped-segment", 0);
+    let fixture = Fixture::new("flipped-segment");
     for path in fixture.directory.files("log").unwrap() {
         let original_bytes = &fixture.files[&path];
         for (byte_in_batch, bit) in bits_to_flip(original_bytes) {
@@ -106,16 +104,20 @@ fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
 }
 
 #[test]
-fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
-    let fixture = Fixture::new("flipped-derived", 0);
-    let derived = ["txnindex", "snapshot"].map(|kind| fixture.directory.files(kind).unwrap());
-    for path in derived.concat() {
+fn a_corrupt_snapshot_is_quarantined() {
+    let mut fixture = Fixture::new("flipped-derived");
+    fixture.log.shut_down().unwrap();
+    fixture.files = fixture.directory.contents();
+    // The one that is loaded.
+    for path in fixture.directory.files("snapshot").unwrap().into_iter().rev().skip(1).take(1) {
         let original_bytes = &fixture.files[&path];
         for bit in (0..original_bytes.len() * 8).step_by(9) {
             flip(&path, original_bytes, bit);
             let corrupt_bytes = fs::read(&path).unwrap();
-            fixture
-                .assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            let (context, directory) = (&fixture.context, fixture.directory.path());
+            let (opened, _) =
+                Log::open_after(LastShutdown::Clean, context, directory, NOW).unwrap();
+            fixture.assert_intact(&opened, &format!("{}, {bit}", path.display()));
             assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), corrupt_bytes);
             fixture.restore();
         }
@@ -124,7 +126,7 @@ fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
 
 #[test]
 fn aborted_records_stay_aborted_without_their_index() {
-    let fixture = Fixture::new("no-index", 0);
+    let fixture = Fixture::new("no-index");
     let indexes = fixture.directory.files("txnindex").unwrap();
     for index in &indexes {
         fs::remove_file(index).unwrap();
@@ -135,7 +137,7 @@ fn aborted_records_stay_aborted_without_their_index() {
 
 #[test]
 fn a_missing_or_emptied_segment_is_reported() {
-    let fixture = Fixture::new("missing", 0);
+    let fixture = Fixture::new("missing");
     let last = fixture.last_segment();
     for path in fixture.directory.files("log").unwrap() {
         fs::remove_file(&path).unwrap();
@@ -150,10 +152,10 @@ fn a_missing_or_emptied_segment_is_reported() {
 
 #[test]
 fn a_torn_write_is_removed_with_its_trailing_zeros() {
-    let fixture = Fixture::new("torn", 0);
+    let fixture = Fixture::new("torn");
     let path = fixture.last_segment();
     let original_bytes = &fixture.files[&path];
-    let last = fixture.log.local.batches.get(fixture.log.local.batches.len() - 1).unwrap();
+    let last = parse(original_bytes).last().unwrap().bytes();
     for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
         fs::write(&path, [original_bytes, &last[..written], &vec![0; zeros]].concat()).unwrap();
         let (opened, recovered) = fixture.open().unwrap();
@@ -167,7 +169,7 @@ fn a_torn_write_is_removed_with_its_trailing_zeros() {
 
 #[test]
 fn an_overwritten_header_is_not_treated_as_a_torn_write() {
-    let fixture = Fixture::new("overwritten", 0);
+    let fixture = Fixture::new("overwritten");
     let path = fixture.last_segment();
     for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
         let mut corrupt_bytes = fixture.files[&path].clone();
@@ -183,43 +185,37 @@ fn an_overwritten_header_is_not_treated_as_a_torn_write() {
 }
 
 #[test]
-fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
-    let fixture = Fixture::new("start", 3);
-    let path = fixture.directory.path().join("start");
-    for content in ["3", "3\n", " 3\r\n", "\u{feff}3"] {
-        fs::write(&path, content).unwrap();
-        assert_eq!(fixture.open().unwrap().0.start(), 3, "{content:?}");
-    }
-    for content in ["2", "13", "", "-3", "three"] {
-        fs::write(&path, content).unwrap();
-        fixture.assert_open_fails(&path, content);
-    }
-    fs::remove_file(&path).unwrap();
-    fixture.assert_open_fails(&path, "missing");
-    // Earlier versions wrote no `OFFSET.start` marker file.
-    fs::remove_file(fixture.directory.files("start").unwrap().pop().unwrap()).unwrap();
-    fs::write(&path, "1000").unwrap();
-    fixture.assert_open_fails(&path, "beyond the end");
-    fs::write(&path, "2").unwrap();
+fn a_log_start_offset_beyond_the_end_deletes_no_segment() {
+    let fixture = Fixture::new("start");
+    let path = fixture.directory.path().join("log-start-offset-checkpoint");
+    fs::write(&path, "0\n1\norders 0 1000\n").unwrap();
+    fixture.assert_open_fails(fixture.directory.path(), "beyond the end");
+    fs::write(&path, "0\n1\norders 0 2\n").unwrap();
     assert_eq!(fixture.open().unwrap().0.start(), 2);
 }
 
 #[test]
-fn a_corrupt_cleaned_file_deletes_no_segment() {
-    let fixture = Fixture::new("list", 0);
-    let offsets = fixture.log.local.segments.base_offsets();
-    let (cleaned_file, first_segment) =
-        (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
-    for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", offsets[1], offsets[2])] {
-        fs::write(&cleaned_file, &content).unwrap();
-        let lists_active_segment = content.ends_with(&format!(" {}\n", offsets[offsets.len() - 1]));
-        let reported_path = if lists_active_segment || content.len() < 3 {
-            &cleaned_file
-        } else {
-            fixture.directory.path()
-        };
-        fixture.assert_open_fails(reported_path, &content);
+fn a_suspect_index_is_rebuilt_after_a_clean_shutdown() {
+    let mut fixture = Fixture::new("suspect");
+    fixture.log.shut_down().unwrap();
+    fixture.files = fixture.directory.contents();
+    let indexes = ["index", "timeindex", "txnindex"].map(|it| fixture.directory.files(it).unwrap());
+    for path in indexes.concat() {
+        let original = &fixture.files[&path];
+        let is_optional = path.extension().unwrap() == "txnindex";
+        let (partial, padded) = ([original, &[0][..]].concat(), [original, &[0; 408][..]].concat());
+        for content in
+            [Some(partial), Some(padded)].into_iter().chain((!is_optional).then_some(None))
+        {
+            content
+                .as_ref()
+                .map_or_else(|| fs::remove_file(&path), |it| fs::write(&path, it))
+                .unwrap();
+            let (context, directory) = (&fixture.context, fixture.directory.path());
+            let (opened, _) =
+                Log::open_after(LastShutdown::Clean, context, directory, NOW).unwrap();
+            fixture.assert_intact(&opened, &path.display().to_string());
+            assert_eq!(&fs::read(&path).unwrap(), original, "{}", path.display());
+        }
     }
-    fs::write(&cleaned_file, format!("0 {}\n", offsets[1])).unwrap();
-    fixture.assert_open_fails(first_segment.unwrap(), "a replacement without its new segment");
 }

@@ -1,26 +1,29 @@
 //! Crash recovery after every append, and with the last segment truncated at every byte.
 
-use super::leader::marker;
-use crate::log::{Log, LogContext, RecoveryStats};
+use super::leader::{marker, parse};
+use crate::log::{Log, LogContext, RecoveryStats, flush};
 use crate::self_test::client::{BatchProducer, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
-use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction, RecordBatch};
+use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{Random, Timestamp, TransactionVersion};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::num::NonZeroU32;
+use std::sync::Mutex;
 
 const PRODUCERS: u32 = 3;
 const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// A log context with segments of a few batches each.
-pub(super) fn log_context(max_bytes: Option<usize>) -> LogContext {
+pub(super) fn log_context(max_bytes: Option<u64>) -> LogContext {
     let mut context = LogContext::default();
-    (context.config.topic.segment_bytes, context.config.max_bytes) = (600, max_bytes);
+    let config = &mut context.config;
+    (config.topic.segment_bytes, config.topic.index_interval_bytes) = (600, 100);
+    (config.topic.retention_bytes, config.has_max_size) = (max_bytes, max_bytes.is_some());
     context
 }
 
@@ -101,16 +104,6 @@ pub(super) fn random_producers(seed: u64) -> RandomProducers {
     RandomProducers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
-/// The oldest snapshot that recovery may load. It depends on the fifth-last batch of the slowest
-/// producer, so no fixed fraction of the log bounds it for every seed.
-fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
-    let snapshots = &log.local.snapshots;
-    let cached = log.state.producers().producers().flat_map(|(_, entry)| entry.window().iter());
-    let second_latest = *snapshots.iter().nth_back(1)?;
-    let needed = cached.map(|batch| batch.first_offset()).fold(second_latest, i64::min);
-    snapshots.range(..=needed).next_back().copied()
-}
-
 #[test]
 fn recovery_restores_the_log_after_every_append() {
     let mut snapshot_checks = 0;
@@ -121,12 +114,21 @@ fn recovery_restores_the_log_after_every_append() {
         let mut random_producers = random_producers(seed);
         for step in 0..STEPS {
             random_producers.step(&mut log);
+            if step % 7 == 0 {
+                let flushed = Mutex::new(log);
+                flush(&flushed).unwrap();
+                log = flushed.into_inner().unwrap();
+                log.store_checkpoints().unwrap();
+            }
             let crashed_copy = directory.copy_as_if_crashed(&format!("image-{seed}")).unwrap();
             let (reopened, stats) = open(&crashed_copy, &context);
             assert_eq!(observed_state(&reopened), observed_state(&log), "seed {seed}, step {step}");
             assert_cached_batches(&reopened, &log);
-            if let Some(snapshot) = oldest_snapshot_needed(&log) {
-                let after_snapshot = log.local.batches.len() - log.local.batches.index_of(snapshot);
+            // The snapshot before the last one that is not above the recovery point.
+            let flushed = log.local.files.as_ref().unwrap().recovery_point;
+            if let Some(&snapshot) = log.local.snapshots.offsets.range(..=flushed).nth_back(1) {
+                let after_snapshot =
+                    parse(&log.bytes()).filter(|it| it.header().base_offset >= snapshot).count();
                 assert_eq!(stats.snapshots_loaded, 1, "seed {seed}, step {step}");
                 assert!(stats.batches_replayed <= after_snapshot, "seed {seed}, step {step}");
                 snapshot_checks += 1;
@@ -137,29 +139,21 @@ fn recovery_restores_the_log_after_every_append() {
     assert!(snapshot_checks > 0);
 }
 
-/// However small the segments are, a client may retry all five batches that it has in flight.
+/// A client may retry all five batches that it has in flight, but a snapshot has only the last.
 #[test]
-fn the_last_five_batches_of_recent_producers_are_recovered() {
-    let mut context = log_context(None);
-    context.config.topic.segment_bytes = 1;
-    let directory = Directory::new("windows").unwrap();
+fn the_batches_before_the_newest_snapshot_are_recovered_for_retries() {
+    let (context, directory) = (log_context(None), Directory::new("windows").unwrap());
     let (mut log, _) = open(&directory, &context);
-    let mut append = |id: i64, sequence: i32| {
-        let writer = BatchProducer { id, epoch: 0, sequence, transactional: false };
+    for sequence in 0.. {
+        let writer = BatchProducer { id: 0, epoch: 0, sequence, transactional: false };
         log.produce(&batch_from(writer, &[NOW.as_millis()], 10).unwrap(), NOW).unwrap();
-    };
-    // Producer 0 is idle, 1 is slow, and 3 is new.
-    (0..9).for_each(|sequence| append(0, sequence));
-    for round in 0..9 {
-        append(1, round);
-        (0..4).for_each(|index| append(2, 4 * round + index));
+        if log.local.segments.list().len() == 4 {
+            break;
+        }
     }
-    append(1, 9);
-    append(3, 0);
     let (reopened, stats) = open(&directory, &context);
-    let batches = |log: &Log, id| log.state.producers().producer(id).unwrap().window().len();
-    assert_eq!([0, 1, 2, 3].map(|id| batches(&reopened, id)), [1, 5, 5, 1]);
-    assert_eq!((stats.snapshots_loaded, stats.batches_replayed), (1, 4 * 5 + 2));
+    assert_eq!(reopened.state.producers().producer(0).unwrap().window().len(), 5);
+    assert!(stats.snapshots_loaded == 1 && stats.batches_replayed < 10, "{stats:?}");
 }
 
 #[test]
@@ -194,8 +188,8 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
 /// first offset is unknown if its segment was deleted, which makes no difference.
 fn aborted_batches(log: &Log) -> Vec<i64> {
     let aborted = log.state.aborted_between(log.start(), log.end());
-    let batches = (0..log.local.batches.len()).map(|index| log.local.batches.get(index).unwrap());
-    let headers = batches.map(|batch| *RecordBatch::read(&batch).unwrap().header());
+    let bytes = log.bytes();
+    let headers = parse(&bytes).map(|batch| *batch.header());
     let is_aborted = |header: &BatchHeader| {
         let mut of_producer = aborted.iter().filter(|it| it.producer_id == header.producer_id);
         of_producer.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset))

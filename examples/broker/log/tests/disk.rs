@@ -1,11 +1,13 @@
-//! A log whose disk is full for a while.
+//! The file operations of a log, and a disk that is full for a while.
 
-use crate::log::{Log, LogContext};
+use crate::log::{LastShutdown, Log, LogContext, LogResources};
+use crate::memory::budget::Budget;
 use crate::self_test::client::batch;
+use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::sync::Arc;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
@@ -20,17 +22,14 @@ fn appends_fail_on_a_full_disk_and_resume_afterwards() {
     let context = log_context(200);
     let directory = Directory::new("disk").unwrap();
     let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
-    let mut append = || log.produce(&batch(&[1], 100).unwrap(), NOW);
-    assert_eq!(append().map(|it| it.offsets.start), Ok(0));
-    // Writes to the second segment fail with ENOSPC.
-    let full = directory.path().join("00000000000000000001.log");
-    symlink("/dev/full", &full).unwrap();
+    let mut append = || log.produce(&batch(&[1], 20_000).unwrap(), NOW).map(|it| it.offsets.start);
+    assert_eq!(append(), Ok(0));
+    injection::fill_disk(directory.path());
     for _ in 0..3 {
-        assert_eq!(append().map(|it| it.offsets.start), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(append(), Err(ErrorCode::KafkaStorageError));
     }
-    fs::remove_file(full).unwrap();
-    assert_eq!(append().map(|it| it.offsets.start), Ok(1));
-    assert_eq!(append().map(|it| it.offsets.start), Ok(2));
+    injection::clear();
+    assert_eq!((append(), append()), (Ok(1), Ok(2)));
     let (opened, _) = Log::open(&context, directory.path(), NOW).unwrap();
     assert_eq!((opened.start(), opened.end()), (0, 3));
 }
@@ -46,9 +45,52 @@ fn the_next_append_removes_a_partial_batch() {
         let crashed_copy = directory.copy_as_if_crashed("part-image").unwrap();
         let (opened, recovered) = Log::open(&context, crashed_copy.path(), NOW).unwrap();
         assert_eq!((opened.end(), recovered.truncated_bytes), (end, 0));
+        injection::crash_after(0);
+        log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap_err();
+        injection::clear();
         let file = directory.files("log").unwrap().pop().unwrap();
-        let mut bytes = fs::read(&file).unwrap();
-        bytes.extend([7; 50]);
-        fs::write(file, bytes).unwrap();
+        assert!(fs::read(file).unwrap().len() > log.size());
     }
+    log.shut_down().unwrap();
+    assert_eq!(fs::read(&directory.files("log").unwrap()[0]).unwrap(), log.bytes());
+}
+
+#[test]
+fn an_append_is_one_file_operation_while_few_files_are_open() {
+    let open_files = Arc::new(Budget::new(2));
+    let resources = LogResources { open_files: Arc::clone(&open_files), ..LogResources::default() };
+    let context = LogContext { resources: Arc::new(resources), ..log_context(1 << 20) };
+    let directories = [0, 1, 2].map(|it| Directory::new(&format!("open-{it}")).unwrap());
+    let mut logs = directories.each_ref().map(|it| Log::open(&context, it.path(), NOW).unwrap().0);
+    let append = |log: &mut Log| log.produce(&batch(&[1], 100).unwrap(), NOW).is_ok();
+    assert!((0..2).all(|_| logs.iter_mut().all(append)));
+    assert_eq!(open_files.used(), 2);
+    let with_one_operation = logs.each_mut().map(|log| {
+        injection::crash_after(1);
+        append(log)
+    });
+    injection::clear();
+    assert_eq!(with_one_operation, [true, true, false]);
+    for expected in [2, 0] {
+        logs.iter_mut().for_each(|log| log.release_if_idle().unwrap());
+        assert_eq!(open_files.used(), expected);
+    }
+}
+
+#[test]
+fn a_clean_start_and_shutdown_touch_no_file_of_an_unchanged_log() {
+    let (context, directory) = (log_context(1 << 20), Directory::new("unchanged").unwrap());
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    for _ in 0..500 {
+        log.produce(&batch(&[1], 10_000).unwrap(), NOW).unwrap();
+    }
+    log.shut_down().unwrap();
+    injection::crash_after(0);
+    let opened = Log::open_after(LastShutdown::Clean, &context, directory.path(), NOW);
+    let (mut opened, stats) = opened.unwrap();
+    opened.shut_down().unwrap();
+    injection::clear();
+    assert!(opened.bytes() == log.bytes());
+    assert!(stats.batches_replayed < 105, "{stats:?}");
+    assert!(opened.local.segments.memory_bytes() < 2_000);
 }

@@ -1,13 +1,16 @@
 //! Test helpers that drive a log like the leader of a partition with a single replica.
 
-use crate::log::{Log, LogContext, RecoveryStats};
+use crate::log::{LastShutdown, Log, LogContext, LogFolder, RecoveryStats, VerifiedLog};
 use crate::records::Codec;
-use crate::storage::Priority;
+use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority};
 use kafka_coordination::broker::{Appended, IsolationLevel, LogError, LogValidator};
+use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
-use kafka_coordination::{ErrorCode, Timestamp, TopicPartition, TransactionVersion};
-use std::io;
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition, TransactionVersion};
+use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
+use std::{io, iter};
 
 /// The last `Produce` version before `transaction.version` 2 (KIP-890).
 const PRODUCE_VERSION: i16 = 11;
@@ -24,6 +27,15 @@ pub(crate) const fn marker(
     TransactionMarker::new(producer, commit, 0, transaction_version)
 }
 
+/// The batches in `bytes`.
+pub(crate) fn parse(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
+    iter::from_fn(move || {
+        let (batch, rest) = (!bytes.is_empty()).then(|| RecordBatch::read_first(bytes).unwrap())?;
+        bytes = rest;
+        Some(batch)
+    })
+}
+
 impl Log {
     pub(crate) fn in_memory(context: &LogContext) -> Self {
         let mut log = Self::new(partition(), context);
@@ -31,15 +43,66 @@ impl Log {
         log
     }
 
+    /// Verifies the log in `directory`, which also holds its checkpoints.
+    pub(crate) fn verify_in(
+        context: &LogContext,
+        directory: &Path,
+        shutdown: LastShutdown,
+        high_watermark: i64,
+    ) -> io::Result<VerifiedLog> {
+        let reserve = Arc::new(DiskReserve::open(directory.join("reserve"))?);
+        let checkpoints = Arc::new(Checkpoints::read(directory, Arc::clone(&reserve))?);
+        let offsets = CheckpointedOffsets {
+            high_watermark: Some(high_watermark),
+            ..checkpoints.get(&partition())
+        };
+        let folder = LogFolder {
+            path: directory.into(),
+            topic_id: TopicId::default(),
+            reserve,
+            checkpoints,
+        };
+        Self::verify(partition(), context, folder, offsets, shutdown)
+    }
+
+    pub(crate) fn open_after(
+        shutdown: LastShutdown,
+        context: &LogContext,
+        directory: &Path,
+        now: Timestamp,
+    ) -> io::Result<(Self, RecoveryStats)> {
+        let verified = Self::verify_in(context, directory, shutdown, i64::MAX)?;
+        let (mut log, recovered) = verified.recover(now)?;
+        log.store_checkpoints()?;
+        log.state.set_leader_epoch(Some(0));
+        Ok((log, recovered))
+    }
+
+    /// Opens a log after a crash of the process.
     pub(crate) fn open(
         context: &LogContext,
         directory: &Path,
         now: Timestamp,
     ) -> io::Result<(Self, RecoveryStats)> {
-        let verified = Self::verify(partition(), context, directory.to_owned(), i64::MAX)?;
-        let (mut log, recovered) = verified.recover(now)?;
-        log.state.set_leader_epoch(Some(0));
-        Ok((log, recovered))
+        Self::open_after(LastShutdown::Unclean, context, directory, now)
+    }
+
+    pub(crate) fn store_checkpoints(&self) -> io::Result<()> {
+        self.local.files.as_ref().map_or(Ok(()), |files| files.folder.checkpoints.store())
+    }
+
+    pub(crate) fn shut_down(&mut self) -> io::Result<()> {
+        self.flush_for_shutdown().and_then(|()| self.store_checkpoints())
+    }
+
+    /// The batches from the log start offset on.
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        let mut all = Vec::new();
+        let read = self.local.readable().unwrap().for_each_batch(self.start(), |_, bytes| {
+            all.extend_from_slice(bytes);
+            Ok(ControlFlow::Continue(()))
+        });
+        read.map(|()| all).unwrap()
     }
 
     pub(crate) const fn start(&self) -> i64 {
@@ -111,7 +174,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Appended, ErrorCode> {
         self.state.advance_high_watermark(self.end());
-        if let Some(start) = self.start_offset_by_size() {
+        if let Some(start) = self.start_offset_by_size(now) {
             let _ = self.advance_start(start, now);
         }
         appended.map_err(|error| error.code())
@@ -119,9 +182,8 @@ impl Log {
 
     pub(crate) fn delete_records(&mut self, offset: i64, now: Timestamp) -> Result<(), ErrorCode> {
         self.may_delete_records().then_some(()).ok_or(ErrorCode::PolicyViolation)?;
-        self.persist_start_offset(offset)?;
         let _ = self.advance_start(offset, now);
-        Ok(())
+        self.store_checkpoints().map_err(|_| ErrorCode::KafkaStorageError)
     }
 
     pub(crate) fn enforce_retention(&mut self, now: Timestamp) -> io::Result<()> {

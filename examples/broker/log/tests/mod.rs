@@ -1,11 +1,10 @@
-//! Unit tests of logs: the in-memory batches, and crash recovery.
+//! Unit tests of logs: reads, files, and recovery.
 
-mod batches;
 mod corruption;
 mod crash;
-#[cfg(target_os = "linux")]
 mod disk;
 pub(crate) mod leader;
+mod reads;
 mod replica;
 mod retention;
 mod search;

@@ -2,13 +2,14 @@
 //! watermark.
 
 use super::crash::{NOW, log_context, observed_state, random_producers};
-use super::leader::partition;
+use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
-use crate::log::{Log, LogContext, LogResources, compact};
+use crate::log::{LastShutdown, Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{LogStorage, LogValidator};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs::{self, OpenOptions};
 use std::sync::{Arc, Mutex};
@@ -34,14 +35,10 @@ fn write_log(directory: &Directory, seed: u64, steps: i32) -> Log {
     log
 }
 
-fn bytes(log: &Log) -> Vec<u8> {
-    log.read(0..i64::MAX, usize::MAX, true).chunks.concat()
-}
-
 fn assert_same(actual: &Log, expected: &Log, what: &str) {
     assert_eq!(observed_state(actual), observed_state(expected), "{what}");
     assert_eq!(actual.leader_epochs(), expected.leader_epochs(), "{what}");
-    assert!(bytes(actual) == bytes(expected), "{what}");
+    assert!(actual.bytes() == expected.bytes(), "{what}");
 }
 
 /// The contents of the files with this extension that are not empty.
@@ -56,7 +53,7 @@ fn has_no_snapshot_above(directory: &Directory, end: i64) -> bool {
 }
 
 fn truncate(log: &mut Log, end_offset: i64) -> Result<(), ErrorCode> {
-    LocalLogStorage::new(&mut log.local, Vec::new(), NOW).truncate(end_offset)
+    LocalLogStorage::new(&mut log.local, NOW).truncate(end_offset)
 }
 
 #[test]
@@ -69,10 +66,11 @@ fn a_truncated_log_equals_a_log_that_never_had_the_records() {
                 (write_log(&short_dir, seed, steps), write_log(&long_dir, seed, 40));
             truncate(&mut log, expected.end()).unwrap();
             let what = format!("seed {seed}, {steps} steps");
-            assert!(bytes(&log) == bytes(&expected), "{what}");
+            assert!(log.bytes() == expected.bytes(), "{what}");
             assert!(has_no_snapshot_above(&long_dir, expected.end()), "{what}");
             assert_same(&open(&long_dir), &expected, &what);
-            for extension in ["log", "txnindex"] {
+            open(&short_dir);
+            for extension in ["log", "index", "timeindex", "txnindex"] {
                 assert_eq!(files(&long_dir, extension), files(&short_dir, extension), "{what}");
             }
         }
@@ -83,7 +81,7 @@ fn a_truncated_log_equals_a_log_that_never_had_the_records() {
 fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
     let directory = Directory::new("truncation-crash").unwrap();
     let whole = write_log(&directory, 1, 40);
-    let end = whole.local.batches.end_below(whole.end() / 3);
+    let end = parse(&whole.bytes()).nth(12).unwrap().header().base_offset;
     for disk_ops in 0.. {
         let crashed_copy = directory.copy_as_if_crashed("truncation-crash-image").unwrap();
         let mut log = open(&crashed_copy);
@@ -92,8 +90,8 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
         let has_crashed = injection::is_failing();
         injection::clear();
         let opened = open(&crashed_copy);
-        assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{disk_ops}");
-        assert!(truncated.is_err() || opened.end() == end);
+        assert!(opened.end() >= end && whole.bytes().starts_with(&opened.bytes()), "{disk_ops}");
+        assert!(has_crashed || truncated.is_ok() && opened.end() == end);
         if !has_crashed {
             assert!(disk_ops > 5);
             break;
@@ -107,7 +105,8 @@ fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
         let directory = Directory::new("truncated-fully").unwrap();
         let mut log = write_log(&directory, 1, 30);
         log.delete_records(10, NOW).unwrap();
-        LocalLogStorage::new(&mut log.local, Vec::new(), NOW).truncate_fully(start).unwrap();
+        LocalLogStorage::new(&mut log.local, NOW).truncate_fully(start).unwrap();
+        log.store_checkpoints().unwrap();
         let mut opened = open(&directory);
         assert_eq!((opened.start(), opened.end()), (start, start));
         assert!(opened.state.producers().is_empty() && opened.leader_epochs().latest().is_none());
@@ -138,9 +137,11 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
                 .iter()
                 .for_each(|path| fs::remove_file(path).unwrap());
         }
-        for _ in 0..2 {
-            assert_same(&open(&crashed_copy), &expected, &format!("{steps} steps"));
+        for shutdown in [LastShutdown::Reported, LastShutdown::Unclean] {
+            let opened = Log::open_after(shutdown, &replica_context(), crashed_copy.path(), NOW);
+            assert_same(&opened.unwrap().0, &expected, &format!("{steps} steps"));
         }
+        open(&short_dir);
         assert!(has_no_snapshot_above(&crashed_copy, expected.end()));
         assert_eq!(files(&crashed_copy, "txnindex"), files(&short_dir, "txnindex"));
         let epochs =
@@ -156,8 +157,7 @@ fn open_unclean(directory: &Directory) -> Log {
     let before = directory.contents();
     Log::open(&replica_context(), directory.path(), NOW).unwrap_err();
     assert!(directory.contents() == before);
-    let context = LogContext { had_unclean_shutdown: true, ..replica_context() };
-    Log::open(&context, directory.path(), NOW).unwrap().0
+    Log::open_after(LastShutdown::Reported, &replica_context(), directory.path(), NOW).unwrap().0
 }
 
 /// After a power failure a file may have its full length, with any of its pages zeroed.
@@ -169,7 +169,7 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
         let [short_dir, longer_dir] =
             ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
         let expected = write_log(&short_dir, 1, steps);
-        let size = bytes(&write_log(&longer_dir, 1, steps + 1)).len() - bytes(&expected).len();
+        let size = write_log(&longer_dir, 1, steps + 1).bytes().len() - expected.bytes().len();
         if size == 0 {
             continue;
         }
@@ -186,19 +186,26 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     }
 }
 
+/// With the old recovery point, the new records would count as flushed.
 #[test]
-fn an_unclean_replica_repairs_zeroed_start_and_cleaned_files() {
-    let directory = Directory::new("unflushed").unwrap();
+fn a_lowered_recovery_point_is_stored_before_the_next_append() {
+    let directory = Directory::new("lowered").unwrap();
     let mut log = write_log(&directory, 1, 40);
-    log.delete_records(3, NOW).unwrap();
-    for name in ["start", "cleaned"] {
-        for content in [&[][..], &[0, 0]] {
-            fs::write(directory.path().join(name), content).unwrap();
-            for opened in [open_unclean(&directory), open(&directory)] {
-                assert!(opened.start() == 3 && bytes(&opened) == bytes(&log), "{name}");
-            }
-        }
-    }
+    log.shut_down().unwrap();
+    let path = directory.path().join("recovery-point-offset-checkpoint");
+    assert!(!fs::read_to_string(&path).unwrap().ends_with(" 0 0\n"));
+    let end = parse(&log.bytes()).nth(2).unwrap().header().base_offset;
+    truncate(&mut log, end).unwrap();
+    let state = Log::in_memory(&replica_context()).state;
+    let bytes = encode_records(
+        BatchHeader { base_offset: end, ..BatchHeader::new(NOW) },
+        [(&b"k"[..], None)],
+    )
+    .unwrap();
+    LocalLogStorage::new(&mut log.local, NOW)
+        .append(&RecordBatch::read(&bytes).unwrap(), &state)
+        .unwrap();
+    assert!(fs::read_to_string(&path).unwrap().ends_with(" 0 0\n"));
 }
 
 #[test]
@@ -216,12 +223,8 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
     let directory = Directory::new("checkpointed").unwrap();
     let log = write_log(&directory, 1, 40);
     let aborted = *log.state.transaction_index(0..i64::MAX).last().unwrap();
-    let verified = Log::verify(
-        partition(),
-        &replica_context(),
-        directory.path().to_owned(),
-        aborted.last_offset,
-    );
+    let (context, shutdown) = (replica_context(), LastShutdown::Unclean);
+    let verified = Log::verify_in(&context, directory.path(), shutdown, aborted.last_offset);
     let (mut opened, _) = verified.unwrap().recover(NOW).unwrap();
     assert_eq!(opened.state.high_watermark(), aborted.last_offset);
     assert!(opened.last_stable_offset() <= aborted.first_offset);
@@ -244,7 +247,7 @@ fn write_uncommitted(context: &mut LogContext, directory: &Directory) -> Log {
 fn retention_stops_at_the_high_watermark() {
     for (retention_bytes, retention_ms) in [(Some(1), None), (None, Some(1))] {
         let (directory, mut context) = (Directory::new("retained").unwrap(), replica_context());
-        (context.config.max_bytes, context.config.topic.retention_ms) =
+        (context.config.topic.retention_bytes, context.config.topic.retention_ms) =
             (retention_bytes, retention_ms);
         let mut log = write_uncommitted(&mut context, &directory);
         for high_watermark in [0, 4, 9] {
@@ -268,6 +271,6 @@ fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
     assert!(compact(&log, NOW).unwrap());
     let log = log.into_inner().unwrap();
     // What remains is the last committed record, and the four above the high watermark.
-    assert_eq!(log.local.batches.len(), 5);
+    assert_eq!(parse(&log.bytes()).count(), 5);
     assert_eq!(open(&directory).leader_epochs().entries().len(), 10);
 }

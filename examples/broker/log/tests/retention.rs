@@ -1,9 +1,10 @@
 //! Retention by size: where the log starts, and that deleted records stay deleted.
 
 use super::crash::{NOW, log_context};
-use crate::log::{Log, LogContext};
+use crate::log::{Log, LogContext, flush};
 use crate::self_test::client::batch;
 use crate::tests::crash::Directory;
+use std::sync::Mutex;
 
 /// Writes ten batches of about 170 bytes, three to a segment.
 fn write_log(context: &LogContext, directory: &Directory) -> Log {
@@ -28,12 +29,11 @@ fn retention_bytes_deletes_whole_segments_and_zero_empties_the_log() {
 
 #[test]
 fn records_beyond_the_maximum_size_do_not_return_when_it_is_raised() {
-    let raise: fn(&mut Log) = |log| log.update_config(log_context(None).config);
-    for before_restart in [raise, |log| log.flush().unwrap()] {
-        let directory = Directory::new("raised").unwrap();
-        let mut log = write_log(&log_context(Some(400)), &directory);
-        before_restart(&mut log);
-        let (opened, _) = Log::open(&log_context(None), directory.path(), NOW).unwrap();
-        assert_eq!((log.start(), opened.start()), (8, 8));
-    }
+    let directory = Directory::new("raised").unwrap();
+    let log = write_log(&log_context(Some(400)), &directory);
+    let (opened, _) = Log::open(&log_context(None), directory.path(), NOW).unwrap();
+    assert_eq!((log.start(), opened.start()), (6, 6));
+    assert_eq!(directory.files("deleted").unwrap().len(), 2);
+    flush(&Mutex::new(opened)).unwrap();
+    assert!(directory.files("deleted").unwrap().is_empty());
 }

@@ -1,10 +1,11 @@
 //! Timestamp searches, compared with a scan, while the log's batches and indexes change.
 
 use super::crash::NOW;
-use crate::log::batches::parse;
+use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{Log, LogContext, compact, find_timestamp};
 use crate::records::Records;
+use crate::self_test::client::batch;
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{LogStorage, LogValidator};
@@ -17,7 +18,7 @@ use std::sync::Mutex;
 /// The timestamp and the offset of each record.
 fn scan(log: &Log) -> Vec<(Timestamp, i64)> {
     let mut found = Vec::new();
-    for batch in log.read(0..i64::MAX, usize::MAX, true).chunks.iter().flat_map(parse) {
+    for batch in parse(&log.bytes()) {
         let mut records = Records::of(&batch, usize::MAX);
         while let Some(record) = records.next().unwrap() {
             found.push((
@@ -61,8 +62,9 @@ fn searches_match_a_scan_after_deletion_compaction_truncation_and_restart() {
                 1 => _ = compact(&log, NOW).unwrap(),
                 2 if end > start + 9 => {
                     let mut locked = lock(&log);
-                    let mut storage = LocalLogStorage::new(&mut locked.local, Vec::new(), NOW);
+                    let mut storage = LocalLogStorage::new(&mut locked.local, NOW);
                     storage.truncate(end - below(6)).unwrap();
+                    locked.store_checkpoints().unwrap();
                     drop(locked);
                     assert_searches_match_a_scan(&log);
                     log = open();
@@ -79,4 +81,15 @@ fn searches_match_a_scan_after_deletion_compaction_truncation_and_restart() {
             assert_searches_match_a_scan(&log);
         }
     }
+}
+
+#[test]
+fn the_largest_timestamp_is_not_that_of_a_deleted_record() {
+    let mut log = Log::in_memory(&LogContext::default());
+    for timestamps in [&[10, 50, 20][..], &[30, 40]] {
+        log.produce(&batch(timestamps, 1).unwrap(), NOW).unwrap();
+    }
+    log.delete_records(2, NOW).unwrap();
+    let found = find_timestamp(&Mutex::new(log), None).unwrap().unwrap();
+    assert_eq!((found.offset, found.timestamp.as_millis()), (4, 40));
 }

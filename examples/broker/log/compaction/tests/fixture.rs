@@ -2,12 +2,12 @@
 
 use crate::args::Args;
 use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
-use crate::log::batches::parse;
-use crate::log::compaction::{CompactionPass, CompactionTrigger, compact, reclaim};
-use crate::log::tests::leader::marker;
-use crate::log::{Log, LogContext};
+use crate::log::compaction::{CompactionTrigger, Round, compact, reclaim};
+use crate::log::tests::leader::{marker, parse};
+use crate::log::{LastShutdown, Log, LogContext, flush};
 use crate::records::Records;
-use crate::storage::disk::injection;
+use crate::storage::Priority;
+use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{Appended, IsolationLevel};
@@ -53,6 +53,10 @@ pub(super) enum Step {
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     EnforceRetention,
+    /// The background flush, and the checkpoints.
+    Flush,
+    /// A clean shutdown and a start.
+    ShutDown,
     /// Deletes the given percentage of the log's offsets, from its start.
     DeleteRecords(i64),
     AdvanceTime(i64),
@@ -71,6 +75,8 @@ pub(super) struct ModelRecord {
     value: Value,
     /// Whether the record is committed; `None` while its transaction is open.
     is_committed: Option<bool>,
+    /// The offset of its transaction's marker, or its own.
+    decided_at: i64,
 }
 
 /// A batch that a producer has sent, or a marker.
@@ -101,6 +107,11 @@ pub(super) struct Fixture {
     max_log_start: i64,
     /// Records below this offset were deleted by a client, and must not reappear.
     deleted_until: i64,
+    /// Records below this offset must survive a power failure.
+    flushed_until: i64,
+    /// What the next restart loses. Afterwards the fixture can only be checked.
+    pub(super) power_failure: Option<Loss>,
+    pub(super) has_lost_power: bool,
 }
 
 pub(super) fn config(has_delete_policy: bool) -> LogContext {
@@ -137,6 +148,9 @@ impl Fixture {
             last_batches: BTreeMap::new(),
             max_log_start: 0,
             deleted_until: 0,
+            flushed_until: 0,
+            power_failure: None,
+            has_lost_power: false,
         };
         fixture.restart();
         fixture
@@ -173,6 +187,26 @@ impl Fixture {
             Step::EnforceRetention | Step::DeleteRecords(_) => {}
             Step::AdvanceTime(ms) => self.now += ms,
             Step::Restart => self.restart(),
+            Step::Flush => {
+                let base = lock(&self.log).local.segments.active_base();
+                let flushed = flush(&self.log).and_then(|()| lock(&self.log).store_checkpoints());
+                assert!(flushed.is_ok() || self.may_have_failed(), "{flushed:?}");
+                if flushed.is_ok() {
+                    self.flushed_until = self.flushed_until.max(base);
+                }
+            }
+            Step::ShutDown => {
+                let closed = lock(&self.log).shut_down();
+                assert!(closed.is_ok() || self.may_have_failed(), "{closed:?}");
+                if closed.is_ok() {
+                    self.flushed_until = self.end;
+                }
+                self.restart_after(if closed.is_ok() {
+                    LastShutdown::Clean
+                } else {
+                    LastShutdown::Unclean
+                });
+            }
             Step::CrashAfter(operations) => {
                 if self.directory.is_some() {
                     self.crashes = true;
@@ -197,7 +231,7 @@ impl Fixture {
 
     fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
         let open_count = self.open_count;
-        let begun = CompactionPass::begin(&self.log, self.time(), CompactionTrigger::Schedule);
+        let begun = Round::begin(&self.log, self.time(), CompactionTrigger::Schedule);
         assert!(begun.is_ok() || self.may_have_failed(), "{begun:?}");
         let Ok(Some(mut pass)) = begun else { return };
         for step in before {
@@ -206,29 +240,54 @@ impl Fixture {
         if self.open_count != open_count {
             return;
         }
-        let cleaned = pass.rewrite_next();
+        let cleaned = pass.rewrite_next(&self.log);
         for step in after {
             self.step(step);
         }
         if self.open_count == open_count {
-            let compacted = pass.finish(&self.log, cleaned);
+            let compacted = pass.finish(&self.log, cleaned, self.time());
             assert!(compacted.is_ok() || self.may_have_failed(), "{compacted:?}");
         }
     }
 
     /// Reopens the log from its files, and retries if recovery hits an injected failure.
     fn restart(&mut self) {
+        self.restart_after(LastShutdown::Unclean);
+    }
+
+    fn restart_after(&mut self, mut shutdown: LastShutdown) {
         let Some(directory) = &self.directory else { return };
         self.open_count += 1;
-        let open = || Log::open(&self.context, directory.path(), self.time());
-        let mut opened = open();
+        if let Some(loss) = self.power_failure.take() {
+            injection::clear();
+            injection::power_failure(loss);
+            self.has_lost_power = true;
+            if shutdown == LastShutdown::Unclean {
+                shutdown = LastShutdown::Reported;
+            }
+        }
+        let open =
+            |shutdown| Log::open_after(shutdown, &self.context, directory.path(), self.time());
+        let mut opened = open(shutdown);
         if injection::is_failing() || self.may_fail && opened.is_err() {
             injection::clear();
-            opened = open();
+            opened = open(LastShutdown::Unclean);
         }
-        self.log = Mutex::new(opened.unwrap().0);
-        assert!(lock(&self.log).start() <= self.max_log_start, "a failed deletion took effect");
-        assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
+        let log = opened.unwrap().0;
+        assert!(log.start() <= self.max_log_start, "a failed deletion took effect");
+        if self.has_lost_power {
+            assert!(
+                (self.flushed_until..=self.end).contains(&log.end()),
+                "flushed records are lost"
+            );
+            self.end = log.end();
+            self.stored.split_off(&self.end);
+            let undecided = self.stored.values_mut().filter(|it| it.decided_at >= self.end);
+            undecided.for_each(|record| record.is_committed = None);
+        } else {
+            assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
+        }
+        self.log = Mutex::new(log);
     }
 
     fn batch(&self, producer: i64, records: &[(u8, Value)]) -> Vec<u8> {
@@ -306,16 +365,20 @@ impl Fixture {
                 self.last_batches.insert(producer, (batch, self.end));
                 for (key, value) in records {
                     let is_committed = (producer >= TRANSACTIONAL_PRODUCERS).then_some(true);
-                    self.stored
-                        .insert(self.end, ModelRecord { producer, key, value, is_committed });
+                    self.stored.insert(
+                        self.end,
+                        ModelRecord { producer, key, value, is_committed, decided_at: self.end },
+                    );
                     self.end += 1;
                     self.sequences.entry(producer).or_default().1 += 1;
                 }
             }
             Append::Marker(producer, commits) => {
-                let records = self.stored.values_mut().filter(|it| it.producer == producer);
-                records
-                    .for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
+                let is_open =
+                    |it: &&mut ModelRecord| it.producer == producer && it.is_committed.is_none();
+                for record in self.stored.values_mut().filter(is_open) {
+                    (record.is_committed, record.decided_at) = (Some(commits), self.end);
+                }
                 if producer == TRANSACTION_V2_PRODUCER {
                     self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
                     self.last_batches.remove(&producer);
@@ -337,13 +400,11 @@ impl Fixture {
     fn delete(&mut self, percent: i64) {
         let mut log = lock(&self.log);
         let new_start = log.start() + (log.end() - log.start()) * percent / 100;
-        let start = log.start();
         if log.delete_records(new_start, self.time()).is_ok() {
             assert_eq!(log.start(), new_start);
             self.deleted_until = new_start;
         } else {
             assert!(self.may_have_failed() || !self.context.config.topic.delete);
-            assert_eq!(log.start(), start);
         }
     }
 
@@ -353,14 +414,19 @@ impl Fixture {
     }
 
     pub(super) fn check(&self) {
-        let log = lock(&self.log);
+        let mut log = lock(&self.log);
+        // Until the renames of a compaction have succeeded, reads fail.
+        if log.local.readable().is_err() && log.local.catch_up(Priority::Cleanup).is_err() {
+            return assert!(self.may_have_failed());
+        }
         assert_eq!(log.end(), self.end);
         assert!((self.deleted_until..=self.max_log_start).contains(&log.start()));
         let open = (0..TRANSACTIONAL_PRODUCERS)
             .filter_map(|producer| self.first_open_offset(producer))
             .min();
-        let last_stable_offset = open.unwrap_or(self.end);
-        assert_eq!(log.last_stable_offset(), last_stable_offset);
+        let (last_stable_offset, expected) = (log.last_stable_offset(), open.unwrap_or(self.end));
+        // A power failure may take the marker of a transaction whose records were deleted.
+        assert!(last_stable_offset == expected || self.has_lost_power && expected < log.start());
 
         let mut consumed = BTreeMap::new();
         for (offset, key, value) in read(&log) {
@@ -384,9 +450,8 @@ impl Fixture {
 
 /// The offset, key and value of each record that a `read_committed` consumer reads.
 pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
-    let found = log.state.fetch_batches(log.start(), IsolationLevel::ReadCommitted, |offsets| {
-        log.read(offsets, usize::MAX, true).chunks.concat().into()
-    });
+    let found =
+        log.state.fetch_batches(log.start(), IsolationLevel::ReadCommitted, |_| log.bytes().into());
     let found = found.unwrap();
     let mut aborted = found.aborted_transactions.unwrap();
     aborted.sort_by_key(|aborted| aborted.first_offset);

@@ -1,0 +1,102 @@
+//! Reads by offset: compared with a scan, from a cold cache, and of the old message formats.
+
+use super::crash::NOW;
+use super::leader::parse;
+use crate::log::{LastShutdown, Log, LogContext, compact, find_timestamp, read_blocking};
+use crate::self_test::client::batch;
+use crate::storage::disk::injection;
+use crate::sync::lock;
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::IsolationLevel;
+use kafka_coordination::{ErrorCode, Random};
+use rand_pcg::Pcg32;
+use std::num::NonZeroU32;
+use std::sync::Mutex;
+use std::{fs, io};
+
+#[test]
+fn reads_match_a_scan_in_memory_and_on_disk() {
+    for seed in super::seed::seeds(1) {
+        let mut random = Pcg32::new(seed, 0);
+        let mut below = |bound: usize| {
+            random.below(NonZeroU32::new(bound.try_into().unwrap()).unwrap()) as usize
+        };
+        let (directory, mut context) = (Directory::new("reads").unwrap(), LogContext::default());
+        // A segment has more index entries than stay in memory.
+        (context.config.topic.segment_bytes, context.config.topic.index_interval_bytes) =
+            (150_000, 1);
+        let open = |shutdown| Log::open_after(shutdown, &context, directory.path(), NOW).unwrap().0;
+        let mut logs = [Log::in_memory(&context), open(LastShutdown::Unclean)];
+        let mut model = Vec::new();
+        for step in 0..2_000 {
+            let records = batch(&vec![step; 1 + below(3)], below(60)).unwrap();
+            let [offsets, _] = logs.each_mut().map(|it| it.produce(&records, NOW).unwrap().offsets);
+            model.push((offsets, records.len()));
+            if step % 700 == 699 {
+                logs[1].shut_down().unwrap();
+                logs[1] = open(LastShutdown::Clean);
+            }
+            let first = below(model.len());
+            let last = first + below(model.len() - first);
+            let (offsets, max_bytes) = (model[first].0.end - 1..model[last].0.end, below(20_000));
+            let [memory, disk] =
+                logs.each_ref().map(|log| log.read(offsets.clone(), max_bytes, true));
+            // The page cache may have dropped the bytes.
+            let (memory, is_cold) = (
+                memory.unwrap(),
+                disk.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock),
+            );
+            assert!(is_cold || memory == disk.unwrap(), "seed {seed}, step {step}");
+            let segment_end =
+                logs[0].local.segments.containing(offsets.start).unwrap().next_offset();
+            let mut size = 0;
+            let expected = model[first..=last].iter().take_while(|(offsets, len)| {
+                size += len;
+                offsets.end <= segment_end && (size <= max_bytes || size == *len)
+            });
+            let found = parse(&memory).map(|it| it.header().base_offset);
+            assert!(found.eq(expected.map(|it| it.0.start)), "seed {seed}, step {step}");
+        }
+    }
+}
+
+#[test]
+fn only_a_read_without_the_lock_waits_for_the_disk() {
+    let directory = Directory::new("cold").unwrap();
+    let (mut log, _) = Log::open(&LogContext::default(), directory.path(), NOW).unwrap();
+    log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
+    injection::empty_page_cache();
+    assert_eq!(log.read(0..1, 1_000, true).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    let expected = log.bytes();
+    assert_eq!(read_blocking(&Mutex::new(log), 0..1, 1_000, true).unwrap(), expected);
+    injection::clear();
+}
+
+/// A message of format 0 or 1 without a key or a value.
+fn old_message(magic: u8, offset: i64) -> Vec<u8> {
+    let timestamp = if magic == 1 { &5_i64.to_be_bytes()[..] } else { &[] };
+    let body = [&[magic, 0], timestamp, &[0xff; 8]].concat();
+    let mut crc = flate2::Crc::new();
+    crc.update(&body);
+    let length = u32::try_from(4 + body.len()).unwrap().to_be_bytes();
+    [&offset.to_be_bytes()[..], &length, &crc.sum().to_be_bytes(), &body].concat()
+}
+
+#[test]
+fn the_formats_0_and_1_are_recovered_and_served_but_not_decoded() {
+    let (directory, mut context) = (Directory::new("formats").unwrap(), LogContext::default());
+    (context.config.topic.compact, context.config.topic.segment_bytes) = (true, 100);
+    let messages = [old_message(0, 0), old_message(1, 1), old_message(1, 2)].concat();
+    let path = directory.path().join("00000000000000000000.log");
+    fs::write(&path, &messages).unwrap();
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    assert_eq!(log.produce(&batch(&[9], 100).unwrap(), NOW).unwrap().offsets.start, 3);
+    let log = Mutex::new(log);
+    let read = read_blocking(&log, 0..4, 1_000, true).unwrap();
+    let fetched = lock(&log).state.fetch_batches(0, IsolationLevel::ReadUncommitted, |_| read);
+    assert_eq!(fetched.unwrap().records, messages);
+    let found = find_timestamp(&log, Some(kafka_coordination::Timestamp::from_millis(0)));
+    assert_eq!(found, Err(ErrorCode::UnsupportedForMessageFormat));
+    assert!(compact(&log, NOW).unwrap_err().to_string().contains(path.to_str().unwrap()));
+    assert_eq!(fs::read(path).unwrap(), messages);
+}
