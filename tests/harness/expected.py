@@ -152,7 +152,6 @@ MOVED_KAFKA_COORDINATOR = [
 PROVOKED_IN_CLUSTER = {
     "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
     "recreation": STOPPED_CONTROLLERS,
-    "memory": [r"the replica large-0 does not fit"],
     "checker": DAMAGED_LOGS,
     "faults": [*STOPPED_CONTROLLERS, *DAMAGED_LOGS, *STALE_BROKERS, *MOVED_KAFKA_COORDINATOR],
     "refusals": [
@@ -164,6 +163,11 @@ PROVOKED_IN_CLUSTER = {
     # Kafka logs three of its denials as errors.
     "secured": [
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
+    "in_place": [
+        # The example broker gets Kafka's `server.properties`, with configs that only Kafka has.
+        r"these configs have no effect on this broker",
+        # The two brokers are one observer of the quorum, and each has its own copy of the metadata log.
+        r"Detected non-monotonic update of fetch offset",
     ],
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "migration": [*RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR],

@@ -1,6 +1,7 @@
 """Kafka and the example broker take turns on the same two log directories, with the same `server.properties`."""
 
 import json
+import re
 import time
 from pathlib import Path
 
@@ -141,6 +142,9 @@ class Turns:
         indexes = [it for it in self.files("*/*.index") if it.with_suffix(".log").exists()]
         files = indexes + [it.with_suffix(".timeindex") for it in indexes if it.with_suffix(".timeindex").exists()]
         output = self.cluster.tools("dump-log", "--verify-index-only", "--files", ",".join(map(str, files)))
+        # A time index has entries for the empty batches that compaction leaves, as Kafka's has. The tool looks for
+        # their timestamps in records.
+        output = re.sub(r"(?m)^Found timestamp mismatch in :.*/compacted-.*(\n .*log timestamp: -1$)+\n?", "", output)
         found = [line for line in output.splitlines() if not (line.startswith("Dumping") or line.endswith("is empty."))]
         entries = sum(it.stat().st_size for it in indexes) // 8
         self.report.check(f"kafka-dump-log verifies {len(files)} indexes", entries > 100 and not found, found[:5])
