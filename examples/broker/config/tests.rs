@@ -69,18 +69,18 @@ fn each_topic_config_has_its_source() {
 fn retention_bytes_is_a_minimum_and_the_option_a_maximum() {
     let log = topic_config(&[]).log;
     assert_eq!(
-        (log.topic.retention_ms, log.topic.retention_bytes, log.max_bytes),
-        (None, None, None)
+        (log.topic.retention_ms, log.topic.retention_bytes, log.has_max_size),
+        (None, None, false)
     );
 
-    let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(7), ..Args::default() });
+    let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(800), ..Args::default() });
     let limits = |pairs| {
         let log = TopicConfig::new(&defaults, overrides(pairs)).unwrap().log;
-        (log.topic.retention_bytes, log.max_bytes)
+        (log.topic.retention_bytes, log.has_max_size)
     };
-    assert_eq!(limits(&[]), (None, Some(7)));
-    assert_eq!(limits(&[("retention.bytes", "100")]), (Some(100), Some(100 + (1 << 20))));
-    assert_eq!(limits(&[("retention.bytes", "-1")]), (None, None));
+    assert_eq!(limits(&[]), (Some(700), true));
+    assert_eq!(limits(&[("retention.bytes", "100")]), (Some(100), false));
+    assert_eq!(limits(&[("retention.bytes", "-1")]), (None, false));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn internal_topics_are_compacted_regardless_of_broker_retention() {
     let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
-        assert!(log.topic.compact && !log.topic.delete && log.max_bytes.is_none(), "{name}");
+        assert!(log.topic.compact && !log.topic.delete && !log.has_max_size, "{name}");
     }
     assert!(internal_topic_overrides("other").is_empty());
 }

@@ -11,7 +11,6 @@ pub(crate) const LENGTH_END: usize = 12;
 pub(crate) const LEADER_EPOCH: Field<4> = Field(12);
 const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
-const BASE_TIMESTAMP: Field<8> = Field(27);
 #[cfg(test)]
 pub(crate) const MAX_TIMESTAMP: Field<8> = Field(35);
 pub(crate) const RECORD_COUNT: Field<4> = Field(57);
@@ -22,8 +21,6 @@ pub(crate) const HEADER_BYTES: usize = 61;
 pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 /// The bit of the attributes for `LogAppendTime`.
 pub(crate) const LOG_APPEND_TIME_FLAG: i16 = 1 << 3;
-/// The bit of the attributes that marks the base timestamp as a delete horizon.
-const DELETE_HORIZON_FLAG: i16 = 1 << 6;
 
 impl<const N: usize> Field<N> {
     /// Returns the field's bytes, or zeros if the batch is too short.
@@ -42,16 +39,6 @@ impl<const N: usize> Field<N> {
 pub(crate) fn set_attributes(batch: &mut [u8], mask: i16, bits: i16) {
     let attributes = i16::from_be_bytes(ATTRIBUTES.get(batch));
     ATTRIBUTES.set(batch, (attributes & !mask | bits).to_be_bytes());
-}
-
-/// Returns the batch without its records, as Kafka's cleaner writes it.
-pub(crate) fn without_records(batch: &[u8]) -> Vec<u8> {
-    let mut empty = batch.get(..HEADER_BYTES).unwrap_or_default().to_vec();
-    set_attributes(&mut empty, COMPRESSION_MASK | DELETE_HORIZON_FLAG, 0);
-    BASE_TIMESTAMP.set(&mut empty, (-1_i64).to_be_bytes());
-    RECORD_COUNT.set(&mut empty, 0_i32.to_be_bytes());
-    set_length_and_crc(&mut empty);
-    empty
 }
 
 /// Sets the length field from the size of `batch`.

@@ -77,13 +77,6 @@ pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     mutate(|| fs::create_dir(path)).map_err(with_path(path))
 }
 
-/// Creates an empty file, unless the file exists.
-pub(crate) fn touch(path: &Path) -> io::Result<()> {
-    mutate(|| OpenOptions::new().create(true).append(true).open(path))
-        .map(drop)
-        .map_err(with_path(path))
-}
-
 /// Opens a file that has `len` valid bytes for reading and appending, and removes any partial write
 /// after them.
 pub(crate) fn open_at_end(path: &Path, len: u64) -> io::Result<File> {

@@ -177,7 +177,8 @@ fn the_names_of_folders_are_kafkas() {
 #[test]
 fn an_offset_that_has_fallen_is_stored_before_an_append_also_after_an_error() {
     let (directory, log) = (Directory::new("checkpoints").unwrap(), TopicPartition::new("t", 0));
-    let read = || Checkpoints::read(directory.path(), Arc::default()).unwrap();
+    let reserve = Arc::new(super::DiskReserve::open(directory.path().join("reserve")).unwrap());
+    let read = || Checkpoints::read(directory.path(), Arc::clone(&reserve)).unwrap();
     let checkpoints = read();
     checkpoints.update(&log, |it| it.first_dirty = Some(9));
     checkpoints.store_if_lowered().unwrap();

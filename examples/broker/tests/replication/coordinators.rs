@@ -4,7 +4,7 @@ mod descriptions;
 mod share;
 
 use super::cluster::{Cluster, partition_change, topic_records, wait_until};
-use super::{BOTH_REPLICAS, LOW_MEMORY_ON_BROKER_1, MINUTE_MS, TWO_BROKERS, record, send};
+use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::Codec;
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_from, produce};
@@ -142,7 +142,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 
 #[tokio::test]
 async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit() {
-    let mut cluster = Cluster::start(LOW_MEMORY_ON_BROKER_1).await;
+    let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "1000000"]]).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit_metadata(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
