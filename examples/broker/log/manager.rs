@@ -91,7 +91,8 @@ impl LogManager {
                 stored.partition(|(replica, _)| released.contains_key(&replica.id));
             let verify = |(replica, directory): (&Replica, &LogDir)| {
                 let path = directory.folder(&replica.partition());
-                let log = self.verify(replica, directory, &path, self.last_shutdown(directory))?;
+                let log =
+                    self.verify(replica, directory, &path, self.last_shutdown(directory), now)?;
                 Ok((replica.id, log))
             };
             let mut verified = in_parallel(unchanged, verify)?;
@@ -99,7 +100,7 @@ impl LogManager {
             // start has not converted it.
             in_parallel(converted.clone(), |(replica, directory)| {
                 let Some(&Some(path)) = released.get(&replica.id) else { return Ok(()) };
-                self.verify(replica, directory, path, self.last_shutdown(directory)).map(drop)
+                self.verify(replica, directory, path, self.last_shutdown(directory), now).map(drop)
             })?;
             before_changes()?;
             startup.commit()?;
@@ -128,7 +129,7 @@ impl LogManager {
         {
             let path = directory.folder(&replica.partition());
             return Ok(self
-                .verify(replica, directory, &path, LastShutdown::Unclean)?
+                .verify(replica, directory, &path, LastShutdown::Unclean, now)?
                 .recover(now)?
                 .0);
         }
@@ -176,11 +177,13 @@ impl LogManager {
         directory: &LogDir,
         path: &Path,
         shutdown: LastShutdown,
+        now: Timestamp,
     ) -> io::Result<Box<VerifiedLog>> {
         let (partition, folder) =
             (replica.partition(), log_folder(replica, directory, path.to_owned()));
         let offsets = directory.checkpoints.get(&partition);
-        let verified = Log::verify(partition, &self.context(replica), folder, offsets, shutdown);
+        let verified =
+            Log::verify(partition, &self.context(replica), folder, offsets, shutdown, now);
         verified.map(Box::new).map_err(|error| {
             if !self.user_topic_resources.is_replicated || error.kind() != ErrorKind::InvalidData {
                 return error;

@@ -20,7 +20,7 @@ use crate::storage::disk::corrupt_file_error;
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::SegmentFile;
-use kafka_coordination::{Clock, SystemClock, Timestamp, TopicPartition};
+use kafka_coordination::{Timestamp, TopicPartition};
 use std::io;
 use tracing::warn;
 
@@ -71,6 +71,7 @@ impl Log {
         folder: LogFolder,
         offsets: CheckpointedOffsets,
         shutdown: LastShutdown,
+        now: Timestamp,
     ) -> io::Result<VerifiedLog> {
         let mut verified = VerifiedLog {
             log: Self::create(partition, context, folder),
@@ -82,7 +83,6 @@ impl Log {
             warnings: Vec::new(),
             stats: RecoveryStats::default(),
         };
-        let now = SystemClock::new().timestamp();
         verified.read_segments()?;
         verified.restore_offsets(now)?;
         verified.replay(now)?;

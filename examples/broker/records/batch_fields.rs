@@ -4,11 +4,10 @@
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field<const N: usize>(usize);
 
-pub(crate) const BASE_OFFSET: Field<8> = Field(0);
 pub(crate) const LENGTH: Field<4> = Field(8);
 /// The end of the length field. The batch length counts the bytes after this position.
 pub(crate) const LENGTH_END: usize = 12;
-pub(crate) const LEADER_EPOCH: Field<4> = Field(12);
+#[cfg(test)]
 const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
 #[cfg(test)]
@@ -48,6 +47,7 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 }
 
 /// Sets the length and the checksum.
+#[cfg(test)]
 pub(crate) fn set_length_and_crc(batch: &mut [u8]) {
     set_length(batch);
     // The CRC covers all bytes after its own field.

@@ -49,6 +49,7 @@ impl Log {
         directory: &Path,
         shutdown: LastShutdown,
         high_watermark: i64,
+        now: Timestamp,
     ) -> io::Result<VerifiedLog> {
         let reserve = Arc::new(DiskReserve::open(directory.join("reserve"))?);
         let checkpoints = Arc::new(Checkpoints::read(directory, Arc::clone(&reserve))?);
@@ -62,7 +63,7 @@ impl Log {
             reserve,
             checkpoints,
         };
-        Self::verify(partition(), context, folder, offsets, shutdown)
+        Self::verify(partition(), context, folder, offsets, shutdown, now)
     }
 
     pub(crate) fn open_after(
@@ -71,7 +72,7 @@ impl Log {
         directory: &Path,
         now: Timestamp,
     ) -> io::Result<(Self, RecoveryStats)> {
-        let verified = Self::verify_in(context, directory, shutdown, i64::MAX)?;
+        let verified = Self::verify_in(context, directory, shutdown, i64::MAX, now)?;
         let (mut log, recovered) = verified.recover(now)?;
         log.store_checkpoints()?;
         log.state.set_leader_epoch(Some(0));

@@ -224,7 +224,7 @@ fn a_marker_above_the_checkpointed_high_watermark_is_not_stable_yet() {
     let log = write_log(&directory, 1, 40);
     let aborted = *log.state.transaction_index(0..i64::MAX).last().unwrap();
     let (context, shutdown) = (replica_context(), LastShutdown::Unclean);
-    let verified = Log::verify_in(&context, directory.path(), shutdown, aborted.last_offset);
+    let verified = Log::verify_in(&context, directory.path(), shutdown, aborted.last_offset, NOW);
     let (mut opened, _) = verified.unwrap().recover(NOW).unwrap();
     assert_eq!(opened.state.high_watermark(), aborted.last_offset);
     assert!(opened.last_stable_offset() <= aborted.first_offset);

@@ -426,7 +426,11 @@ impl Fixture {
             .min();
         let (last_stable_offset, expected) = (log.last_stable_offset(), open.unwrap_or(self.end));
         // A power failure may take the marker of a transaction whose records were deleted.
-        assert!(last_stable_offset == expected || self.has_lost_power && expected < log.start());
+        assert!(
+            last_stable_offset == expected || self.has_lost_power && expected < log.start(),
+            "{last_stable_offset} for {expected} in {:?}",
+            log.state.offsets()
+        );
 
         let mut consumed = BTreeMap::new();
         for (offset, key, value) in read(&log) {
