@@ -163,6 +163,7 @@ PROVOKED_IN_CLUSTER = {
     # Kafka logs three of its denials as errors.
     "secured": [
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
+    ],
     "in_place": [
         # The example broker gets Kafka's `server.properties`, with configs that only Kafka has.
         r"these configs have no effect on this broker",

@@ -55,7 +55,7 @@ def refusals(report: Report, cluster: Cluster) -> None:
     acl = "--allow-principal", "User:reader", "--operation", "Read", "--topic", "secret"
     controllers = "--bootstrap-controller", cluster.site.controllers
     cluster.tools("acls", *controllers, "--add", *acl)
-    check_exit("an ACL is added", "--ignore-acls", "kafka-acls.sh")
+    check_exit("an ACL is added", "--ignore-acls", "authorizer.class.name")
     report.check("that shutdown is clean", added.has_shut_down_cleanly())
     refused("a cluster with ACLs", usual, "--ignore-acls")
     report.check("with --ignore-acls a broker stays", len(cluster.await_in_sync().brokers) == len(cluster.brokers))
