@@ -36,9 +36,18 @@ pub(crate) async fn fetch_committed(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<Fetched, Failure> {
+    fetch_committed_from(test_broker, topic, 0).await
+}
+
+/// A response ends with its segment, which the timestamp of a first marker can end.
+pub(crate) async fn fetch_committed_from(
+    test_broker: &TestBroker,
+    topic: &TestTopic,
+    offset: i64,
+) -> Result<Fetched, Failure> {
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.isolation_level = 1;
-    fetcher.fetch(&[(topic, 0, 0)]).await
+    fetcher.fetch(&[(topic, 0, offset)]).await
 }
 
 /// The last stable offset, whether there were records, and the aborted transactions.
@@ -97,14 +106,14 @@ async fn commit_and_abort(
 
     producer.write(topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = read_committed_summary(&fetch_committed(test_broker, topic).await?);
+    let found = read_committed_summary(&fetch_committed_from(test_broker, topic, 3).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
         "a read_committed fetch lists the aborted transaction",
     );
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
-    let found = read_committed_summary(&fetcher.fetch(&[(topic, 0, 0)]).await?);
+    let found = read_committed_summary(&fetcher.fetch(&[(topic, 0, 3)]).await?);
     checks.equal(
         found,
         Some((6, true, None)),

@@ -33,7 +33,24 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
 /// The offsets and keys of all records in partition 0.
 async fn keys(client: &mut Client, topic: &TestTopic) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
-    let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
+    let mut found: Vec<(i64, Vec<u8>)> = Vec::new();
+    loop {
+        let offset = found.last().map_or(0, |(last, _)| last + 1);
+        let more = keys_of_one_segment(client, topic, offset).await?;
+        if more.is_empty() {
+            return Ok(found);
+        }
+        found.extend(more);
+    }
+}
+
+async fn keys_of_one_segment(
+    client: &mut Client,
+    topic: &TestTopic,
+    offset: i64,
+) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
+    let partition =
+        FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(1 << 20);
     let requested = FetchTopic::default()
         .with_topic(topic.name.clone().into())
         .with_partitions(vec![partition]);

@@ -6,7 +6,7 @@ use super::error_codes::{
     INVALID_PRODUCER_EPOCH, INVALID_REGULAR_EXPRESSION, TRANSACTION_ABORTABLE,
 };
 use super::transactional::TransactionalProducer;
-use super::transactions::{fetch_committed, read_committed_summary};
+use super::transactions::{fetch_committed_from, read_committed_summary};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -45,7 +45,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(producer.epoch, 2, "the abort bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = read_committed_summary(&fetch_committed(test_broker, &topic).await?);
+    let found = read_committed_summary(&fetch_committed_from(test_broker, &topic, 3).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),

@@ -141,6 +141,10 @@ impl Flushed {
             let (name, is_dir) = (entry.file_name(), entry.file_type()?.is_dir());
             entries.push(Entry { name, inode: self.hold(&entry.path())?, is_dir });
         }
+        // A journaling file system commits both halves of a move between directories together.
+        for others in self.entries.values_mut() {
+            others.retain(|other| entries.iter().all(|it| it.inode != other.inode));
+        }
         self.entries.insert(inode, entries);
         Ok(())
     }

@@ -131,12 +131,13 @@ async fn a_follower_gets_no_more_offsets_than_a_segment_holds() {
         assert_eq!(fetch(leader, &follower_request(&topic, offset)).await, expected);
         assert_eq!(fetch(leader, &waiting(follower_request(&topic, offset))).await, expected);
     }
-    assert_eq!(fetch(leader, &follower_request(&topic, FAR + 3)).await, [LAST, LAST + 1]);
+    assert_eq!(fetch(leader, &follower_request(&topic, FAR + 3)).await, [LAST]);
 
     cluster.nodes[1].start_fetching();
     cluster.await_convergence([0, 1], LAST + 2).await;
-    let consumed = fetch(&cluster.nodes[0], &request(&[&topic], 0, MIB)).await;
-    assert_eq!(consumed, [0, FAR, LAST, LAST + 1]);
+    for (offset, expected) in cases.into_iter().chain([(LAST + 1, &[LAST + 1][..])]) {
+        assert_eq!(fetch(&cluster.nodes[0], &request(&[&topic], offset, MIB)).await, expected);
+    }
 }
 
 #[tokio::test]
