@@ -2,7 +2,7 @@
 //! producers.
 
 use crate::console::RateLimitedWarning;
-use crate::internal::is_internal;
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::log::{Log, LogManager};
 use crate::partition::{Partition, Replicas};
 use crate::tasks::propagate_panic;
@@ -108,7 +108,9 @@ pub(crate) fn reclaim_logs(topics: &Topics) {
 }
 
 fn reclaim_if(topics: &Topics, is_due: fn(&Log) -> bool) {
-    for partition in topics.replicas().filter(|it| is_internal(&it.topic)) {
+    // The share coordinator deletes the start of its log instead.
+    let is_compacted = |topic: &str| matches!(topic, OFFSETS_TOPIC | TRANSACTION_STATE_TOPIC);
+    for partition in topics.replicas().filter(|it| is_compacted(&it.topic)) {
         warn_of_error(partition, partition.reclaim(is_due));
     }
 }

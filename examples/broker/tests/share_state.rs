@@ -5,7 +5,6 @@ use crate::args::Args;
 use crate::internal::SHARE_STATE_TOPIC;
 use crate::self_test::TestBroker;
 use crate::self_test::client::{Client, TestTopic};
-use crate::storage::Priority;
 use bytes::BytesMut;
 use clap::Parser;
 use kafka_coordination::broker::ShareStateOperation::{self, Initialize, Read, Write};
@@ -87,7 +86,7 @@ async fn share_state_survives_a_crash_and_is_never_compacted() {
     let directory = Directory::new("share-state").unwrap();
     let (test_broker, mut client) = start(&directory, "").await;
     let topic = write_state(&mut client).await;
-    test_broker.broker.replicas.reclaim(Some(Priority::Cleanup));
+    crate::scheduler::reclaim_logs(&test_broker.broker.topics());
     test_broker.broker.topics().partition(SHARE_STATE_TOPIC, 0).unwrap().compact().unwrap();
 
     let copy = directory.copy_as_if_crashed("share-state-copy").unwrap();
