@@ -158,7 +158,7 @@ impl Segments {
         }
         let found = log::find_offset(self.list(), offset, &mut self.lookup_reader());
         let found = found.map_err(|error| self.io_error(error))?;
-        Ok(found.map_or((self.list().len(), 0), |it| (it.segment, it.position)))
+        Ok(found.map_or_else(|| (self.list().len(), 0), |it| (it.segment, it.position)))
     }
 
     /// The size of the batches from `offset` on.

@@ -19,7 +19,7 @@ use super::{Log, LogContext, LogFolder};
 use crate::storage::disk::corrupt_file_error;
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;
-use kafka_coordination::log::SegmentFile;
+use kafka_coordination::log::{Segment, SegmentFile};
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::io;
 use tracing::warn;
@@ -280,7 +280,7 @@ impl VerifiedLog {
         }
         let (files, segments) = (files_of(&mut local.files)?, &mut local.segments);
         for base in scanned {
-            let end = segments.containing(base).map_or(base, |it| it.next_offset());
+            let end = segments.containing(base).map_or(base, Segment::next_offset);
             let aborted = encode_txn_index(state.transaction_index(base..end));
             let times = segments.take_tail(base, SegmentFile::TimeIndex);
             // The others are flushed in the background, and scanned again until then.

@@ -90,6 +90,7 @@ impl Log {
             local.delete_files(bases);
             local.delete_snapshots(|offset| offset < first);
         }
-        rolled.and(local.catch_up(Priority::Cleanup))
+        let deleted = local.catch_up(Priority::Cleanup);
+        rolled.and(deleted)
     }
 }

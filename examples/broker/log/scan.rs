@@ -156,10 +156,10 @@ impl LocalLog {
                     Some(InvalidTail { bytes: size - position, corruption: Some(corruption) });
                 break;
             }
-            first_gap = first_gap.or((first > next_offset).then_some(position));
+            first_gap = first_gap.or_else(|| (first > next_offset).then_some(position));
             if let Ok(batch) = RecordBatch::read(bytes) {
                 let epoch = batch.header().partition_leader_epoch;
-                first_marker = first_marker.or(batch.header().is_control.then_some(first));
+                first_marker = first_marker.or_else(|| batch.header().is_control.then_some(first));
                 if resources.is_replicated {
                     epochs.recover(epoch, first);
                 } else if let Some(files) = files.as_mut().filter(|_| epoch != SINGLE_NODE_EPOCH) {

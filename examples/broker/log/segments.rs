@@ -230,7 +230,9 @@ impl Segments {
     pub(super) fn write(&mut self, parts: [&[u8]; 2], open_files: &Arc<Budget>) -> io::Result<()> {
         let Some(active) = self.active().cloned() else { return Ok(()) };
         let Some(folder) = &self.folder else {
-            parts.into_iter().for_each(|part| self.extend(&active, SegmentFile::Log, part));
+            for part in parts {
+                self.extend(&active, SegmentFile::Log, part);
+            }
             return Ok(());
         };
         let path = || file_path(folder, active.base_offset, extension(SegmentFile::Log));

@@ -84,7 +84,7 @@ impl LocalLog {
         let mut usable = usable.copied().take_while(|it| *it >= first);
         let Some(newest) = usable.next() else { return Ok(None) };
         // No snapshot is taken at offset 0, where there are no producers.
-        let Some(previous) = usable.next().or((first == 0).then_some(0)) else {
+        let Some(previous) = usable.next().or_else(|| (first == 0).then_some(0)) else {
             return Ok(Some(newest));
         };
         let extra_bytes =

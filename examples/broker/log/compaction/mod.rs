@@ -379,7 +379,9 @@ impl Log {
         local.segments.generation += 1;
         if let Some(files) = &mut local.files {
             files.queue(commit);
-            old.into_iter().for_each(|base| files.delete_segment(base));
+            for base in old {
+                files.delete_segment(base);
+            }
             for extension in extensions {
                 let path = files.path(group.offsets.start, extension);
                 files.queue([Operation::Rename(with_suffix(&path, SWAP), path)]);

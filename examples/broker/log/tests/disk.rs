@@ -72,7 +72,9 @@ fn an_append_is_one_file_operation_while_few_files_are_open() {
     injection::clear();
     assert_eq!(with_one_operation, [true, true, false]);
     for expected in [2, 0] {
-        logs.iter_mut().for_each(|log| log.release_if_idle().unwrap());
+        for log in &mut logs {
+            log.release_if_idle().unwrap();
+        }
         assert_eq!(open_files.used(), expected);
     }
 }
