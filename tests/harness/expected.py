@@ -148,6 +148,15 @@ MOVED_KAFKA_COORDINATOR = [
     r"TransactionalId: copier's state is \w+, but received transaction marker result to send",
 ]
 
+# A former leader of Kafka's serves a share partition until it has applied the change, or until its write is fenced.
+MOVED_SHARE_PARTITIONS = [
+    r"kafka\.server\.share\.(?s:.*)\.(NotLeaderOrFollower|FencedLeaderEpoch|LeaderNotAvailable)Exception",
+    # This line has no cause, which the one above states.
+    r"Unable to perform (read|write) state RPC for key",
+    # A member closes a session that still names the partition, or that has ended with its last partition.
+    r"No share partition found for groupId workers|Share session error for .*: no such share session found",
+]
+
 # What a scenario of `tests/cluster` provokes, and checks itself.
 PROVOKED_IN_CLUSTER = {
     "shutdowns": [*STOPPED_CONTROLLERS, r"replication-offset-checkpoint\.new: Input/output error"],
@@ -171,6 +180,7 @@ PROVOKED_IN_CLUSTER = {
         r"Detected non-monotonic update of fetch offset",
     ],
     "coordinators": MOVED_KAFKA_COORDINATOR,
+    "share": MOVED_SHARE_PARTITIONS,
     "migration": [*RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR],
 }
 

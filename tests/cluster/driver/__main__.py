@@ -28,6 +28,7 @@ from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
 from secured import secured, secured_cluster
+from share import share
 
 Scenario = Callable[[Report, Cluster], None]
 
@@ -105,7 +106,8 @@ def main() -> int:
     undisturbed = {"metadata": metadata, "partitions": partial(partitions, moves=options.moves, seed=options.seed)}
     shared = [operations, leaders, shutdowns, coordinators, streams, descriptions, racks, recreation, memory, checker]
     scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
-    run(mixed, scenarios | {"faults": partial(faults, count=options.faults, seed=options.seed), "refusals": refusals})
+    scenarios["faults"] = partial(faults, count=options.faults, seed=options.seed)
+    run(mixed, scenarios | {"share": share, "refusals": refusals})
     run(without_brokers, {"migration": migration})
     run(partial(secured_cluster, program), {"secured": secured})
     run(without_brokers, {"in_place": in_place})

@@ -48,7 +48,9 @@ def share(report: Report, cluster: Cluster) -> None:
     for topic in ROLES.values():
         cluster.move_leadership(kafka, topic)
     # Each role calls the others both on its own kind of broker and on the other kind.
-    for role, broker in zip([*ROLES, *ROLES], (first, second, first, kafka, kafka, kafka), strict=True):
+    leader, state, group = ROLES
+    moves = (leader, first), (state, second), (group, first), (leader, kafka), (group, kafka), (state, kafka)
+    for role, broker in moves:
         move(role, broker)
     count = stop_producer(report, cluster, "producer", TOPIC)
 
@@ -64,8 +66,9 @@ def share(report: Report, cluster: Cluster) -> None:
     report.check("Kafka's coordinator reports no lag", wait("there is no lag", is_finished))
     for name in MEMBERS:
         load("stop", name)
-    for topic in (STATE, "__consumer_offsets"):
-        cluster.move_leadership(second, topic)
+    # A member that has not found the new coordinator yet cannot leave, and its session expires.
+    wait("the group is empty", lambda: "Empty" in cluster.tool("share-groups", "--list", "--state"))
+    cluster.move_leadership(second, ROLES[group])
     report.check("nor does the example's", wait("there is no lag", is_finished))
     deleted = cluster.tool("share-groups", "--delete", "--group", GROUP)
     report.check("it deletes the group", "was successful" in deleted, deleted)

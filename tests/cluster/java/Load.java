@@ -6,6 +6,7 @@
 //   follow NAME TOPIC FILE                   a consumer of all partitions without a group, which writes as `read` does
 //   copy NAME FROM TO [KEY=VALUE...]         an exactly-once loop, which aborts and repeats every tenth transaction
 //   consume NAME TOPIC [KEY=VALUE...]        a member of the group NAME, which commits what it has read
+//   share NAME GROUP TOPIC FILE              a member of a share group, which accepts and writes as `read` does
 //   streams NAME FROM TO DIRECTORY           Kafka Streams in a streams group, exactly once
 //   begin NAME TOPIC COUNT                   a transaction with the numbers below COUNT, which `stop` commits
 //   status NAME | stop NAME
@@ -31,6 +32,7 @@ import java.util.stream.Collectors;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
@@ -239,6 +241,29 @@ public final class Load {
         }
     }
 
+    /** An acknowledgement fails if its leader has moved. The records are then delivered again, and do not count. */
+    private static void share(Task task, String group, String topic, String file) throws Exception {
+        Properties config = config(List.of(), "group.id=" + group);
+        try (KafkaShareConsumer<String, String> consumer =
+            new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer());
+            PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
+            consumer.subscribe(List.of(topic));
+            while (task.running) {
+                ConsumerRecords<String, String> records = consumer.poll(POLL);
+                // The driver reads the file meanwhile, so each line is one write.
+                for (ConsumerRecord<String, String> record : records) {
+                    out.println(line(record));
+                    out.flush();
+                }
+                consumer.commitSync().forEach((partition, error) -> {
+                    if (error.isEmpty()) {
+                        task.add("done", records.records(partition.topicPartition()).size());
+                    }
+                });
+            }
+        }
+    }
+
     private static void streams(Task task, String name, List<String> words) throws InterruptedException {
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream(words.get(0)).peek((key, value) -> task.add("done", 1)).to(words.get(1));
@@ -293,6 +318,7 @@ public final class Load {
             case "follow" -> work = task -> follow(task, words.get(0), words.get(1));
             case "copy" -> work = task -> copy(task, name, words.get(0), words.get(1), rest);
             case "consume" -> work = task -> consume(task, name, words.get(0), rest);
+            case "share" -> work = task -> share(task, words.get(0), words.get(1), words.get(2));
             case "streams" -> work = task -> streams(task, name, words);
             case "begin" -> work = task -> transaction(task, name, words.get(0), Long.parseLong(words.get(1)));
             case "status" -> {
