@@ -4,11 +4,15 @@
 use super::{close, codec, configs};
 use crate::access::Requester;
 use crate::metadata::Publisher;
-use crate::net::server::{ConnectionState, RequestOutcome};
+use crate::net::server::{ANONYMOUS, ConnectionState, RequestOutcome};
 use crate::peers::Controller;
 use bytes::Bytes;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::{Preamble, decode_request};
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{
+    ApiKey, CreateDelegationTokenResponse, ExpireDelegationTokenResponse,
+    RenewDelegationTokenResponse, ResponseKind,
+};
 
 pub(super) async fn handle(
     controller: &Controller,
@@ -19,6 +23,11 @@ pub(super) async fn handle(
     request: &Bytes,
 ) -> RequestOutcome {
     let api_key = header_prefix.api_key;
+    if **requester.principal == *ANONYMOUS
+        && let Some(response) = token_refusal(api_key)
+    {
+        return codec::encode(peer, header_prefix, response, requester.meter.record_request());
+    }
     if [ApiKey::AlterConfigs as i16, ApiKey::IncrementalAlterConfigs as i16].contains(&api_key) {
         let decoded = match decode_request(request.clone()) {
             Ok((_, decoded)) => decoded,
@@ -35,4 +44,22 @@ pub(super) async fn handle(
         // Clients retry after a lost connection, as they would after `REQUEST_TIMED_OUT`.
         Err(error) => close(peer, format_args!("API key {api_key} was not forwarded: {error}")),
     }
+}
+
+/// The response to an anonymous client, if the API is one of delegation tokens. The controller
+/// leaves this check to the broker. Kafka: `KafkaApis.allowTokenRequests`.
+fn token_refusal(api_key: i16) -> Option<ResponseKind> {
+    let code = ErrorCode::DelegationTokenRequestNotAllowed.code();
+    Some(match ApiKey::try_from(api_key).ok()? {
+        ApiKey::CreateDelegationToken => {
+            CreateDelegationTokenResponse::default().with_error_code(code).into()
+        }
+        ApiKey::RenewDelegationToken => {
+            RenewDelegationTokenResponse::default().with_error_code(code).into()
+        }
+        ApiKey::ExpireDelegationToken => {
+            ExpireDelegationTokenResponse::default().with_error_code(code).into()
+        }
+        _ => return None,
+    })
 }

@@ -29,7 +29,7 @@ const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The principal of a client that has not authenticated.
-const ANONYMOUS: &str = "User:ANONYMOUS";
+pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
 
 static NEXT_CONNECTION_ID: AtomicU64 = AtomicU64::new(0);
 static ACCEPT_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();

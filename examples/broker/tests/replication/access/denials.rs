@@ -32,6 +32,13 @@ use tokio::time::timeout;
 const OPEN_APIS: [i16; 3] =
     [ApiKey::ApiVersions as i16, ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16];
 
+/// The forwarded APIs that the broker itself refuses to an anonymous client.
+const TOKEN_APIS: [i16; 3] = [
+    ApiKey::CreateDelegationToken as i16,
+    ApiKey::RenewDelegationToken as i16,
+    ApiKey::ExpireDelegationToken as i16,
+];
+
 impl Secured {
     /// A broker with records, groups of each type, an open transaction, configs, credentials,
     /// quotas and ACLs, under the names that the requests have.
@@ -176,7 +183,14 @@ async fn every_other_request_goes_to_the_controller_with_its_client() {
     assert!(forwarded.contains(&(ApiKey::CreateAcls as i16, 3)));
     for (key, version) in forwarded {
         let request = samples(key, version).pop().unwrap_or_else(|| opaque(key, version));
-        assert!(secured.response(&request).await.is_some(), "API {key} version {version}");
+        let response = secured.response(&request).await;
+        assert!(response.is_some(), "API {key} version {version}");
+        if TOKEN_APIS.contains(&key) {
+            // From version 2, the header ends with its tagged fields.
+            let mut body = response.unwrap().split_off(4 + usize::from(version >= 2));
+            assert_eq!(body.get_i16(), ErrorCode::DelegationTokenRequestNotAllowed.code());
+            continue;
+        }
         let AdminRequest::Envelope(envelope) = secured.controller.admin_request().await else {
             panic!("API {key} version {version} is sent as the broker's own");
         };
