@@ -40,8 +40,12 @@ const KAFKA_LOG_DIR: &str = "/tmp/kafka-logs";
 const KAFKA_SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The keys that name a plugin on which security depends. `sasl.*.class` does too.
-const PLUGIN_KEYS: &[&str] =
-    &["client.quota.callback.class", "principal.builder.class", "ssl.engine.factory.class"];
+const PLUGIN_KEYS: &[&str] = &[
+    "client.quota.callback.class",
+    "principal.builder.class",
+    "security.providers",
+    "ssl.engine.factory.class",
+];
 /// The classes that Kafka uses by default.
 const DEFAULT_PLUGINS: &[&str] = &[
     "",
@@ -72,6 +76,7 @@ impl Args {
             }
         }
         check_plugins(&file)?;
+        check_blocked_addresses(&file)?;
         check_storage(&file)?;
         self.config = static_configs(&file)?;
         if !is_given("segment_bytes") {
@@ -219,6 +224,22 @@ fn check_plugins(file: &ConfigFile) -> Result<(), ConfigError> {
             && file.get(key).is_some_and(|it| !DEFAULT_PLUGINS.contains(&it.value))
         {
             return Err(setting.error(NO_PLUGINS));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a limit of 0 connections, with which Kafka keeps addresses out. Other limits are only
+/// named as keys without effect.
+fn check_blocked_addresses(file: &ConfigFile) -> Result<(), ConfigError> {
+    let is_zero = |item: &str| item.rsplit(':').next().is_some_and(|it| it.trim() == "0");
+    for setting in file.settings() {
+        if matches!(setting.key, "max.connections.per.ip" | "max.connections.per.ip.overrides")
+            && setting.items().any(is_zero)
+        {
+            return Err(
+                setting.error("addresses cannot be blocked. Use a firewall, and remove this key")
+            );
         }
     }
     Ok(())

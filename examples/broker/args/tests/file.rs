@@ -172,6 +172,9 @@ fn a_refusal_names_the_key_and_the_fix() {
         ("listener.name.outer.plain.sasl.server.callback.handler.class=a.B", "Java plugins"),
         ("sasl.login.class=a.B", "Java plugins"),
         ("client.quota.callback.class=a.B", "Java plugins"),
+        ("security.providers=a.B", "Java plugins"),
+        ("max.connections.per.ip=0", "Use a firewall"),
+        ("max.connections.per.ip.overrides=a:10,b:0", "Use a firewall"),
         ("super.users=${env:USERS}\nconfig.providers=file,env", "config.providers"),
     ] {
         let error = member(line, "").unwrap_err();
