@@ -160,10 +160,10 @@ def quota(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
     wait("it has the quota", lambda: b"producer_byte_rate" in wire.call(cluster.connect(ours), 48, 0, any_quota))
     output = cluster.tool("configs", "--describe", *entity)
     report.check("kafka-configs describes a user", "producer_byte_rate=20000" in output and "SCRAM-SHA-256" in output)
-    # A machine that stalls for seconds lowers the rate, so only a rate that is too low is measured again.
+    # A stall of seconds lowers the rate, or raises it if it empties the quota's window just before the measurement.
     for _ in range(4):
         rate = int(clients("rate", cluster.client_file("source"), "limited"))
-        if rate >= 0.8 * QUOTA:
+        if abs(rate - QUOTA) <= QUOTA / 5:
             break
     report.check("a producer is held within a fifth of its quota", abs(rate - QUOTA) <= QUOTA / 5, f"{rate} B/s")
     cluster.tool("configs", "--alter", *entity, "--delete-config", "producer_byte_rate")
