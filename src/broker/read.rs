@@ -91,6 +91,10 @@ impl ReadLimits {
 #[inline]
 fn split_first(bytes: &[u8]) -> Result<(BatchSummary, &[u8]), RecordBatchError> {
     let batch = BatchSummary::read(bytes)?;
+    // Only its CRC tells such a batch from one of format 2 whose magic byte is damaged.
+    if batch.base_offset.is_none() {
+        batch.check_checksum(bytes)?;
+    }
     let (needed, available) = (batch.size_bytes as usize, bytes.len());
     Ok((batch, bytes.get(needed..).ok_or(RecordBatchError::Incomplete { needed, available })?))
 }
