@@ -1,13 +1,13 @@
 //! The file operations of a log, and a disk that is full for a while.
 
-use crate::log::{LastShutdown, Log, LogContext, LogResources};
+use crate::log::{LastShutdown, Log, LogContext, LogResources, flush_for_start_offset};
 use crate::memory::budget::Budget;
 use crate::self_test::client::batch;
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
@@ -95,4 +95,19 @@ fn a_clean_start_and_shutdown_touch_no_file_of_an_unchanged_log() {
     assert!(opened.bytes() == log.bytes());
     assert!(stats.batches_replayed < 105, "{stats:?}");
     assert!(opened.local.segments.memory_bytes() < 2_000);
+}
+
+#[test]
+fn a_power_failure_leaves_no_log_start_offset_beyond_the_end() {
+    let (context, directory) = (log_context(1 << 20), Directory::new("purged").unwrap());
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    injection::track_flushes(directory.path());
+    for _ in 0..3 {
+        log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
+    }
+    log.delete_records(2, NOW).unwrap();
+    flush_for_start_offset(&Mutex::new(log)).unwrap();
+    injection::power_failure(injection::Loss::Data);
+    let (opened, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    assert_eq!((opened.start(), opened.end()), (2, 3));
 }
