@@ -71,7 +71,7 @@ class Bench:
     def add(self, node_id: int) -> InPlaceBroker:
         broker = InPlaceBroker(self.cluster.site, node_id, self.cluster.program, {})
         broker.is_kafka, broker.open_files = False, 4096
-        broker.options = ["--memory-bytes=256M", "--ignore-feature=share.version"]
+        broker.options = ["--memory-bytes=256M"]
         broker.start()
         broker.wait_started()
         self.cluster.brokers.append(broker)
