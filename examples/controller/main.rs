@@ -49,6 +49,7 @@
 mod api;
 mod args;
 mod client;
+#[path = "../broker/net/frame.rs"]
 mod frame;
 // The load generator of `--load`.
 mod load;

@@ -65,7 +65,7 @@ async fn a_broker_verifies_the_chain_and_the_name_of_its_peer() {
                 assert_eq!((error, call(&mut peer, host, address).await.unwrap()), ("", first));
             }
             Err(found) => {
-                assert!(!error.is_empty() && found.to_string().contains(error), "{found}")
+                assert!(!error.is_empty() && found.to_string().contains(error), "{found}");
             }
         }
     }
