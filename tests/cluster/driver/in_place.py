@@ -151,8 +151,6 @@ class Turns:
 
 
 def in_place(report: Report, cluster: Cluster) -> None:
-    controllers = "--bootstrap-controller", cluster.site.controllers
-    cluster.tools("features", *controllers, "disable", "--feature", "share.version")
     broker = InPlaceBroker(cluster.site, 11, cluster.program, CONFIGS)
     cluster.brokers.append(broker)
     broker.start()
