@@ -153,8 +153,15 @@ MOVED_SHARE_PARTITIONS = [
     r"kafka\.server\.share\.(?s:.*)\.(NotLeaderOrFollower|FencedLeaderEpoch|LeaderNotAvailable)Exception",
     # This line has no cause, which the one above states.
     r"Unable to perform (read|write) state RPC for key",
+    # Kafka's share coordinator logs each call that it fences, whichever broker has made it.
+    r"(Read|Write) request leader epoch is smaller than last recorded",
+    # A new leader names no end offset until its high watermark has reached its own epoch.
+    r"Partition end offset fetch failed for topicPartition jobs-",
+    # This periodic job of Kafka's also runs on a share coordinator that is loading or has just moved.
+    r"Received error while snapshotting cold partitions(?s:.*)\.(CoordinatorLoadInProgress|NotCoordinator)Exception",
     # A member closes a session that still names the partition, or that has ended with its last partition.
     r"No share partition found for groupId workers|Share session error for .*: no such share session found",
+    r"Releasing share session close .* failed with error .*share session was not found",
 ]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
