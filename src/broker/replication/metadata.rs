@@ -61,7 +61,8 @@ pub enum MetadataStep {
     /// [`end_replay`](crate::broker::Shard::end_replay). The replay need not finish before the next
     /// step.
     Elect {
-        /// The kind of the coordinator.
+        /// The kind of the coordinator. The feature `share` adds one, so a host must ignore the
+        /// kinds that it does not serve, here and in `Resign`.
         kind: CoordinatorType,
         /// The partition index.
         partition: u32,
