@@ -170,6 +170,23 @@ fn a_damaged_batch_fails_its_partition_after_the_batches_before_it() {
 }
 
 #[test]
+fn a_batch_of_an_old_format_is_delivered() {
+    let leader = &mut leader();
+    fill(leader, 0, 2, 3, 1);
+    // The header of the format 1 has only the last offset, and then the length.
+    let mut old = [0_u8; 34];
+    (old[7], old[11], old[16]) = (2, 22, 1);
+    let checksum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(&old[16..]);
+    old[12..16].copy_from_slice(&checksum.to_be_bytes());
+    leader.log(a(0)).batches.insert(2, Bytes::copy_from_slice(&old));
+    let response = serve(leader, fetch("m", 0, &[0]));
+    assert_eq!(acquired(&response), [(0, 0, 5, 1)]);
+    let records = response.responses[0].partitions[0].records.clone().unwrap();
+    let stored: Vec<_> = leader.log(a(0)).batches.values().cloned().collect();
+    assert_eq!(records, stored.concat());
+}
+
+#[test]
 fn a_host_may_lower_max_bytes() {
     let leader = &mut leader();
     fill(leader, 0, 4, 1, 1_000);

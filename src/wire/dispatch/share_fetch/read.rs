@@ -9,6 +9,7 @@ use crate::broker::Replication;
 use crate::broker::{IsolationLevel, PartitionLog, ReadLimits};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
+use crate::log::BatchSummary;
 use crate::share_partition::{Interruption, LogBatch, LogRead, Reads};
 use crate::topic::TopicIdPartition;
 use crate::wire::dispatch::BatchRead;
@@ -232,15 +233,25 @@ fn end_offset(read: &LogRead) -> i64 {
 /// its producer and the offset of its marker.
 fn add_batches(read: &mut LogRead, buffer: Bytes, aborted: &BTreeMap<(i64, i64), i64>) {
     let mut rest = &buffer[..];
-    while let Ok((batch, after)) = RecordBatch::read_first(rest) {
-        let header = batch.header();
-        let (producer_id, base_offset) = (header.producer_id, header.base_offset);
-        let next = aborted.range((producer_id, base_offset)..=(producer_id, i64::MAX)).next();
-        let is_inside = next.is_some_and(|(_, first_offset)| *first_offset <= base_offset);
-        let aborted = is_inside && header.is_transactional && !header.is_control;
-        read.batches.push(LogBatch { base_offset, last_offset: header.last_offset(), aborted });
-        read.batch_ends.push(read.size() + batch.bytes().len());
+    while let Ok(batch) = BatchSummary::read(rest)
+        && let Some((bytes, after)) = rest.split_at_checked(batch.size_bytes as usize)
+    {
+        // The formats 0 and 1 have no base offset, so any offset after the last batch may be inside.
+        let base_offset = batch.base_offset.unwrap_or_else(|| end_offset(read));
+        let aborted = !aborted.is_empty() && is_aborted(bytes, aborted);
+        read.batches.push(LogBatch { base_offset, last_offset: batch.last_offset, aborted });
+        read.batch_ends.push(read.size() + bytes.len());
         rest = after;
     }
     read.buffers.push(buffer);
+}
+
+/// Whether a batch has records of one of these transactions. The formats 0 and 1 never have.
+fn is_aborted(batch: &[u8], aborted: &BTreeMap<(i64, i64), i64>) -> bool {
+    let Ok((batch, _)) = RecordBatch::read_first(batch) else { return false };
+    let header = batch.header();
+    let (producer_id, base_offset) = (header.producer_id, header.base_offset);
+    let next = aborted.range((producer_id, base_offset)..=(producer_id, i64::MAX)).next();
+    let is_inside = next.is_some_and(|(_, first_offset)| *first_offset <= base_offset);
+    is_inside && header.is_transactional && !header.is_control
 }
