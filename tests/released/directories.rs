@@ -21,12 +21,48 @@ pub(crate) fn fetch(client: &mut Client, topic: &str, partition: i32) -> Partiti
     fetch_from(client, topic, partition, 0)
 }
 
+/// Joins as many responses as it takes, since each has batches of one segment, as Kafka's do.
 pub(crate) fn fetch_from(
     client: &mut Client,
     topic: &str,
     partition: i32,
-    offset: i64,
+    mut offset: i64,
 ) -> PartitionData {
+    let (mut records, mut aborted) = (Vec::new(), Vec::new());
+    loop {
+        let mut data = fetch_once(client, topic, partition, offset);
+        for transaction in data.aborted_transactions.take().unwrap_or_default() {
+            if !aborted.contains(&transaction) {
+                aborted.push(transaction);
+            }
+        }
+        let batches = data.records.take().unwrap_or_default();
+        let Some(last) = last_batch(batches.clone()) else {
+            return data
+                .with_records(Some(records.into()))
+                .with_aborted_transactions(Some(aborted));
+        };
+        let last_offset_delta = i32::from_be_bytes(last[23..27].try_into().unwrap());
+        offset = base_offset(&last) + i64::from(last_offset_delta) + 1;
+        records.extend(batches);
+    }
+}
+
+/// A batch is an offset, the length of what follows, and that.
+fn last_batch(mut rest: Bytes) -> Option<Bytes> {
+    let mut last = None;
+    while !rest.is_empty() {
+        let length = u32::from_be_bytes(rest[8..12].try_into().unwrap());
+        last = Some(rest.split_to(12 + usize::try_from(length).unwrap()));
+    }
+    last
+}
+
+fn base_offset(batch: &[u8]) -> i64 {
+    i64::from_be_bytes(batch[..8].try_into().unwrap())
+}
+
+fn fetch_once(client: &mut Client, topic: &str, partition: i32, offset: i64) -> PartitionData {
     let partition = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
@@ -105,14 +141,8 @@ fn a_broker_knows_the_last_batch_of_a_released_producer() {
     let client = &mut broker.connect();
     let before = fetch(client, "plain", 1);
 
-    // A batch is an offset, the length of what follows, and that.
-    let mut rest = before.records.clone().unwrap();
-    let mut last = Bytes::new();
-    while !rest.is_empty() {
-        let length = u32::from_be_bytes(rest[8..12].try_into().unwrap());
-        last = rest.split_to(12 + usize::try_from(length).unwrap());
-    }
-    let offset = i64::from_be_bytes(last[..8].try_into().unwrap());
+    let last = last_batch(before.records.clone().unwrap()).unwrap();
+    let offset = base_offset(&last);
     // Clients count from 0.
     let last = [&[0; 8], &last[8..]].concat();
     let data = PartitionProduceData::default().with_index(1).with_records(Some(last.into()));
