@@ -162,6 +162,8 @@ MOVED_SHARE_PARTITIONS = [
     # A member closes a session that still names the partition, or that has ended with its last partition.
     r"No share partition found for groupId workers|Share session error for .*: no such share session found",
     r"Releasing share session close .* failed with error .*share session was not found",
+    # A former leader of Kafka's writes when its locks expire, by which time the group may be deleted.
+    r"Failed to write the share group state(?s:.*)Write operation on uninitialized share partition not allowed",
 ]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
@@ -171,6 +173,8 @@ PROVOKED_IN_CLUSTER = {
     "checker": DAMAGED_LOGS,
     "faults": [*STOPPED_CONTROLLERS, *DAMAGED_LOGS, *STALE_BROKERS, *MOVED_KAFKA_COORDINATOR],
     "refusals": [
+        # Record locks of the scenario before expire during this one.
+        *MOVED_SHARE_PARTITIONS,
         r"the registration timed out",
         r"cannot fetch the metadata log from \S+: (Connection refused|this is not the listener of a controller)",
         r"shutting down: (the cluster has ACLs|broker 30 was unregistered)",
