@@ -21,7 +21,7 @@ const CREATE_TOPICS: Preamble =
 
 /// The versions of an API that a broker forwards to the controller; `None` for other APIs.
 ///
-/// Read the API key with [`Preamble`](crate::wire::Preamble), which parses only the start of the
+/// Read the API key with [`Preamble`], which parses only the start of the
 /// request header: a forwarded request need not be decoded.
 pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     Some(match api_key {
