@@ -112,10 +112,11 @@ class Turns:
             return sorted(line.split() for line in output.splitlines())
 
         def transactions() -> str | None:
+            """Kafka lists no id of a coordinator that has not begun to load yet."""
             listed = tool("transactions", "list")
-            return None if "Prepare" in listed else listed
+            return listed if {"copier", "open"} <= set(listed.split()) and "Prepare" not in listed else None
 
-        seen["transactions"] = lines(wait("all markers are written", transactions))
+        seen["transactions"] = lines(wait("both ids are listed, and all markers are written", transactions))
         wrong = []
         for topic, values in self.written.items():
             # The sort is stable, so each partition keeps its order.
