@@ -29,6 +29,8 @@ KAFKA_NODES = [
     # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
     r"\njava\.[\w.]+\.(NullPointer|IllegalState|Interrupted|RejectedExecution|ClosedSelector|Cancellation)Exception"
     rf"(?s:.*)\n{IN_SHUTDOWN}$",
+    # It also warns of each peer that stops at the same time. What it cannot parse is an error, and is not here.
+    rf"^WARN (kafka|org\.apache\.kafka)\.(?s:.*)\n{IN_SHUTDOWN}$",
 ]
 
 # The brokers of a cluster apply each change of the metadata at slightly different times.
@@ -109,6 +111,8 @@ STOPPED_CONTROLLERS = [
     r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
+    # A controller of Kafka's drops its features before it has handled the last requests.
+    r"Received error UNKNOWN_SERVER_ERROR from node \d+ when making an ApiVersionsRequest",
     # A leader that shuts down waits for a successor, which a quorum without a majority does not elect.
     r"Graceful shutdown timed out|Graceful shutdown of RaftClient failed",
 ]
@@ -205,6 +209,8 @@ def of_cluster(scenario: str) -> list[str]:
 CONTROLLERS = [
     *KAFKA_NODES,
     *STOPPED_CONTROLLERS,
+    # The scenario `observer` has two brokers of Kafka's.
+    *METADATA_CHANGES,
     # The Admin client asks a controller of Kafka's that has not loaded any metadata yet. Both log the error.
     r"(apiKey=DESCRIBE_CLUSTER|AdminMetadataManager).*\n"
     r"\S+\.UnsupportedVersionException: There is no finalized MetadataVersion",
