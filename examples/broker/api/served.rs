@@ -16,7 +16,7 @@ const MAX_API_KEY: i16 = 127;
 /// Who authorizes a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Nobody. The response has only brokers, features and versions, which are no secret.
+    /// No authorization. The response has only brokers, features and versions, which are no secret.
     Open,
     /// The router, before it calls the handler: the client needs this operation on the cluster.
     /// [`denied`](super::denied) has the response to other clients.

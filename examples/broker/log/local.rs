@@ -184,7 +184,7 @@ impl LocalLog {
         self.catch_up(priority)
     }
 
-    /// Writes what the active segment's indexes lack. Until then nobody trusts them: after an unclean
+    /// Writes what the active segment's indexes lack. They are not trusted until then: after an unclean
     /// shutdown they are rebuilt.
     pub(super) fn complete_indexes(
         &mut self,

@@ -302,7 +302,7 @@ impl Replicas {
     /// is not woken, since the caller polls it.
     ///
     /// The fetch sessions are marked after the state is unlocked, so a large fetch that holds them
-    /// does not stall the other partitions.
+    /// does not keep the state locked. An append still waits for that fetch.
     fn call<T>(
         &self,
         polled: Option<TopicIdPartition>,

@@ -82,7 +82,7 @@ impl LogDir {
         for (partition, owner) in in_parallel(partitions, read)? {
             match owner {
                 Owner::Topic(topic_id) => self.add_log(topic_id, &partition)?,
-                Owner::Nobody => self.unfinished.push(self.folder(&partition)),
+                Owner::Absent => self.unfinished.push(self.folder(&partition)),
                 Owner::Unknown => self.without_topic_id.push(partition),
             }
         }
@@ -131,7 +131,7 @@ impl LogDir {
         let Some(partition) = self.partition(id) else { return Ok(()) };
         let folder = self.folder(&partition);
         // The folder may be another topic's, as for `a` and `A` on a file system that ignores case.
-        let is_own = [Owner::Topic(id.topic_id), Owner::Nobody].contains(&read_owner(&folder)?);
+        let is_own = [Owner::Topic(id.topic_id), Owner::Absent].contains(&read_owner(&folder)?);
         if is_own && folder.exists() {
             self.set_aside(&folder, &partition, Suffix::Delete)?;
         }

@@ -59,7 +59,7 @@ pub(super) fn parse_name(name: &str) -> Option<(TopicPartition, Option<Suffix>)>
 pub(super) enum Owner {
     Topic(TopicId),
     /// The folder is missing, or its creation was interrupted.
-    Nobody,
+    Absent,
     Unknown,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn read_owner(folder: &Path) -> io::Result<Owner> {
         return topic_id.map(Owner::Topic).map_err(|error| corrupt_file_error(&path, error));
     }
     let is_empty = disk::names(folder)?.iter().all(|it| it.starts_with(PARTITION_METADATA_FILE));
-    Ok(if is_empty { Owner::Nobody } else { Owner::Unknown })
+    Ok(if is_empty { Owner::Absent } else { Owner::Unknown })
 }
 
 pub(super) fn has_segment(folder: &Path) -> io::Result<bool> {
