@@ -314,12 +314,12 @@ impl Host {
             .collect();
         for batch in self.stored.batches(ALL) {
             let &BatchHeader { base_offset, producer_id, .. } = batch.header();
-            let marker = self.markers.get(&base_offset);
-            let Some(&(marker, commits)) = marker.filter(|it| it.0 >= self.log.start_offset())
-            else {
-                continue;
-            };
+            let Some(&(marker, commits)) = self.markers.get(&base_offset) else { continue };
             assert_eq!(counts.get(&marker), Some(&1), "invariant 7, batch {base_offset}");
+            // The transaction index begins at the log start offset.
+            if marker < self.log.start_offset() {
+                continue;
+            }
             let is_covered = self.log.transaction_index(ALL).any(|it| {
                 it.producer_id == producer_id
                     && (it.first_offset..it.last_offset).contains(&base_offset)

@@ -81,10 +81,13 @@ impl Transactions {
     }
 
     /// Notes an abort marker. Returns whether its transaction had a batch.
+    ///
+    /// The index may lack a transaction that ends below the log start offset. Its batches then pass
+    /// for committed, and without their marker a replay would open it again.
     pub(super) fn on_abort(&mut self, producer_id: i64) -> bool {
         let aborted = self.ongoing_aborted.remove(&producer_id);
         self.retained.extend(aborted);
-        aborted.is_some()
+        self.ongoing_committed.remove(&producer_id) || aborted.is_some()
     }
 
     /// Takes the transaction index of the batches since the last call.

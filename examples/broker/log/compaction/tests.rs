@@ -365,6 +365,18 @@ fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
 }
 
 #[test]
+fn recovery_does_not_reopen_an_aborted_transaction_below_the_log_start() {
+    let mut fixture = Fixture::new(config(true), true, "producer");
+    write(&mut fixture, 0, &[(0, None)]);
+    fixture.send(Append::Marker(0, false));
+    write(&mut fixture, 2, &[(0, None)]);
+    for step in [Step::DeleteRecords(67), Step::ReclaimSpace, Step::Restart] {
+        fixture.step(step);
+        fixture.check();
+    }
+}
+
+#[test]
 fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
     for operations in 0.. {
         let mut fixture = Fixture::new(config(true), true, "producer");
