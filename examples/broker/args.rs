@@ -44,8 +44,8 @@ Signals:
 /// A number of bytes, or `None` for no limit. Unlike with `Option`, clap parses `None` too.
 type SizeLimit = Option<usize>;
 
-/// A Kafka-compatible broker in one process. Records are kept in memory; with
-/// --data-dir they are also stored in files, and survive a restart or a kill.
+/// A Kafka-compatible broker in one process. With --data-dir or log.dirs its
+/// records are in files, and survive a restart or a kill; otherwise in memory.
 #[derive(Clone, Debug, Parser)]
 #[command(name = PROGRAM_NAME, bin_name = PROGRAM_NAME, version, after_help = AFTER_HELP)]
 #[command(verbatim_doc_comment, next_line_help = true, args_override_self = true)]
@@ -95,7 +95,8 @@ pub(crate) struct Args {
     /// Keep topics, records, groups and transactions in this directory
     #[arg(long, help_heading = STORAGE_HEADING, value_name = "DIR", allow_hyphen_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Memory limit for records; appends are rejected when it is reached
+    /// Limit for records in memory, from which the limits for groups,
+    /// transactions and requests are derived
     /// [default: half of the machine's memory]
     #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
     #[arg(value_name = "SIZE", value_parser = parse_size::<usize>)]
