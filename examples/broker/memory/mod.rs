@@ -1,9 +1,26 @@
 //! How `--memory-bytes` is divided.
 //!
-//! Records may use all of `--memory-bytes`. Every other kind of memory that clients can make the
-//! broker hold has its own limit: a fraction of `--memory-bytes` plus a constant. The limits are
-//! chosen so that the process stays within twice `--memory-bytes` plus 64 MiB. `docs/broker.md` has
-//! the same table.
+//! Without a log directory, records and their indexes may use all of `--memory-bytes`, M. Every
+//! other kind of memory that clients can make the broker hold has its own limit: a fraction of M
+//! plus a constant. The limits are chosen so that the process stays within twice M plus 64 MiB.
+//! `docs/broker.md` has those that clients can meet. These are the others:
+//!
+//! | what | limit | beyond it |
+//! | --- | --- | --- |
+//! | `__consumer_offsets` in memory | M/6 + 4 MiB | It is compacted. |
+//! | `__transaction_state` in memory | M/32 + 2 MiB | It is compacted. |
+//! | a segment in memory | M/64 + 1 MiB | It is rolled. |
+//! | the keys of one compaction pass | M/64 + 1 MiB | Another pass follows. |
+//! | open files of active segments | a quarter of `ulimit -n` | Each append opens its file. |
+//!
+//! A coordinator's log in memory may exceed its limit by what compaction keeps, such as a batch
+//! header for each offset, so that existing groups and transactions go on. It can grow to five
+//! times its limit, and the bound on the process does not include this. Writes get a retriable
+//! error beyond that, or once the batches behind an open transaction reach the limit. A full log is
+//! compacted with its tombstones, except in a cluster, where a replica may still lack them.
+//!
+//! A decoded request counts 512 bytes for each array element: 6 KiB in `CreateTopics`, and 12 KiB
+//! in `DescribeConfigs`.
 
 pub(crate) mod budget;
 pub(crate) mod machine;
