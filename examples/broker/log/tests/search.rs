@@ -3,7 +3,7 @@
 use super::crash::NOW;
 use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
-use crate::log::{Log, LogContext, compact, find_timestamp};
+use crate::log::{Log, LogContext, LogResources, compact, find_timestamp};
 use crate::records::Records;
 use crate::self_test::client::batch;
 use crate::sync::lock;
@@ -13,7 +13,7 @@ use kafka_coordination::producer::{BatchHeader, Compression, encode_records};
 use kafka_coordination::{Random, Timestamp};
 use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// The timestamp and the offset of each record.
 fn scan(log: &Log) -> Vec<(Timestamp, i64)> {
@@ -48,6 +48,9 @@ fn searches_match_a_scan_after_deletion_compaction_truncation_and_restart() {
         let mut random = Pcg32::new(seed, 0);
         let mut below = |bound| i64::from(random.below(NonZeroU32::new(bound).unwrap()));
         let (directory, mut context) = (Directory::new("search").unwrap(), LogContext::default());
+        // Only a replica is truncated. A single node refuses a gap in its active segment.
+        context.resources =
+            Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
         let config = &mut context.config.topic;
         (config.compact, config.segment_bytes, config.index_interval_bytes) = (true, 900, 100);
         let open = || Mutex::new(Log::open(&context, directory.path(), NOW).unwrap().0);
