@@ -329,13 +329,18 @@ impl Host {
     }
 
     fn check_replay(&self) {
-        // Once records are deleted, the producers' state comes from a snapshot.
-        if self.log.start_offset() > 0 {
-            return;
-        }
         let mut replayed = empty_log();
         for batch in self.stored.batches(ALL) {
             replayed.replay(&batch, at(self.now)).unwrap();
+        }
+        for (id, restored) in replayed.producers().producers() {
+            let open =
+                self.log.producers().producer(id).and_then(ProducerEntry::current_transaction);
+            assert_eq!(restored.current_transaction(), open, "invariant 8");
+        }
+        // Once records are deleted, epochs and sequence numbers come from a snapshot.
+        if self.log.start_offset() > 0 {
+            return;
         }
         assert_eq!(replayed.end_offset(), self.log.end_offset(), "invariant 8");
         for (id, entry) in self.log.producers().producers() {
@@ -345,11 +350,6 @@ impl Host {
                 let sequence = entry.window().last_sequence();
                 assert_eq!(restored.window().last_sequence(), sequence, "invariant 8");
             }
-        }
-        for (id, restored) in replayed.producers().producers() {
-            let open =
-                self.log.producers().producer(id).and_then(ProducerEntry::current_transaction);
-            assert_eq!(restored.current_transaction(), open, "invariant 8");
         }
     }
 }
