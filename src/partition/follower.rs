@@ -130,6 +130,10 @@ impl LogUpdate {
         self
     }
 
+    pub(crate) const fn leader_start_offset(&self) -> i64 {
+        self.leader_start_offset
+    }
+
     pub(super) const fn truncation_to_high_watermark(partition: &Partition) -> Self {
         let operation = LogOperation::Truncate { end_offset: partition.log.high_watermark() };
         let Partition { key, leader_epoch, .. } = *partition;

@@ -227,6 +227,18 @@ fn a_follower_that_diverges_below_the_leaders_start_keeps_no_record_there() {
     }
 }
 
+/// The leader may have ended the transaction at offset 1, and no fetch can return that marker.
+#[test]
+fn a_follower_that_diverges_below_the_leaders_start_keeps_no_producer_state_from_there() {
+    for (leader_start_offset, is_kept) in [(2, false), (1, true)] {
+        let mut follower = Follower::new(9);
+        follower.fetch(0, None, &[0, 1, 2].map(|offset| batch(offset, true)).concat());
+        follower.leader_start_offset = leader_start_offset;
+        follower.fetch(2, Some(2), &[]);
+        assert_eq!(follower.broker.logs[0].producers().producer(7).is_some(), is_kept);
+    }
+}
+
 #[test]
 fn a_follower_whose_disk_fills_up_keeps_the_appended_batches_and_backs_off() {
     let mut follower = Follower::new(1);

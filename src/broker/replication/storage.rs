@@ -179,7 +179,16 @@ impl PartitionLog {
         }
         let (truncated, batch_count) = match update.operation() {
             LogOperation::Append { batches } => (Ok(()), batches),
-            LogOperation::Truncate { end_offset } => (self.truncate(storage, end_offset, now), 0),
+            LogOperation::Truncate { end_offset } => {
+                let end = end_offset.min(self.end_offset());
+                // The leader cannot validate the records that would stay, nor send the markers of
+                // their transactions. So their producer state must go with them.
+                if self.start_offset() < end && end_offset <= update.leader_start_offset() {
+                    (self.truncate_fully(storage, end), 0)
+                } else {
+                    (self.truncate(storage, end_offset, now), 0)
+                }
+            }
             LogOperation::TruncateFully { start_offset, batches } => {
                 (self.truncate_fully(storage, start_offset), batches)
             }
