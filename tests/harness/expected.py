@@ -22,6 +22,8 @@ KAFKA_NODES = [
     r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
+    # The example broker gives it 2 s for a fetch or a handshake, and then tries again.
+    r"cannot fetch the metadata log from \S+: timed out",
     # A client has closed its connection while a request was pending.
     r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
