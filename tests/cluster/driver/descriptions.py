@@ -69,10 +69,14 @@ def descriptions(report: Report, cluster: Cluster) -> None:
     found = stored(cluster)
     report.check("nor does the killed broker, once it is in sync", found == [{ABANDONED}] * 3, found)
 
-    cluster.move_leadership(kafka, OFFSETS)
-    for event in ("loaded", "closed"):
+    def partitions_logged(event: str) -> set[int]:
         pattern = rf'coordinator {event} topic="{OFFSETS}" partition=(\d+)'
-        found = {int(it) for it in re.findall(pattern, second.logged()[logged:])}
+        return {int(it) for it in re.findall(pattern, second.logged()[logged:])}
+
+    cluster.move_leadership(kafka, OFFSETS)
+    wait("the former coordinators are closed", lambda: len(partitions_logged("closed")) >= len(like))
+    for event in ("loaded", "closed"):
+        found = partitions_logged(event)
         report.check(f"the log names each coordinator that was {event}", found == set(range(len(like))), found)
     cluster.tool("streams-groups", "--delete", "--group", ABANDONED, via=kafka)
     cluster.move_leadership(first, OFFSETS)
