@@ -78,6 +78,8 @@ def descriptions(report: Report, cluster: Cluster) -> None:
     for event in ("loaded", "closed"):
         found = partitions_logged(event)
         report.check(f"the log names each coordinator that was {event}", found == set(range(len(like))), found)
+    # The tool deletes only a group that is listed, and Kafka lists none of a coordinator that has not begun to load.
+    wait(f"Kafka's broker lists {ABANDONED}", lambda: ABANDONED in empty_groups(cluster))
     cluster.tool("streams-groups", "--delete", "--group", ABANDONED, via=kafka)
     cluster.move_leadership(first, OFFSETS)
     is_deleted = wait("the description is deleted", lambda: not any(stored(cluster)))
