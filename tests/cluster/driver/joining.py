@@ -82,7 +82,8 @@ def refusals(report: Report, cluster: Cluster) -> None:
     added.options = ["--ignore-listeners"]
     added.start()
     added.wait_started()
-    report.check("with --ignore-listeners it joins", added.id in wire.metadata(added.port).brokers)
+    joins = wait("it lists itself", lambda: added.id in wire.metadata(added.port).brokers)
+    report.check("with --ignore-listeners it joins", joins)
     for broker in (added, exposed):
         broker.stop()
         cluster.tool("cluster", "unregister", "--id", broker.id)
