@@ -154,10 +154,14 @@ def real_clients(report: Report, cluster: SecuredCluster, clients: Clients) -> N
 
 
 def quota(report: Report, cluster: SecuredCluster, clients: Clients) -> None:
-    ours, entity = cluster.brokers[1], ("--entity-type", "users", "--entity-name", "source")
+    entity = "--entity-type", "users", "--entity-name", "source"
     cluster.tool("configs", "--alter", *entity, "--add-config", f"producer_byte_rate={QUOTA}")
     any_quota = struct.pack(">i?", 0, False)
-    wait("it has the quota", lambda: b"producer_byte_rate" in wire.call(cluster.connect(ours), 48, 0, any_quota))
+
+    def has_quota(broker: Broker) -> bool:
+        return b"producer_byte_rate" in wire.call(cluster.connect(broker), 48, 0, any_quota)
+
+    wait("each broker has the quota", lambda: all(map(has_quota, cluster.brokers)))
     output = cluster.tool("configs", "--describe", *entity)
     report.check("kafka-configs describes a user", "producer_byte_rate=20000" in output and "SCRAM-SHA-256" in output)
     # A stall of seconds lowers the rate, or raises it if it empties the quota's window just before the measurement.
