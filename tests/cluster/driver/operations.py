@@ -90,7 +90,12 @@ def config_resources(report: Report, cluster: Cluster) -> None:
     group, timeout = ("--entity-type", "groups", "--entity-name", "unused"), "consumer.session.timeout.ms"
     cluster.tool("configs", "--alter", *group, "--add-config", f"{timeout}=50000")
     cluster.tool("client-metrics", "--alter", "--name", "sampled", "--interval", 60_000)
-    wait("the subscription is listed", lambda: "sampled" in only_via(cluster, ours, "client-metrics", "--list").split())
+
+    def lists_subscription(broker: Broker) -> bool:
+        return "sampled" in only_via(cluster, broker, "client-metrics", "--list").split()
+
+    # A broker that has the subscription also has the group's config, which is earlier in the metadata log.
+    wait("each broker lists the subscription", lambda: all(map(lists_subscription, cluster.brokers)))
     output = only_via(cluster, ours, "client-metrics", "--describe")
     report.check("kafka-client-metrics lists and describes a subscription", "interval.ms=60000" in output, output)
 
