@@ -143,8 +143,9 @@ class Turns:
         indexes = [it for it in self.files("*/*.index") if it.with_suffix(".log").exists()]
         files = indexes + [it.with_suffix(".timeindex") for it in indexes if it.with_suffix(".timeindex").exists()]
         output = self.cluster.tools("dump-log", "--verify-index-only", "--files", ",".join(map(str, files)))
-        # A time index has entries for the empty batches that compaction leaves, as Kafka's has. The tool looks for
-        # their timestamps in records.
+        # Compaction leaves empty batches that keep their max timestamp, and Kafka's `LogSegment.append` indexes them
+        # too. `DumpLogSegments.dumpTimeIndex` takes the maximum over a batch's records, which is -1 if it has none.
+        # Every record here has a timestamp, and an entry that points at no batch has another message.
         output = re.sub(r"(?m)^Found timestamp mismatch in :.*/compacted-.*(\n .*log timestamp: -1$)+\n?", "", output)
         found = [line for line in output.splitlines() if not (line.startswith("Dumping") or line.endswith("is empty."))]
         entries = sum(it.stat().st_size for it in indexes) // 8
