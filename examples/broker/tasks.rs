@@ -11,6 +11,12 @@ use tokio::task::{JoinError, JoinSet, block_in_place};
 /// Work on this many bytes takes a millisecond or more.
 const LARGE_WORK_BYTES: usize = 256 << 10;
 
+#[cfg(test)]
+thread_local! {
+    /// Whether this thread runs work for which a multi-threaded runtime would replace it.
+    pub(crate) static IS_BLOCKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Queues tasks for [`Tasks::run`], also before the server has started.
@@ -77,6 +83,13 @@ pub(crate) fn spawn_thread<T: Send + 'static, F: AsyncFnOnce() -> T + Send + 'st
 /// Runs `work`, which processes `bytes` bytes. From `LARGE_WORK_BYTES` on it runs in
 /// `block_in_place`, so that the other tasks of this worker thread move to another thread.
 pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    #[cfg(test)]
+    let work = || {
+        let was_blocking = IS_BLOCKING.replace(IS_BLOCKING.get() || bytes >= LARGE_WORK_BYTES);
+        let result = work();
+        IS_BLOCKING.set(was_blocking);
+        result
+    };
     let is_multi_threaded = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
     if bytes >= LARGE_WORK_BYTES && Handle::try_current().is_ok_and(is_multi_threaded) {
         block_in_place(work)

@@ -206,7 +206,8 @@ impl Coordinators {
         if let Some(store) = store {
             migration::import_transactions(self, store, self.clock.timestamp(), ensure_topic)?;
         }
-        self.transactions.load_all()
+        self.transactions.load_all()?;
+        self.groups.shared.plugin.as_ref().map_or(Ok(()), Plugin::delete_temp_files)
     }
 
     /// Whether a transactional id has an open transaction on this broker.

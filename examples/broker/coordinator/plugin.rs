@@ -7,6 +7,7 @@
 
 use crate::storage::disk;
 use crate::sync::lock;
+use crate::tasks::block;
 use clap::ValueEnum;
 use kafka_coordination::broker::{GroupShard, PluginCall};
 use kafka_coordination::group::GroupEnv;
@@ -118,9 +119,6 @@ impl Plugin {
         if let Some(directory) = &directory {
             for name in disk::names(directory)? {
                 let path = directory.join(&name);
-                if path.extension().is_some_and(|extension| extension == disk::TEMP_EXTENSION) {
-                    disk::remove(&path)?;
-                }
                 let Ok(file_id) = name.parse::<u64>() else { continue };
                 state.next_file_id = state.next_file_id.max(file_id.saturating_add(1));
                 let bytes = disk::read(&path)?.unwrap_or_default();
@@ -133,6 +131,15 @@ impl Plugin {
         }
         state.bytes = state.groups.iter().map(|(id, stored)| stored.size(id)).sum();
         Ok(Self { directory, stall, state: Mutex::new(state) })
+    }
+
+    /// Deletes the files of interrupted writes, once it is certain that the broker starts.
+    pub(super) fn delete_temp_files(&self) -> io::Result<()> {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        let paths = disk::names(directory)?.into_iter().map(|name| directory.join(name));
+        paths
+            .filter(|path| path.extension().is_some_and(|it| it == disk::TEMP_EXTENSION))
+            .try_for_each(|path| disk::remove(&path))
     }
 
     /// Executes a plugin call, and reports its result to the shard.
@@ -178,7 +185,8 @@ impl Plugin {
             return outcome;
         }
         if let Some(directory) = &self.directory {
-            let written = disk::mutate(|| fs::create_dir_all(directory)).and_then(|()| {
+            let written = block(|| {
+                disk::mutate(|| fs::create_dir_all(directory))?;
                 disk::replace(&directory.join(file_id.to_string()), &stored.encode(group_id))
             });
             if let Err(error) = written {
@@ -196,7 +204,7 @@ impl Plugin {
         let state = &mut *lock(&self.state);
         let Some(stored) = state.groups.get(group_id) else { return Ending::Done };
         if let Some(directory) = &self.directory
-            && let Err(error) = disk::remove(&directory.join(stored.file_id.to_string()))
+            && let Err(error) = block(|| disk::remove(&directory.join(stored.file_id.to_string())))
         {
             warn!(group = group_id, "topology description not deleted: {error}");
             return Ending::Failed(None);
@@ -249,6 +257,7 @@ mod tests {
         fs::write(directory.join("7.new"), "torn").unwrap();
 
         let plugin = open();
+        plugin.delete_temp_files().unwrap();
         assert_eq!(plugin.set("later", epoch(1), &description(5)), Ending::Done);
         let found =
             ["damaged", &long_group_id, "deleted", "later"].map(|it| open().get(it, epoch(1)));

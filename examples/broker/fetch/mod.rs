@@ -10,6 +10,7 @@ pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
 use crate::access::{Requester, mute};
+use crate::log::DiskPermit;
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
 use crate::net::server::ConnectionState;
@@ -106,12 +107,16 @@ impl FetchHandler<'_> {
             if fetch.is_from_follower() { usize::MAX } else { origin.1.meter.max_fetch_bytes() };
         let max_bytes = quota_bytes.min(FetchExchange::DEFAULT_MAX_BYTES);
         let (mut delayed, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
+        let mut permit = DiskPermit::new(&self.network.disk_permits);
         loop {
             block_if_large(fetch.partition_count() * PARTITION_COST, || {
-                self.read(fetch, max_bytes);
+                self.read(fetch, max_bytes, &mut permit);
             });
             must_respond |= fetch.is_ready(self.replicas.now());
-            if must_respond {
+            if !permit.end_pass() {
+                fetch.release_records();
+                permit.acquire().await;
+            } else if must_respond {
                 let (bytes, pool) = (fetch.max_response_bytes(), &self.network.responses);
                 let sufficient = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
                 if let Some(reservation) = sufficient.or_else(|| pool.try_reserve(bytes)) {
@@ -138,13 +143,13 @@ impl FetchHandler<'_> {
     }
 
     /// Reads the partitions of one pass.
-    fn read(&self, fetch: &mut FetchExchange, max_bytes: usize) {
+    fn read(&self, fetch: &mut FetchExchange, max_bytes: usize, permit: &mut DiskPermit<'_>) {
         let topics = self.metadata.topics();
         fetch.set_max_bytes(self.network.max_record_bytes().min(max_bytes));
         while let Some(call) = fetch.next_call() {
             let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
             match topics.partition_by_id(id) {
-                Some(partition) => partition.fetch(fetch, &call),
+                Some(partition) => partition.fetch(fetch, &call, permit),
                 None => fetch.fail(&call, ErrorCode::NotLeaderOrFollower),
             }
         }

@@ -164,7 +164,9 @@ impl Files {
             self.has_stale_checkpoint = false;
         }
         if !self.exists {
-            self.write(priority, DISK_BLOCK_BYTES, || disk::create_dir(&self.folder.path))?;
+            block(|| {
+                self.write(priority, DISK_BLOCK_BYTES, || disk::create_dir(&self.folder.path))
+            })?;
             self.exists = true;
             let path = self.folder.path.join(PARTITION_METADATA_FILE);
             let bytes = encode_partition_metadata(self.folder.topic_id).into_bytes();
@@ -188,6 +190,10 @@ impl Files {
     }
 
     pub(super) fn raise_recovery_point(&mut self, base: i64) {
+        // An fsync reports lost writes only once, so the success of a later one proves nothing.
+        if disk::has_failed() {
+            return;
+        }
         self.recovery_point = self.recovery_point.max(base);
         self.update_checkpoints(|it| it.recovery_point = Some(self.recovery_point));
     }

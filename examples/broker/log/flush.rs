@@ -5,7 +5,6 @@ use super::{LocalLog, Log};
 use crate::storage::Priority;
 use crate::storage::disk::{self, with_path};
 use crate::sync::lock;
-use crate::tasks::block;
 use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -36,18 +35,6 @@ pub(crate) fn flush(log: &Mutex<Log>) -> io::Result<()> {
         }
     }
     synced
-}
-
-/// Fsyncs a single node's log before a new log start offset is stored. It would not start if a power
-/// failure left that offset beyond the end of the log. The log is not locked meanwhile.
-pub(crate) fn flush_for_start_offset(log: &Mutex<Log>) -> io::Result<()> {
-    let locked = lock(log);
-    if locked.local.resources.is_replicated || locked.local.files.is_none() {
-        return Ok(());
-    }
-    let unflushed = locked.local.unflushed_through(i64::MAX, -1);
-    drop(locked);
-    block(|| unflushed.iter().try_for_each(|path| disk::sync(path)))
 }
 
 impl LocalLog {

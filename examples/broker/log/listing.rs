@@ -24,6 +24,7 @@ impl Listing {
     pub(super) fn read(
         files: &mut Files,
         segments: &mut Segments,
+        replacements: &[Vec<i64>],
         may_lose_segments: bool,
     ) -> io::Result<Self> {
         let [mut names, mut cleaned, mut swaps, mut deleted] = [const { Names::new() }; 4];
@@ -40,6 +41,13 @@ impl Listing {
                 _ => names.extend(parse(&name)),
             }
         }
+        // In the released layout a list commits them. The conversion finishes these.
+        for (&first, others) in replacements.iter().filter_map(|bases| bases.split_first()) {
+            names.retain(|name| name.1 != LOG || !others.contains(&name.0));
+            segments
+                .unrenamed
+                .extend(cleaned.contains(&(first, LOG)).then_some((first, "log.cleaned")));
+        }
         // A replacement is committed once none of its files is named `.cleaned`.
         let uncommitted = cleaned.first().map(|(offset, _)| swaps.split_off(&(*offset, "")));
         for (suffix, removed) in [(SWAP, uncommitted.unwrap_or_default()), (CLEANED, cleaned)] {
@@ -50,8 +58,8 @@ impl Listing {
                 ))]);
             }
         }
-        segments.swapped = offsets(&swaps, LOG).collect();
-        for &base in &segments.swapped {
+        for base in offsets(&swaps, LOG) {
+            segments.unrenamed.push((base, "log.swap"));
             let replaced = base..end_of_swap(files, segments, base)?;
             // An index without its segment would be an error, so the indexes go first.
             let old: Vec<_> = names.iter().filter(|it| replaced.contains(&it.0)).copied().collect();

@@ -8,6 +8,7 @@ use super::snapshots::Snapshots;
 use super::space::{DirtyAppends, ResourceUsage, storage_error};
 use super::{LogConfig, LogContext, LogResources};
 use crate::storage::{Priority, disk};
+use crate::tasks::block_if_large;
 use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::log::{self, BatchSummary, Segment};
 use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch};
@@ -176,7 +177,8 @@ impl LocalLog {
         priority: Priority,
         now: Timestamp,
     ) -> io::Result<()> {
-        self.complete_indexes(state, priority)?;
+        let cost = self.files.as_ref().map_or(0, |_| usize::MAX);
+        block_if_large(cost, || self.complete_indexes(state, priority))?;
         // Without it, recovery replays more of the log.
         let _ = self.take_snapshot(base, state, priority);
         self.begin_segment(base, now);

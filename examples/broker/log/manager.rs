@@ -1,7 +1,7 @@
 //! All logs of the broker: the limits that they share, and how they are opened in the log
 //! directories, checkpointed and deleted. Kafka: `LogManager`.
 
-use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::log::{
     LastShutdown, Log, LogConfig, LogContext, LogFolder, LogResources, RecoveryStats, VerifiedLog,
 };
@@ -91,16 +91,18 @@ impl LogManager {
                 stored.partition(|(replica, _)| released.contains_key(&replica.id));
             let verify = |(replica, directory): (&Replica, &LogDir)| {
                 let path = directory.folder(&replica.partition());
-                let log =
-                    self.verify(replica, directory, &path, self.last_shutdown(directory), now)?;
+                let shutdown = self.last_shutdown(directory);
+                let log = self.verify(replica, directory, &path, &[], shutdown, now)?;
                 Ok((replica.id, log))
             };
             let mut verified = in_parallel(unchanged, verify)?;
             // A log in the released layout is verified under its old name too, so that a refused
             // start has not converted it.
             in_parallel(converted.clone(), |(replica, directory)| {
-                let Some(&Some(path)) = released.get(&replica.id) else { return Ok(()) };
-                self.verify(replica, directory, path, self.last_shutdown(directory), now).map(drop)
+                let Some(log) = released.get(&replica.id) else { return Ok(()) };
+                let shutdown = self.last_shutdown(directory);
+                self.verify(replica, directory, &log.path, &log.replacements, shutdown, now)
+                    .map(drop)
             })?;
             before_changes()?;
             startup.commit()?;
@@ -129,7 +131,7 @@ impl LogManager {
         {
             let path = directory.folder(&replica.partition());
             return Ok(self
-                .verify(replica, directory, &path, LastShutdown::Unclean, now)?
+                .verify(replica, directory, &path, &[], LastShutdown::Unclean, now)?
                 .recover(now)?
                 .0);
         }
@@ -176,14 +178,20 @@ impl LogManager {
         replica: &Replica,
         directory: &LogDir,
         path: &Path,
+        replacements: &[Vec<i64>],
         shutdown: LastShutdown,
         now: Timestamp,
     ) -> io::Result<Box<VerifiedLog>> {
         let (partition, folder) =
             (replica.partition(), log_folder(replica, directory, path.to_owned()));
         let offsets = directory.checkpoints.get(&partition);
+        let context = self.context(replica);
         let verified =
-            Log::verify(partition, &self.context(replica), folder, offsets, shutdown, now);
+            Log::verify(partition, &context, folder, replacements, offsets, shutdown, now);
+        // A single node does not start unless its coordinators load, and by then files have changed.
+        let is_loaded = !context.resources.is_replicated && is_internal(&replica.topic);
+        let verified =
+            verified.and_then(|log| if is_loaded { log.check_all_batches() } else { Ok(log) });
         verified.map(Box::new).map_err(|error| {
             if !self.user_topic_resources.is_replicated || error.kind() != ErrorKind::InvalidData {
                 return error;

@@ -5,6 +5,7 @@
 //! | file | contains |
 //! | --- | --- |
 //! | [`segments`], [`reader`] | the bytes of the segments and their indexes, and reading them |
+//! | [`permit`] | the limit on the responses that wait for the disk |
 //! | [`files`] | the folder, and the queue of its renames and deletions |
 //! | [`local`], [`flush`] | appends and rolls; what is fsynced, and when |
 //! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
@@ -21,6 +22,7 @@ mod follower;
 mod listing;
 mod local;
 mod manager;
+mod permit;
 mod reader;
 mod recovery;
 mod retention;
@@ -34,11 +36,12 @@ pub(crate) mod tests;
 pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{LogConfig, LogContext};
 pub(crate) use files::LogFolder;
-pub(crate) use flush::{flush, flush_for_start_offset};
+pub(crate) use flush::flush;
 pub(crate) use manager::{LogManager, Replica};
+pub(crate) use permit::{DISK_PERMITS, DiskPermit};
 pub(crate) use reader::{find_timestamp, read_blocking};
 pub(crate) use recovery::{LastShutdown, RecoveryStats, VerifiedLog};
-pub(crate) use space::LogResources;
+pub(crate) use space::{LogResources, storage_error};
 
 use crate::storage::Priority;
 use files::Files;

@@ -7,7 +7,7 @@ use super::segments::Segments;
 use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
 use crate::records::Streams;
-use crate::storage::disk::{self, corrupt_file_error, with_path};
+use crate::storage::disk::{self, ReadMode, corrupt_file_error, with_path};
 use crate::sync::lock;
 use crate::tasks::block;
 use bytes::Bytes;
@@ -26,6 +26,9 @@ use std::sync::Mutex;
 /// How many bytes of a `.log` file are read at least: for a lookup, and to pass over all batches.
 const LOOKUP_BYTES: usize = 8 << 10;
 pub(super) const SEQUENTIAL_BYTES: usize = 256 << 10;
+/// Where the system cannot tell, the page cache is assumed to have this much of the end of a log
+/// that is being written.
+const RECENT_BYTES: u64 = 4 << 20;
 /// How often a read starts over before it fails.
 const MAX_ATTEMPTS: usize = 16;
 
@@ -81,7 +84,14 @@ impl Reader<'_> {
     ) -> io::Result<Vec<u8>> {
         let (segments, key) = (self.segments, (base, file));
         let named = |error| with_path(&segments.path(base, file).unwrap_or_default())(error);
-        let handle = match (segments.open_file(base, file), &mut self.open) {
+        let active = segments.open_file(base, file);
+        let is_near_end = segments.active().is_some_and(|it| it.size_bytes <= at + RECENT_BYTES);
+        let mode = match active {
+            _ if self.can_block => ReadMode::Blocking,
+            Some(_) if is_near_end => ReadMode::Recent,
+            _ => ReadMode::Cached,
+        };
+        let handle = match (active, &mut self.open) {
             (Some(active), _) => active,
             (None, Some((open_key, open))) if *open_key == key => open,
             (None, open) => {
@@ -89,7 +99,7 @@ impl Reader<'_> {
                 &open.insert((key, File::open(path).map_err(named)?)).1
             }
         };
-        disk::read_at(handle, at, len, self.can_block).map_err(named)
+        disk::read_at(handle, at, len, mode).map_err(named)
     }
 
     /// The batch at a position of a `.log` file of `size` bytes. Its CRC is not verified.
@@ -277,7 +287,7 @@ impl LocalLog {
 impl Log {
     /// Reads whole batches of one segment, from the batch that contains `offsets.start` to the last
     /// batch that ends within `offsets`. With `min_one_batch` the first batch may exceed
-    /// `max_bytes`. Fails with `WouldBlock` if it would wait for the disk: use [`read_blocking`].
+    /// `max_bytes`. Fails with `WouldBlock` if it might wait for the disk: use [`read_blocking`].
     pub(crate) fn read(
         &self,
         offsets: Range<i64>,

@@ -16,12 +16,14 @@ use super::follower::{LocalLogStorage, RETRY_WINDOW_BYTES};
 use super::listing::Listing;
 use super::scan::{self, InvalidTail, SINGLE_NODE_EPOCH, Scanned};
 use super::{Log, LogContext, LogFolder};
+use crate::records::compression::invalid;
 use crate::storage::disk::corrupt_file_error;
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::{Segment, SegmentFile};
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::io;
+use std::ops::ControlFlow;
 use tracing::warn;
 
 /// After a clean shutdown few retries are outstanding, and the start must not grow with the logs.
@@ -65,10 +67,14 @@ pub(crate) struct VerifiedLog {
 
 impl Log {
     /// Reads the log in an existing folder. The high watermark in `offsets` may be stale.
+    ///
+    /// `replacements` are those that a log in the released layout has not finished. With any, the
+    /// result must not be recovered.
     pub(crate) fn verify(
         partition: TopicPartition,
         context: &LogContext,
         folder: LogFolder,
+        replacements: &[Vec<i64>],
         offsets: CheckpointedOffsets,
         shutdown: LastShutdown,
         now: Timestamp,
@@ -83,7 +89,7 @@ impl Log {
             warnings: Vec::new(),
             stats: RecoveryStats::default(),
         };
-        verified.read_segments()?;
+        verified.read_segments(replacements)?;
         verified.restore_offsets(now)?;
         verified.replay(now)?;
         Ok(verified)
@@ -95,12 +101,12 @@ fn files_of(files: &mut Option<Files>) -> io::Result<&mut Files> {
 }
 
 impl VerifiedLog {
-    fn read_segments(&mut self) -> io::Result<()> {
+    fn read_segments(&mut self, replacements: &[Vec<i64>]) -> io::Result<()> {
         let local = &mut self.log.local;
         let files = files_of(&mut local.files)?;
         (files.exists, files.has_changed) = (true, self.shutdown != LastShutdown::Clean);
         let may_lose_records = self.shutdown == LastShutdown::Reported;
-        let listing = Listing::read(files, &mut local.segments, may_lose_records)?;
+        let listing = Listing::read(files, &mut local.segments, replacements, may_lose_records)?;
         let bases = listing.segments();
         local.snapshots.offsets = listing.snapshots();
         let mut has_epochs = true;
@@ -268,6 +274,15 @@ impl VerifiedLog {
         replayed.map_err(|error| self.log.corruption_error_at(start, error))
     }
 
+    /// Verifies the CRCs of the flushed segments too.
+    pub(super) fn check_all_batches(self) -> io::Result<Self> {
+        let local = &self.log.local;
+        local.segments.for_each_batch(local.start_offset, |batch, bytes| {
+            batch.check_checksum(bytes).map(ControlFlow::Continue).map_err(invalid)
+        })?;
+        Ok(self)
+    }
+
     /// Repairs the files, and makes the log ready for use.
     pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
         let Self { mut log, scanned, warnings, stats, .. } = self;
@@ -299,7 +314,7 @@ impl VerifiedLog {
             }]);
         }
         files.catch_up(Priority::Cleanup)?;
-        segments.swapped.clear();
+        segments.unrenamed.clear();
         local.lower_checkpoints();
         local.dirty_appends.bytes = local.size();
         // After an error, the next retention check deletes the remaining files.

@@ -69,6 +69,10 @@ impl Log {
             local.start_offset = start;
             local.epochs.trim(start, i64::MAX);
             if let Some(files) = &local.files {
+                // A single node does not start if a power failure leaves this offset beyond the end.
+                if !local.resources.is_replicated && start > files.recovery_point {
+                    files.folder.checkpoints.flush_first(local.unflushed_through(start - 1, -1));
+                }
                 files.update_checkpoints(|it| it.log_start = Some(start));
             }
         }

@@ -73,8 +73,8 @@ pub(super) struct Segments {
     tail_bytes: usize,
     /// The active `.log` file, and its share of the limit on open files.
     active_file: Option<(File, Allocation)>,
-    /// Until a log is recovered, the segments whose batches are in a `.log.swap` file.
-    pub(super) swapped: Vec<i64>,
+    /// Until a log is recovered, the segments whose `.log` file has another extension, with that.
+    pub(super) unrenamed: Vec<(i64, &'static str)>,
     /// Counts the truncations and compactions, which move batches to other positions.
     pub(super) generation: u64,
 }
@@ -134,8 +134,8 @@ impl Segments {
 
     /// The path of a segment's file; `None` in memory.
     pub(super) fn path(&self, base: i64, file: SegmentFile) -> Option<PathBuf> {
-        let is_swapped = file == SegmentFile::Log && self.swapped.contains(&base);
-        let extension = if is_swapped { "log.swap" } else { extension(file) };
+        let unrenamed = self.unrenamed.iter().find(|it| (it.0, SegmentFile::Log) == (base, file));
+        let extension = unrenamed.map_or_else(|| extension(file), |it| it.1);
         Some(file_path(self.folder.as_deref()?, base, extension))
     }
 

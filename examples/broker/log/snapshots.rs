@@ -3,6 +3,7 @@
 use super::LocalLog;
 use super::files::{Operation, SNAPSHOT};
 use crate::storage::{Priority, disk};
+use crate::tasks::block;
 use kafka_coordination::broker::PartitionLog;
 use std::collections::BTreeSet;
 use std::io;
@@ -30,8 +31,10 @@ impl LocalLog {
         files.has_changed = true;
         files.catch_up(priority)?;
         let (path, mut bytes) = (files.path(offset, SNAPSHOT), Vec::new());
-        state.producers().encode_snapshot(&mut bytes);
-        files.write(priority, bytes.len(), || disk::replace(&path, &bytes))?;
+        block(|| {
+            state.producers().encode_snapshot(&mut bytes);
+            files.write(priority, bytes.len(), || disk::replace(&path, &bytes))
+        })?;
         self.snapshots.offsets.insert(offset);
         Ok(())
     }

@@ -306,7 +306,7 @@ impl LocalLog {
 }
 
 /// Logs an I/O error, and returns the retriable `KAFKA_STORAGE_ERROR`.
-pub(super) fn storage_error(error: &io::Error) -> ErrorCode {
+pub(crate) fn storage_error(error: &io::Error) -> ErrorCode {
     STORAGE_ERROR_WARNING.warn(format_args!("writes are refused: {error}"));
     ErrorCode::KafkaStorageError
 }

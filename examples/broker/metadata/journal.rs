@@ -1,8 +1,10 @@
 //! The durable state of a single node's controller: `metadata.journal`, if there is a data
 //! directory.
 
+use crate::log::storage_error;
 use crate::storage::{Metadata, Store};
 use crate::sync::lock;
+use crate::tasks::block;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerIdBlock;
 use std::io;
@@ -39,7 +41,7 @@ impl Journal {
         write: impl FnOnce(&mut Metadata, &Store) -> io::Result<()>,
     ) -> Result<(), ErrorCode> {
         let written = self.lock_metadata().map_or(Ok(()), |(mut it, store)| write(&mut it, store));
-        written.map_err(|_| ErrorCode::KafkaStorageError)
+        written.map_err(|error| storage_error(&error))
     }
 
     /// Allocates a block of producer ids. It is persisted before it is used, so a restart never
@@ -47,7 +49,10 @@ impl Journal {
     pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
         let length = ProducerIdBlock::LENGTH;
         let first = match self {
-            Self::OnDisk(metadata, _) => lock(metadata).allocate_producer_id_block().ok()?.start,
+            Self::OnDisk(metadata, store) => {
+                let allocated = block(|| lock(metadata).allocate_producer_id_block(store));
+                allocated.map_err(|error| storage_error(&error)).ok()?.start
+            }
             Self::InMemory(next) => next.fetch_add(length.into(), Ordering::Relaxed),
         };
         ProducerIdBlock::new(first, length).ok()

@@ -73,6 +73,17 @@ pub(crate) async fn run(
     stop: &watch::Sender<Shutdown>,
     serve: impl FnOnce() -> Result<(), String>,
 ) -> Result<(), MembershipError> {
+    let result = run_lifecycle(quorum, advertised, stop, serve).await;
+    quorum.store.delete_unused_lock_files();
+    result
+}
+
+async fn run_lifecycle(
+    quorum: &Arc<Quorum>,
+    advertised: &[AdvertisedListener],
+    stop: &watch::Sender<Shutdown>,
+    serve: impl FnOnce() -> Result<(), String>,
+) -> Result<(), MembershipError> {
     let shared = Arc::clone(quorum);
     let observer = spawn_thread("metadata-observer", async move || observer::run(&shared).await)?;
     let observer = async { observer.await? };

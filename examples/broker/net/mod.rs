@@ -16,6 +16,7 @@ mod stream;
 pub(crate) mod tls;
 
 use crate::console::RateLimitedWarning;
+use crate::log::DISK_PERMITS;
 use crate::memory::Limits;
 pub(crate) use bound_socket::BoundSocket;
 use bytes::{Buf, Bytes};
@@ -61,6 +62,8 @@ pub(crate) struct Network {
     pub(crate) responses: Arc<MemoryPool>,
     /// One permit for each request that may decompress concurrently.
     pub(crate) decompression_permits: Semaphore,
+    /// One permit for each response whose records may be read from the disk concurrently.
+    pub(crate) disk_permits: Semaphore,
     /// Has capacity for one [`QUERY_PERMIT`], which is held while building a response whose size
     /// grows with the state of the broker.
     pub(crate) queries: Arc<MemoryPool>,
@@ -84,6 +87,7 @@ impl Network {
             working_memory: pool(),
             responses: pool(),
             decompression_permits: Semaphore::new(limits.decompression_permits()),
+            disk_permits: Semaphore::new(DISK_PERMITS),
             queries: MemoryPool::new(QUERY_PERMIT, 0),
         }
     }

@@ -21,7 +21,7 @@ mod share;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{Log, read_blocking};
+use crate::log::{DiskPermit, Log, read_blocking};
 use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -156,11 +156,16 @@ impl Partition {
     }
 
     /// Serves one partition of a consumer's or a follower's fetch.
-    pub(crate) fn fetch(&self, fetch: &mut FetchExchange, call: &FetchCall) {
+    pub(crate) fn fetch(
+        &self,
+        fetch: &mut FetchExchange,
+        call: &FetchCall,
+        permit: &mut DiskPermit<'_>,
+    ) {
         let mut log = self.log();
         let read =
             self.replicas.update(|it, now| fetch.start_replicated(call, it, &mut log.state, now));
-        match read.map(|read| self.read_batches(log, read)) {
+        match read.map(|read| self.read_batches(log, read, || permit.try_acquire())) {
             Some((log, Ok(batches))) => fetch.complete(call, &log.state, [batches]),
             Some((_, Err(error))) => fetch.fail(call, error),
             None => {}
@@ -168,14 +173,19 @@ impl Partition {
     }
 
     /// Reads stored batches for a response. If they are not in the page cache, the log is unlocked
-    /// during the read, and may have changed when it is returned.
+    /// during the read, and may have changed when it is returned. Unless `may_wait` allows that,
+    /// no batches are returned.
     pub(crate) fn read_batches<'a>(
         &'a self,
         log: MutexGuard<'a, Log>,
         BatchRead { offsets, max_bytes, min_one_batch, .. }: BatchRead,
+        may_wait: impl FnOnce() -> bool,
     ) -> (MutexGuard<'a, Log>, Result<Bytes, ErrorCode>) {
         let (read, log) = match log.read(offsets.clone(), max_bytes, min_one_batch) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                if !may_wait() {
+                    return (log, Ok(Bytes::new()));
+                }
                 drop(log);
                 (read_blocking(&self.log, offsets, max_bytes, min_one_batch), self.log())
             }

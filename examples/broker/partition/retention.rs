@@ -30,9 +30,6 @@ impl Partition {
         let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
         // After an error, the next retention check deletes the remaining files.
         let _ = log.delete_below_start(self.replicas.timestamp());
-        drop(log);
-        // The records are deleted in any case, and a failed disk stops the broker.
-        let _ = log::flush_for_start_offset(&self.log);
         Ok(replication_wait)
     }
 

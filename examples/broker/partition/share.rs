@@ -1,15 +1,16 @@
 //! Reads for share groups.
 
 use super::Partition;
+use crate::log::DiskPermit;
 use bytes::Bytes;
 use kafka_coordination::wire::dispatch::{DeadLetters, ShareRead};
 
 impl Partition {
     /// Serves one step of a share fetch.
-    pub(crate) fn share_read(&self, read: &mut ShareRead) {
+    pub(crate) fn share_read(&self, read: &mut ShareRead, permit: &mut DiskPermit<'_>) {
         let mut log = self.log();
         let batches = self.replicas.inspect(|it| read.start_replicated(it, &mut log.state));
-        match batches.map(|batches| self.read_batches(log, batches)) {
+        match batches.map(|batches| self.read_batches(log, batches, || permit.try_acquire())) {
             Some((log, Ok(batches))) => read.complete(&log.state, [batches]),
             Some((_, Err(error))) => read.fail(error),
             None => {}
@@ -20,6 +21,7 @@ impl Partition {
     pub(crate) fn dead_letter_source(&self, letters: &DeadLetters) -> Option<Bytes> {
         let log = self.log();
         let batches = letters.source_read(&log.state)?;
-        self.read_batches(log, batches).1.ok()
+        // Dead letters have permits of their own.
+        self.read_batches(log, batches, || true).1.ok()
     }
 }

@@ -10,6 +10,7 @@ mod env;
 use crate::api::find_offset;
 use crate::config::static_config::StaticConfig;
 use crate::coordinator::{Coordinators, Persister};
+use crate::log::DiskPermit;
 use crate::net::Network;
 use crate::peers::BrokerPool;
 use crate::records::Codec;
@@ -200,13 +201,21 @@ impl SharePartitions {
         }
     }
 
-    fn read_logs(&self, read: &mut ShareRead) {
-        let topics = self.cache.topics();
-        while let Some(id) = read.partition() {
-            match topics.partition_by_id(id) {
-                Some(partition) => partition.share_read(read),
-                None => read.fail(ErrorCode::NotLeaderOrFollower),
+    async fn read_logs(&self, read: &mut ShareRead, network: &Network) {
+        let mut permit = DiskPermit::new(&network.disk_permits);
+        loop {
+            let topics = self.cache.topics();
+            while let Some(id) = read.partition() {
+                match topics.partition_by_id(id) {
+                    Some(partition) => partition.share_read(read, &mut permit),
+                    None => read.fail(ErrorCode::NotLeaderOrFollower),
+                }
             }
+            if permit.end_pass() {
+                return;
+            }
+            read.rewind();
+            permit.acquire().await;
         }
     }
 
@@ -229,13 +238,13 @@ impl PendingRequest<'_> {
                 Step::Read(read) => self.read.insert(read),
             };
             read.set_max_bytes(max_bytes.min(network.max_record_bytes()));
-            self.shares.read_logs(read);
+            self.shares.read_logs(read, network).await;
             let (bytes, pool) = (read.record_bytes(), &network.responses);
             let mut reservation = pool.try_reserve(bytes);
             if reservation.is_none() && bytes > 0 {
                 read.rewind();
                 reservation = Some(pool.reserve(bytes).await);
-                self.shares.read_logs(read);
+                self.shares.read_logs(read, network).await;
             }
             self.shares.read_completed(self.read.take()?);
             drop(reservation);

@@ -4,6 +4,7 @@
 //! keyed by topic name: an entry that outlives its log applies to the next topic of that name.
 
 use super::disk;
+use super::lock::DirectoryLock;
 use super::{DiskReserve, Priority};
 use crate::sync::lock;
 use kafka_coordination::TopicPartition;
@@ -11,7 +12,6 @@ use kafka_coordination::partition::checkpoint::{
     HIGH_WATERMARK_FILE, decode_offsets, encode_offsets,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io;
 use std::mem::take;
 use std::path::{Path, PathBuf};
@@ -74,7 +74,7 @@ pub(crate) struct Checkpoints {
     /// Held while the files are written.
     writing: Mutex<()>,
     /// Keeps the directory locked as long as a log can write to it.
-    pub(super) locks: Vec<File>,
+    pub(super) lock: DirectoryLock,
 }
 
 #[derive(Debug, Default)]
@@ -84,8 +84,8 @@ struct State {
     /// Whether a lost file of recovery points must not be written yet.
     is_recovering: bool,
     changed: BTreeSet<Checkpoint>,
-    /// Another file of the directory, which is fsynced with the checkpoints.
-    unflushed: Option<&'static str>,
+    /// The files and folders that are fsynced before the checkpoints are written.
+    unflushed: BTreeSet<PathBuf>,
     /// The number of changes that must be stored before an append, and how many of them are.
     urgent_changes: u64,
     stored_urgent_changes: u64,
@@ -140,7 +140,13 @@ impl Checkpoints {
             }
         }
         let (directory, state) = (directory.to_owned(), Mutex::new(state));
-        Ok(Self { directory, reserve, state, writing: Mutex::default(), locks: Vec::new() })
+        Ok(Self {
+            directory,
+            reserve,
+            state,
+            writing: Mutex::default(),
+            lock: DirectoryLock::default(),
+        })
     }
 
     pub(crate) fn get(&self, partition: &TopicPartition) -> CheckpointedOffsets {
@@ -184,10 +190,15 @@ impl Checkpoints {
     }
 
     /// Has another file of the directory fsynced before the next log is created.
-    pub(super) fn flush_later(&self, name: &'static str) {
+    pub(super) fn flush_later(&self, name: &str) {
         let mut state = lock(&self.state);
-        state.unflushed = Some(name);
+        state.unflushed.insert(self.directory.join(name));
         state.urgent_changes += 1;
+    }
+
+    /// Has these files and folders fsynced before any later change is stored.
+    pub(crate) fn flush_first(&self, paths: Vec<PathBuf>) {
+        lock(&self.state).unflushed.extend(paths);
     }
 
     /// Stores the changes if a value has fallen or an entry has gone. A log calls it before it is
@@ -203,7 +214,7 @@ impl Checkpoints {
     pub(crate) fn store(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
         let mut state = lock(&self.state);
-        let (mut changed, unflushed) = (take(&mut state.changed), state.unflushed.take());
+        let (mut changed, mut unflushed) = (take(&mut state.changed), take(&mut state.unflushed));
         if state.is_recovering && !state.has_recovery_points {
             state.changed.extend(changed.take(&Checkpoint::RecoveryPoint));
         }
@@ -211,7 +222,11 @@ impl Checkpoints {
         let entries = if changed.is_empty() { BTreeMap::new() } else { state.entries.clone() };
         drop(state);
 
-        let mut stored = unflushed.map_or(Ok(()), |name| disk::sync(&self.directory.join(name)));
+        // A folder comes after its files: if one has been deleted, the folder has its successor.
+        let mut stored = unflushed.iter().rev().try_for_each(|path| disk::sync(path));
+        if stored.is_ok() {
+            unflushed.clear();
+        }
         if !changed.is_empty() {
             stored = stored
                 .and_then(|()| changed.iter().try_for_each(|it| self.write(*it, &entries)))
@@ -222,7 +237,7 @@ impl Checkpoints {
             state.stored_urgent_changes = urgent_changes;
         } else {
             state.changed.extend(changed);
-            state.unflushed = state.unflushed.or(unflushed);
+            state.unflushed.append(&mut unflushed);
         }
         stored
     }

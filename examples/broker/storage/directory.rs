@@ -1,13 +1,14 @@
-//! One log directory: its locks, its logs, and its clean shutdown file.
+//! One log directory: its logs, and its clean shutdown file.
 
 use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_path};
 use super::folder::{Owner, Suffix, duplicate_error, parse_name, read_owner};
+use super::lock::DirectoryLock;
 use super::{Checkpoints, DiskReserve, Priority, in_parallel};
 use crate::sync::lock;
 use kafka_coordination::lifecycle::CleanShutdown;
 use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -42,10 +43,10 @@ impl LogDir {
     /// Locks and lists the directory. Apart from the lock files, it creates and changes no file.
     pub(super) fn open(path: &Path, id: Option<LogDirectoryId>) -> io::Result<Self> {
         fs::create_dir_all(path).map_err(with_path(path))?;
-        let locks = lock_directory(path, id.is_some())?;
+        let directory_lock = DirectoryLock::acquire(path, id.is_some())?;
         let reserve = Arc::new(DiskReserve::open(path.join("reserve"))?);
         let mut checkpoints = Checkpoints::read(path, Arc::clone(&reserve))?;
-        checkpoints.locks = locks;
+        checkpoints.lock = directory_lock;
         let clean_shutdown = disk::read(&path.join(CleanShutdown::FILE))?;
         let mut directory = Self {
             path: path.to_owned(),
@@ -202,44 +203,4 @@ impl LogDir {
         })?;
         disk::sync(&self.path)
     }
-}
-
-/// Takes the `flock` that all releases of this broker take, and in a cluster also Kafka's lock.
-fn lock_directory(directory: &Path, is_member: bool) -> io::Result<Vec<File>> {
-    let take = |name, try_lock: fn(&File) -> io::Result<()>| {
-        let path = directory.join(name);
-        let file = OpenOptions::new().create(true).append(true).open(&path);
-        let file = file.map_err(with_path(&path))?;
-        match try_lock(&file) {
-            Ok(()) => Ok(file),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let message = format!("{}: another broker is using it", directory.display());
-                Err(io::Error::new(io::ErrorKind::WouldBlock, message))
-            }
-            Err(error) => Err(with_path(&path)(error)),
-        }
-    };
-    let mut locks = vec![take("lock", |file| Ok(file.try_lock()?))?];
-    if is_member {
-        locks.push(take(".lock", try_lock_as_java)?);
-    }
-    Ok(locks)
-}
-
-/// Java locks with `fcntl`, which an `flock` does not exclude.
-#[cfg(unix)]
-fn try_lock_as_java(file: &File) -> io::Result<()> {
-    use rustix::fs::{FlockOperation, fcntl_lock};
-    use rustix::io::Errno;
-
-    match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
-        // POSIX allows this error in place of `EAGAIN`.
-        Err(Errno::ACCESS) => Err(io::ErrorKind::WouldBlock.into()),
-        locked => Ok(locked?),
-    }
-}
-
-#[cfg(not(unix))]
-fn try_lock_as_java(file: &File) -> io::Result<()> {
-    Ok(file.try_lock()?)
 }

@@ -22,7 +22,8 @@ pub(crate) const TEMP_EXTENSION: &str = "new";
 /// The Unix errno for an I/O error, which has no `ErrorKind`.
 const EIO: i32 = 5;
 
-/// The first error that indicated a failed disk. The broker then stops.
+/// The first error that indicated a failed disk. A member of a cluster then stops. A single node
+/// goes on, but no recovery point rises, and its shutdown is not clean.
 pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
 
@@ -31,15 +32,27 @@ pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
 pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| {
         let message = format!("{}: {error}", path.display());
-        // A full disk or a lack of file descriptors can be temporary.
-        if error.kind() == io::ErrorKind::ReadOnlyFilesystem
-            || cfg!(unix) && error.raw_os_error() == Some(EIO)
-        {
+        if is_disk_failure(&error) {
             FIRST_DISK_FAILURE
                 .send_modify(|first| _ = first.get_or_insert_with(|| message.clone()));
         }
         io::Error::new(error.kind(), message)
     }
+}
+
+/// A full disk or a lack of file descriptors can be temporary, and so is no failure.
+pub(super) fn is_disk_failure(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ReadOnlyFilesystem
+        || cfg!(unix) && error.raw_os_error() == Some(EIO)
+}
+
+/// Whether there is a [`FIRST_DISK_FAILURE`].
+pub(crate) fn has_failed() -> bool {
+    #[cfg(test)]
+    if injection::HAS_DISK_FAILED.get() {
+        return true;
+    }
+    FIRST_DISK_FAILURE.borrow().is_some()
 }
 
 /// The error for a corrupt file: one whose content a crash cannot explain.
@@ -105,19 +118,26 @@ pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
     open_at_end(path, len).and_then(|file| append_to(&file, len, [bytes])).map_err(with_path(path))
 }
 
-/// Reads `len` bytes from `position` on, or fewer at the end of the file. Unless `can_block` is set,
-/// it fails with `WouldBlock` if the system reports that they are not in the page cache.
+/// What a read does about bytes that may not be in the page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadMode {
+    Blocking,
+    /// It fails with `WouldBlock`, unless the system can tell that they are there.
+    Cached,
+    /// For bytes that were just written: it fails only if the system can tell that they are not.
+    Recent,
+}
+
+/// Reads `len` bytes from `position` on, or fewer at the end of the file.
 pub(crate) fn read_at(
     file: &File,
     position: u64,
     len: usize,
-    can_block: bool,
+    mode: ReadMode,
 ) -> io::Result<Vec<u8>> {
-    #[cfg(test)]
-    injection::check_read(can_block)?;
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        match read_some(file, position + filled as u64, rest, can_block) {
+        match read_some(file, position + filled as u64, rest, mode) {
             Ok(0) => break,
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -128,21 +148,39 @@ pub(crate) fn read_at(
     Ok(bytes)
 }
 
-#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux can tell"))]
-fn read_some(file: &File, position: u64, buffer: &mut [u8], can_block: bool) -> io::Result<usize> {
-    #[cfg(target_os = "linux")]
-    if !can_block {
-        use rustix::io::{Errno, ReadWriteFlags, preadv2};
-        match preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
-            // Some file systems lack the flag, and some kernels return nothing in place of `AGAIN`.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) | Ok(0) => {}
-            read => return Ok(read?),
+fn read_some(file: &File, position: u64, buffer: &mut [u8], mode: ReadMode) -> io::Result<usize> {
+    if mode != ReadMode::Blocking {
+        match read_cached(file, position, buffer) {
+            None if mode == ReadMode::Cached => return Err(io::ErrorKind::WouldBlock.into()),
+            // Some kernels return nothing in place of `AGAIN`.
+            None | Some(Ok(0)) => {}
+            Some(read) => return read,
         }
     }
     #[cfg(unix)]
     return std::os::unix::fs::FileExt::read_at(file, buffer, position);
     #[cfg(windows)]
     return std::os::windows::fs::FileExt::seek_read(file, buffer, position);
+}
+
+/// Reads from the page cache only. Returns `None` if the system or the file system cannot.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux can tell"))]
+fn read_cached(file: &File, position: u64, buffer: &mut [u8]) -> Option<io::Result<usize>> {
+    #[cfg(test)]
+    match injection::PAGE_CACHE.get() {
+        injection::PageCache::Real => {}
+        injection::PageCache::Empty => return Some(Err(io::ErrorKind::WouldBlock.into())),
+        injection::PageCache::Opaque => return None,
+    }
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::io::{Errno, ReadWriteFlags, preadv2};
+        match preadv2(file, &mut [io::IoSliceMut::new(buffer)], position, ReadWriteFlags::NOWAIT) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {}
+            read => return Some(read.map_err(io::Error::from)),
+        }
+    }
+    None
 }
 
 /// Overwrites bytes inside a file.

@@ -75,6 +75,8 @@ impl Metadata {
                 return Err(corrupt_file_error(&folder, reason));
             }
         }
+        // It is imported after the logs are opened, when it is too late to refuse it.
+        store.legacy_transactions()?;
         Ok(metadata)
     }
 
@@ -169,9 +171,11 @@ impl Metadata {
     }
 
     /// Allocates a block of unused producer ids.
-    pub(crate) fn allocate_producer_id_block(&mut self) -> io::Result<Range<i64>> {
+    pub(crate) fn allocate_producer_id_block(&mut self, store: &Store) -> io::Result<Range<i64>> {
         let first = self.next_producer_id;
         self.journal.append(&producer_ids_record(first + PRODUCER_ID_BLOCK_SIZE))?;
+        // After a power failure, a new producer must not get the id of one that a log still has.
+        store.flush_journal_later();
         self.next_producer_id = first + PRODUCER_ID_BLOCK_SIZE;
         self.rewrite_if_needed();
         Ok(first..first + PRODUCER_ID_BLOCK_SIZE)

@@ -51,14 +51,12 @@ pub(super) struct Migration<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct ReleasedLog {
+pub(crate) struct ReleasedLog {
     pub(super) id: TopicIdPartition,
     partition: TopicPartition,
-    pub(super) path: PathBuf,
+    pub(crate) path: PathBuf,
     /// The base offsets of the segments that a compacted one replaces, that one's first.
-    replacements: Vec<Vec<i64>>,
-    /// Whether the files can be read as a log before they are converted.
-    pub(super) is_readable: bool,
+    pub(crate) replacements: Vec<Vec<i64>>,
 }
 
 impl<'a> Migration<'a> {
@@ -149,15 +147,13 @@ impl ReleasedLog {
             let reason = format!("the segment is missing, though {} is there", marker.display());
             return Err(corrupt_file_error(&file(&path, missing, "log"), reason));
         }
-        let is_readable = replacements.is_empty()
-            && offsets(&names, "txnindex").all(|base| segments.contains(&base));
         directory.add_log(id.topic_id, &partition)?;
         directory.checkpoints.update(&partition, |it| {
             it.log_start = it.log_start.max(start);
             // A released broker left no gap between segments, so each one is a loss.
             it.recovery_point = Some(0);
         });
-        Ok(Self { id, partition, path, replacements, is_readable })
+        Ok(Self { id, partition, path, replacements })
     }
 
     /// Finishes what the released broker had begun, and writes `partition.metadata`.

@@ -22,6 +22,7 @@ pub(crate) mod disk;
 mod folder;
 mod identity;
 mod journal;
+mod lock;
 mod metadata;
 mod migration;
 mod parallel;
@@ -177,6 +178,12 @@ impl Store {
     pub(crate) fn store_checkpoints(&self) -> io::Result<()> {
         let directories = self.directories().filter(|_| self.is_running.load(Ordering::SeqCst));
         directories.map(|directory| directory.checkpoints.store()).fold(Ok(()), Result::and)
+    }
+
+    /// Deletes the lock files that a start has created without getting to change anything else.
+    /// Dropping the store does so too, but a process may exit before that.
+    pub(crate) fn delete_unused_lock_files(&self) {
+        self.directories().for_each(|directory| directory.checkpoints.lock.delete_new_files());
     }
 
     /// Stops the work in the background, and writes the last checkpoints.

@@ -9,7 +9,7 @@
 use super::disk::{self, DISK_BLOCK_BYTES, with_path};
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
-use crate::tasks::block_if_large;
+use crate::tasks::block;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -119,7 +119,8 @@ impl DiskReserve {
         if (required_bytes..=2 * target_len).contains(&len) {
             return Ok(());
         }
-        block_if_large(len.abs_diff(target_len), || {
+        // Even a small step may wait for another log's large one.
+        block(|| {
             let _resizing = lock(&self.resizing);
             let len = self.len.load(Relaxed);
             if len > 2 * target_len {
@@ -159,15 +160,17 @@ impl DiskReserve {
             Priority::FencingMarker => self.required_bytes() - BASE_RESERVE_BYTES / 2,
             Priority::Cleanup => 0,
         };
-        let _resizing = lock(&self.resizing);
-        let len = self.len.load(Relaxed);
-        // Free only what this write needs at first, since other programs may take any free space.
-        for target in [len.saturating_sub(bytes + DISK_BLOCK_BYTES).max(min_len), min_len] {
-            if is_disk_full(&written) && self.shrink(target) {
-                written = write();
+        block(|| {
+            let _resizing = lock(&self.resizing);
+            let len = self.len.load(Relaxed);
+            // Free only what this write needs at first, since other programs may take any free space.
+            for target in [len.saturating_sub(bytes + DISK_BLOCK_BYTES).max(min_len), min_len] {
+                if is_disk_full(&written) && self.shrink(target) {
+                    written = write();
+                }
             }
-        }
-        written
+            written
+        })
     }
 
     /// Truncates the file. Returns whether that has freed space.

@@ -5,13 +5,12 @@ use super::Store;
 use super::directory::LogDir;
 use super::disk::{self, corrupt_file_error};
 use super::folder::Suffix;
-use super::migration::Migration;
+use super::migration::{Migration, ReleasedLog};
 use crate::sync::lock;
 use kafka_coordination::lifecycle::MetaProperties;
 use kafka_coordination::{TopicIdPartition, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 
 /// The changes with which a broker starts.
@@ -59,17 +58,16 @@ impl<'a> Startup<'a> {
         Ok(Self { store, strays, migrations })
     }
 
-    /// The folders of the logs that [`Self::commit`] converts; `None` for one that cannot be read
-    /// before that.
-    pub(crate) fn released_logs(&self) -> BTreeMap<TopicIdPartition, Option<&Path>> {
-        let logs = self.migrations.iter().flat_map(|it| &it.logs);
-        logs.map(|log| (log.id, log.is_readable.then_some(&*log.path))).collect()
+    /// The logs that [`Self::commit`] converts.
+    pub(crate) fn released_logs(&self) -> BTreeMap<TopicIdPartition, &ReleasedLog> {
+        self.migrations.iter().flat_map(|it| &it.logs).map(|log| (log.id, log)).collect()
     }
 
     /// Writes the missing directory ids, deletes the clean shutdown files, sets the strays aside,
     /// and converts the released layout.
     pub(crate) fn commit(&self) -> io::Result<()> {
         let store = self.store;
+        store.directories().for_each(|directory| directory.checkpoints.lock.keep_new_files());
         let properties = store.identity.iter().flat_map(|it| &it.directories);
         for (directory, (_, unwritten)) in store.directories().zip(properties) {
             if let Some(content) = unwritten {

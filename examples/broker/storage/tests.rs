@@ -10,7 +10,6 @@ use kafka_coordination::TopicPartition;
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::{Arc, Barrier};
 
@@ -130,9 +129,8 @@ fn a_rewritten_journal_has_its_new_records_and_accepts_appends() {
 fn only_an_io_error_or_a_read_only_file_system_is_a_failed_disk() {
     // EIO, EROFS, ENOSPC and EMFILE.
     for (code, is_failure) in [(5, true), (30, true), (28, false), (24, false)] {
-        disk::with_path(Path::new("segment"))(io::Error::from_raw_os_error(code));
-        let failure = disk::FIRST_DISK_FAILURE.send_replace(None);
-        assert_eq!(failure.is_some_and(|it| it.starts_with("segment: ")), is_failure, "{code}");
+        let error = io::Error::from_raw_os_error(code);
+        assert_eq!(disk::is_disk_failure(&error), is_failure, "{code}");
     }
 }
 

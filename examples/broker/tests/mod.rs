@@ -5,6 +5,7 @@ mod configs;
 mod coordinators;
 pub(crate) mod crash;
 mod directories;
+mod disk;
 mod error_codes;
 pub(crate) mod fake_controller;
 mod groups;

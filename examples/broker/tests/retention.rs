@@ -129,7 +129,7 @@ async fn time_based_retention(
 }
 
 /// Sends `DeleteRecords`, and returns the error code and the low watermark.
-async fn delete(
+pub(super) async fn delete(
     client: &mut Client,
     version: i16,
     topic: &TestTopic,

@@ -1,6 +1,8 @@
 //! Share consumers of a single node.
 
 use super::configs::{alter, create_with};
+use super::crash::Directory;
+use super::disk::waits_for_a_disk_permit;
 use super::share_state::call;
 use crate::args::Args;
 use crate::self_test::TestBroker;
@@ -109,6 +111,16 @@ async fn a_share_fetch_is_woken_by_an_append_and_by_a_disconnect() {
     drop(first);
     let released = timeout(Duration::from_secs(45), second.fetch()).await;
     assert_eq!(released.expect("sooner than the lock ends"), [(1, 2, 2)]);
+}
+
+#[tokio::test]
+async fn a_share_fetch_from_the_disk_waits_for_a_permit() {
+    let directory = Directory::new("share-permit").unwrap();
+    let (test_broker, mut client, topic) =
+        start(&format!("--data-dir {}", directory.path().display())).await;
+    client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+    let mut member = Member::connect(test_broker.address, "member", &topic).await;
+    assert_eq!(waits_for_a_disk_permit(&test_broker, member.fetch()).await, [(0, 0, 1)]);
 }
 
 #[tokio::test]

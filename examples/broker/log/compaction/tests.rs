@@ -437,7 +437,7 @@ fn a_batch_that_cannot_be_rewritten_fails_the_round() {
         failed_rounds.push(compact(&fixture.log, now).is_err());
         fixture.now += DELETE_RETENTION_MS;
     }
-    let tombstone = lock(&fixture.log).read(3..4, usize::MAX, true).unwrap();
+    let tombstone = crate::log::read_blocking(&fixture.log, 3..4, usize::MAX, true).unwrap();
     assert_eq!(RecordBatch::read(&tombstone).map(|it| it.header().count), Ok(1));
     assert_eq!(failed_rounds, [true, false, false, false], "the log is skipped after a failure");
     assert_eq!(lock(&fixture.log).local.cleaner.first_dirty_offset, None);

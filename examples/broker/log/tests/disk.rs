@@ -1,9 +1,10 @@
 //! The file operations of a log, and a disk that is full for a while.
 
-use crate::log::{LastShutdown, Log, LogContext, LogResources, flush_for_start_offset};
+use crate::log::{LastShutdown, Log, LogContext, LogResources, flush};
 use crate::memory::budget::Budget;
 use crate::self_test::client::batch;
 use crate::storage::disk::injection;
+use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::fs;
@@ -98,16 +99,15 @@ fn a_clean_start_and_shutdown_touch_no_file_of_an_unchanged_log() {
 }
 
 #[test]
-fn a_power_failure_leaves_no_log_start_offset_beyond_the_end() {
-    let (context, directory) = (log_context(1 << 20), Directory::new("purged").unwrap());
-    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
-    injection::track_flushes(directory.path());
-    for _ in 0..3 {
-        log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
-    }
-    log.delete_records(2, NOW).unwrap();
-    flush_for_start_offset(&Mutex::new(log)).unwrap();
-    injection::power_failure(injection::Loss::Data);
-    let (opened, _) = Log::open(&context, directory.path(), NOW).unwrap();
-    assert_eq!((opened.start(), opened.end()), (2, 3));
+fn the_recovery_point_does_not_rise_once_the_disk_has_failed() {
+    let directory = Directory::new("failed").unwrap();
+    let log = Mutex::new(Log::open(&log_context(200), directory.path(), NOW).unwrap().0);
+    let recovery_points = [false, false, true].map(|has_failed| {
+        injection::HAS_DISK_FAILED.set(has_failed);
+        lock(&log).produce(&batch(&[1], 200).unwrap(), NOW).unwrap();
+        flush(&log).unwrap();
+        lock(&log).local.files.as_ref().unwrap().recovery_point
+    });
+    injection::clear();
+    assert_eq!(recovery_points, [0, 1, 1]);
 }

@@ -63,7 +63,7 @@ impl Log {
             reserve,
             checkpoints,
         };
-        Self::verify(partition(), context, folder, offsets, shutdown, now)
+        Self::verify(partition(), context, folder, &[], offsets, shutdown, now)
     }
 
     pub(crate) fn open_after(

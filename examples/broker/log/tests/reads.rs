@@ -4,7 +4,7 @@ use super::crash::NOW;
 use super::leader::parse;
 use crate::log::{LastShutdown, Log, LogContext, compact, find_timestamp, read_blocking};
 use crate::self_test::client::batch;
-use crate::storage::disk::injection;
+use crate::storage::disk::injection::{self, PageCache};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::IsolationLevel;
@@ -65,10 +65,32 @@ fn only_a_read_without_the_lock_waits_for_the_disk() {
     let directory = Directory::new("cold").unwrap();
     let (mut log, _) = Log::open(&LogContext::default(), directory.path(), NOW).unwrap();
     log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
-    injection::empty_page_cache();
+    injection::PAGE_CACHE.set(PageCache::Empty);
     assert_eq!(log.read(0..1, 1_000, true).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     let expected = log.bytes();
     assert_eq!(read_blocking(&Mutex::new(log), 0..1, 1_000, true).unwrap(), expected);
+    injection::clear();
+}
+
+#[test]
+fn where_the_system_cannot_tell_only_recent_appends_are_read_under_the_lock() {
+    let (directory, mut context) = (Directory::new("opaque").unwrap(), LogContext::default());
+    context.config.topic.segment_bytes = 11 << 19;
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    for _ in 0..12 {
+        log.produce(&batch(&[1], 900_000).unwrap(), NOW).unwrap();
+    }
+    assert_eq!(log.local.segments.active_base(), 6);
+    injection::PAGE_CACHE.set(PageCache::Opaque);
+    let read = |log: &Log, offset| {
+        let read = log.read(offset..12, 1, true);
+        read.map(|it| parse(&it).count()).map_err(|error| error.kind())
+    };
+    let would_block = Err(io::ErrorKind::WouldBlock);
+    assert_eq!([5, 6, 11].map(|it| read(&log, it)), [would_block, would_block, Ok(1)]);
+    (0..2).try_for_each(|_| log.release_if_idle()).unwrap();
+    assert_eq!(read(&log, 11), would_block);
+    assert_eq!(parse(&read_blocking(&Mutex::new(log), 5..12, 1, true).unwrap()).count(), 1);
     injection::clear();
 }
 

@@ -34,6 +34,17 @@ async fn catch_up_times_out_when_no_metadata_arrives() {
 }
 
 #[tokio::test]
+async fn a_broker_that_does_not_join_leaves_no_file() {
+    let options = "--config initial.broker.registration.timeout.ms=10";
+    let (quorum, directory) = member_of(&FakeController::start(&[1]), "not-joined", options);
+    assert_eq!(directory.contents().len(), 2, "the lock files");
+    let stop = watch::Sender::new(Shutdown::Immediate);
+    // Either the request to stop or the timeout ends it.
+    let _ended = run(&quorum, &advertised(), &stop, || Ok(())).await;
+    assert_eq!(directory.contents(), [].into());
+}
+
+#[tokio::test]
 async fn heartbeats_continue_while_the_runtime_is_blocked_under_the_locks() {
     let controller = FakeController::start(&[1]);
     let options = "--config broker.heartbeat.interval.ms=200";

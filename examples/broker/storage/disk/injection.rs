@@ -2,6 +2,7 @@
 //! cold page cache, and power failures.
 
 use super::DISK_BLOCK_BYTES;
+use crate::tasks::IS_BLOCKING;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -15,7 +16,11 @@ thread_local! {
     static FAILURE_SCHEDULE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
     /// A directory, and how many blocks its files may take.
     static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
-    static IS_CACHE_COLD: Cell<bool> = const { Cell::new(false) };
+    pub(crate) static PAGE_CACHE: Cell<PageCache> = const { Cell::new(PageCache::Real) };
+    /// Stands in for `FIRST_DISK_FAILURE`, which all tests share.
+    pub(crate) static HAS_DISK_FAILED: Cell<bool> = const { Cell::new(false) };
+    /// Counts the mutating operations that would hold up an async worker.
+    pub(crate) static OPERATIONS_ON_WORKER: Cell<usize> = const { Cell::new(0) };
     static FLUSHED: RefCell<Option<Flushed>> = const { RefCell::new(None) };
 }
 
@@ -31,13 +36,13 @@ pub(super) fn check_write(mut file: &File, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn check_read(can_block: bool) -> io::Result<()> {
-    if IS_CACHE_COLD.get() && !can_block { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-}
-
-/// Simulates a page cache that has nothing.
-pub(crate) fn empty_page_cache() {
-    IS_CACHE_COLD.set(true);
+/// What a read that must not block finds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PageCache {
+    Real,
+    Empty,
+    /// The system cannot tell what it has.
+    Opaque,
 }
 
 fn blocks(bytes: u64) -> u64 {
@@ -58,6 +63,7 @@ pub(crate) fn fill_disk(directory: &Path) {
 }
 
 pub(super) fn check() -> io::Result<()> {
+    OPERATIONS_ON_WORKER.set(OPERATIONS_ON_WORKER.get() + usize::from(!IS_BLOCKING.get()));
     match FAILURE_SCHEDULE.get() {
         (_, 0) => {}
         (0, failures) => {
@@ -82,7 +88,8 @@ pub(crate) fn crash_after(successes: usize) {
 pub(crate) fn clear() {
     fail_after(0, 0);
     CAPACITY.set(None);
-    IS_CACHE_COLD.set(false);
+    PAGE_CACHE.set(PageCache::Real);
+    HAS_DISK_FAILED.set(false);
 }
 
 /// Whether the next file operation fails.

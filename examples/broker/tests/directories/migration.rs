@@ -155,7 +155,9 @@ async fn a_damaged_released_directory_is_refused_and_not_converted() {
         ("1/00000000000000000000.log", None, &*segment),
     ] {
         let directory = released("coordinators", "damaged-release");
-        write(&directory, "lock", "");
+        // A start would delete these.
+        write(&directory, "topology-descriptions/0.new", "torn");
+        write(&directory, &format!("{ORDERS}/1/00000000000000000003.txnindex"), "");
         let path = directory.path().join(ORDERS).join(name);
         match fs::read(&path) {
             Ok(mut bytes) if content.is_none() => {
@@ -169,4 +171,37 @@ async fn a_damaged_released_directory_is_refused_and_not_converted() {
         assert!(error.contains(named), "{name}: {error}");
         assert!(directory.contents() == before, "{name}");
     }
+}
+
+#[tokio::test]
+async fn damage_beside_an_interrupted_compaction_is_refused_before_the_conversion() {
+    for damaged in ["00000000000000000000.log.cleaned", "00000000000000000011.log"] {
+        let directory = released("coordinators", "damaged-compaction");
+        let folder = directory.path().join(ORDERS).join("0");
+        let first = folder.join("00000000000000000000.log");
+        fs::copy(&first, first.with_extension("log.cleaned")).unwrap();
+        write(&directory, &format!("{ORDERS}/0/cleaned"), "0 5\n");
+        // The compacted segment replaces these, so they do not count.
+        fs::write(first, "replaced").unwrap();
+        fs::write(folder.join("00000000000000000005.log"), "replaced").unwrap();
+        start(&directory.copy_as_if_crashed("intact-compaction").unwrap()).unwrap();
+
+        let mut bytes = fs::read(folder.join(damaged)).unwrap();
+        bytes[100] ^= 1;
+        fs::write(folder.join(damaged), bytes).unwrap();
+        let before = directory.contents();
+        let error = start(&directory).map(drop).unwrap_err().to_string();
+        assert!(directory.contents() == before, "{damaged}");
+        assert!(error.contains(&format!("{damaged}: damaged")), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_journal_of_transactions_is_refused_before_the_conversion() {
+    let directory = released("broker", "damaged-transactions");
+    write(&directory, "transactions.journal", "00000000 {}\n");
+    let before = directory.contents();
+    let error = start(&directory).map(drop).unwrap_err().to_string();
+    assert!(error.contains("transactions.journal: line 1"), "{error}");
+    assert!(directory.contents() == before);
 }

@@ -257,6 +257,9 @@ async fn a_refused_start_changes_no_file() {
         // A start would delete this one.
         write(&root, &format!("a/gone-0.{HEX}-delete/x"), "");
         write(&root, name, content);
+        for name in ["a/lock", "b/lock", "b/.lock"] {
+            fs::remove_file(root.path().join(name)).unwrap();
+        }
         let before = root.contents();
         let error = Member::start(&paths(&root), "", &[ORDERS]).map(drop).unwrap_err().to_string();
         assert!(error.contains(named), "{name}: {error}");

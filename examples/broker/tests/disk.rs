@@ -1,0 +1,168 @@
+//! A single node on a disk that loses power, has damage, or is slow.
+
+use super::client::{Client, batch};
+use super::configs::create_with;
+use super::crash::Directory;
+use super::fetcher::Fetcher;
+use super::producers::{new_producer, nth_batch};
+use super::retention::delete;
+use super::transactional::TransactionalProducer;
+use super::{FETCH_VERSION_BY_ID, TestBroker};
+use crate::args::Args;
+use crate::broker::Broker;
+use crate::internal::TRANSACTION_STATE_TOPIC;
+use crate::log::DISK_PERMITS;
+use crate::scheduler;
+use crate::storage::disk;
+use crate::storage::disk::injection::{self, Loss, OPERATIONS_ON_WORKER, PAGE_CACHE, PageCache};
+use std::fs;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::timeout;
+
+fn args(directory: &Directory) -> Args {
+    Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
+}
+
+async fn start(directory: &Directory) -> (TestBroker, Client) {
+    let (test_broker, _server) = TestBroker::start(args(directory)).await.unwrap();
+    let client = Client::connect(test_broker.address).await.unwrap();
+    (test_broker, client)
+}
+
+/// The log start offset and the log end offset of "t" after a power failure.
+fn offsets_after(loss: Loss, directory: &Directory) -> (i64, i64) {
+    injection::power_failure(loss);
+    let topics = Broker::new(args(directory)).unwrap().topics();
+    let log = topics.partition("t", 0).unwrap().log();
+    (log.start(), log.end())
+}
+
+#[tokio::test]
+async fn delete_records_succeeds_only_if_it_survives_a_power_failure() {
+    for step in 0.. {
+        let directory = Directory::new("deleted-records").unwrap();
+        injection::track_flushes(directory.path());
+        let (_test_broker, mut client) = start(&directory).await;
+        let topic = client.create("t", 1).await.unwrap();
+        client.produce(&topic, 0, batch(&[1, 2, 3], 10).unwrap()).await.unwrap();
+        injection::fail_after(step, 1);
+        let (error, _) = delete(&mut client, 2, &topic, 2).await.unwrap();
+        let is_last = injection::has_pending_failures();
+        injection::clear();
+        let offsets = offsets_after(Loss::Data, &directory);
+        assert!(offsets == (2, 3) || error != 0 && !is_last, "step {step}: {offsets:?}");
+        if is_last {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_checkpoint_after_retention_is_not_ahead_of_the_log() {
+    let directory = Directory::new("expired-records").unwrap();
+    injection::track_flushes(directory.path());
+    let (TestBroker { broker, .. }, mut client) = start(&directory).await;
+    let topic = create_with(&mut client, "t", &[("retention.bytes", "0")]).await.unwrap();
+    client.produce(&topic, 0, batch(&[1, 2, 3], 10).unwrap()).await.unwrap();
+    // An earlier flush has stored the name of the first segment, but not its records.
+    disk::sync(&directory.path().join("t-0")).unwrap();
+    scheduler::enforce_retention(&broker.topics());
+    broker.logs.checkpoint(&broker.replicas).unwrap();
+    assert_eq!(offsets_after(Loss::DataAndNames, &directory), (3, 3));
+}
+
+#[tokio::test]
+async fn producer_ids_are_flushed_with_the_checkpoints() {
+    let directory = Directory::new("flushed-ids").unwrap();
+    injection::track_flushes(directory.path());
+    let (TestBroker { broker, .. }, mut client) = start(&directory).await;
+    let first = new_producer(&mut client).await.unwrap();
+    broker.logs.checkpoint(&broker.replicas).unwrap();
+    injection::power_failure(Loss::Data);
+    assert!(new_producer(&mut start(&directory).await.1).await.unwrap() > first);
+}
+
+#[tokio::test]
+async fn damage_in_the_flushed_log_of_a_coordinator_is_refused_before_any_change() {
+    let directory = Directory::new("coordinator-written").unwrap();
+    let (test_broker, _client) = start(&directory).await;
+    TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
+    // Opening the log reads only its end.
+    let topics = test_broker.broker.topics();
+    let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
+    for _ in 0..3 {
+        partition.import_records(&[(b"unknown", &vec![0; 500_000])]).unwrap();
+    }
+    test_broker.broker.metadata_source.local().unwrap().close().unwrap();
+
+    let directory = directory.copy_as_if_crashed("coordinator-damaged").unwrap();
+    let segment = directory.path().join("__transaction_state-0/00000000000000000000.log");
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[70] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    let before = directory.contents();
+    let error = Broker::new(args(&directory)).map(drop).unwrap_err().to_string();
+    assert!(error.contains(segment.to_str().unwrap()), "{error}");
+    assert!(directory.contents() == before);
+}
+
+#[tokio::test]
+async fn an_async_worker_only_opens_and_appends_to_the_active_segment() {
+    let directory = Directory::new("on-worker").unwrap();
+    let (_test_broker, mut client) = start(&directory).await;
+    OPERATIONS_ON_WORKER.set(0);
+    let topic = create_with(&mut client, "t", &[("segment.bytes", "9500000")]).await.unwrap();
+    let id = new_producer(&mut client).await.unwrap();
+    assert_eq!(OPERATIONS_ON_WORKER.get(), 0, "the journal");
+    // The produced batches are small, since a large request leaves the worker anyway.
+    assert_eq!(client.produce(&topic, 0, nth_batch(id, 0, 0).unwrap()).await.unwrap().0, 0);
+    assert_eq!(OPERATIONS_ON_WORKER.get(), 2, "the folder, its first files and the reserve");
+    let records = batch(&[1], 50_000).unwrap();
+    for _ in 0..200 {
+        assert_eq!(client.produce(&topic, 0, records.clone()).await.unwrap().0, 0);
+    }
+    assert_eq!(directory.files("snapshot").unwrap().len(), 2, "one by size, and one of a roll");
+    assert_eq!(OPERATIONS_ON_WORKER.get(), 2 + 200 + 1);
+}
+
+/// Runs a fetch from a cold page cache, and checks that it waits while others have all permits.
+pub(super) async fn waits_for_a_disk_permit<T>(
+    test_broker: &TestBroker,
+    fetch: impl Future<Output = T>,
+) -> T {
+    let (permits, mut fetch) = (&test_broker.broker.network.disk_permits, pin!(fetch));
+    let others = permits.try_acquire_many(DISK_PERMITS.try_into().unwrap()).unwrap();
+    PAGE_CACHE.set(PageCache::Empty);
+    assert!(timeout(Duration::from_millis(500), &mut fetch).await.is_err(), "it has not waited");
+    drop(others);
+    let fetched = fetch.await;
+    assert_eq!(permits.available_permits(), DISK_PERMITS);
+    injection::clear();
+    fetched
+}
+
+#[tokio::test]
+async fn only_a_fetch_from_the_disk_waits_for_a_permit() {
+    let directory = Directory::new("fetch-permit").unwrap();
+    let (test_broker, mut client) = start(&directory).await;
+    let topic = client.create("t", 2).await.unwrap();
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await.unwrap();
+    let permits = &test_broker.broker.network.disk_permits;
+    let others = permits.try_acquire_many(DISK_PERMITS.try_into().unwrap()).unwrap();
+    client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+    // The batch counts as cached, whatever the real page cache has.
+    PAGE_CACHE.set(PageCache::Opaque);
+    let response = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await.unwrap();
+    assert_eq!(response.partitions_with_records(), [0]);
+    assert_ne!(fetcher.fetch(&[(&topic, 0, 1)]).await.unwrap().session_id, 0);
+    drop(others);
+    for partition in 0..2 {
+        client.produce(&topic, partition, batch(&[1], 10).unwrap()).await.unwrap();
+    }
+    // The request names no partition, so the session must remember those of an incomplete pass.
+    let response = waits_for_a_disk_permit(&test_broker, fetcher.fetch(&[])).await;
+    let mut partitions = response.unwrap().partitions_with_records();
+    partitions.sort_unstable();
+    assert_eq!(partitions, [0, 1]);
+}
