@@ -103,12 +103,14 @@ pub enum ShareOffsetReset {
 /// The broker's configs for share partitions, and its limits. Acknowledging records and closing a
 /// session work at every limit.
 ///
-/// Deviation: Kafka limits neither the partitions of a session nor the share partitions.
+/// Deviation: Kafka does not limit the partitions of a session, the share partitions, the pending
+/// calls, or the fetches that wait for their refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareManagerConfig {
-    /// `group.share.max.share.sessions`. A further session gets `SHARE_SESSION_LIMIT_REACHED`. The
-    /// default is 2,000.
+    /// `group.share.max.share.sessions`. A further session gets `SHARE_SESSION_LIMIT_REACHED`: after
+    /// its `max_wait_ms`, or at once if the waiting fetches exceed this limit by 5,000. The default is
+    /// 2,000.
     pub max_sessions: usize,
     /// The most partitions in one session. A fetch that adds more gets `INVALID_REQUEST`. The
     /// default is 10,000.
@@ -116,6 +118,11 @@ pub struct ShareManagerConfig {
     /// The most share partitions. A further one gets `UNKNOWN_SERVER_ERROR`, which clients retry.
     /// The default is 100,000.
     pub max_share_partitions: usize,
+    /// The limit on [pending calls](super::ShareManagerStats::pending_calls). At the limit a new fetch
+    /// loads and acquires nothing: its partitions get `OFFSET_NOT_AVAILABLE`, which clients retry.
+    /// Only the fetches that already wait, and the records that were acquired, cause further calls.
+    /// The default is 200,000.
+    pub max_pending_calls: usize,
     /// `fetch.max.bytes`: the most record bytes in a response, apart from a larger first batch. The
     /// default is 55 MiB.
     pub fetch_max_bytes: usize,
@@ -130,6 +137,7 @@ impl Default for ShareManagerConfig {
             max_sessions: 2_000,
             max_session_partitions: 10_000,
             max_share_partitions: 100_000,
+            max_pending_calls: 200_000,
             fetch_max_bytes: 55 << 20,
             dead_letter_topic_prefix: "dlq.".into(),
         }

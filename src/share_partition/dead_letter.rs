@@ -60,10 +60,15 @@ impl Table {
     ) {
         for letter in letters {
             match self.new_task(id, letter, env) {
-                Ok(task) => self.outputs.push_back(Output::DeadLetter(task)),
+                Ok(task) => self.start_task(task),
                 Err(error) => self.archive(id, &letter, Err(error), env),
             }
         }
+    }
+
+    fn start_task(&mut self, task: DeadLetterTask) {
+        self.dead_letter_tasks += 1;
+        self.outputs.push_back(Output::DeadLetter(task));
     }
 
     fn new_task(
@@ -105,6 +110,7 @@ impl Table {
         result: Result<(), ErrorCode>,
         env: &dyn ShareEnv,
     ) {
+        self.dead_letter_tasks = self.dead_letter_tasks.saturating_sub(1);
         // The next load finds the offsets of a dropped share partition, and sends them again.
         if !self.entries.contains_key(&task.entry) {
             return;
@@ -120,7 +126,7 @@ impl Table {
             }
             result => return self.archive(task.entry, &task.letter, result.map(drop), env),
         }
-        self.outputs.push_back(Output::DeadLetter(task));
+        self.start_task(task);
     }
 
     fn archive(

@@ -23,6 +23,10 @@ use crate::topic::{TopicId, TopicIdPartition, TopicPartition};
 /// The length of a UUID with hyphens, in UTF-16 units.
 const MAX_MEMBER_ID_LEN: usize = 36;
 
+/// By how much the waiting fetches may exceed the limit on sessions. A refused fetch has no session
+/// whose end would end its wait, and `max_wait_ms` can be weeks.
+const MAX_DELAYED_REFUSALS: usize = 5_000;
+
 /// Identifies a request. Later requests have higher tickets, and none is reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
@@ -101,7 +105,8 @@ pub struct ShareManagerStats {
     pub share_partitions: usize,
     /// The requests that wait for records or for writes.
     pub pending_requests: usize,
-    /// The reads and writes of share state, and the offset lookups, that have no result yet.
+    /// The reads and writes of share state, the offset lookups and the dead letters that have no
+    /// result yet.
     pub pending_calls: usize,
 }
 
@@ -200,10 +205,13 @@ impl Manager {
             self.acknowledge(ticket, &mut pending, request, &mut authorize, env);
         }
         match &request.fetch {
-            // The delay keeps clients from asking again at once.
             Some(params) if !has_session => {
                 pending.response.error = ErrorCode::ShareSessionLimitReached;
-                pending.fetch = Some(self.start_fetch(ticket, params, Vec::new(), env));
+                // The delay keeps clients from asking again at once.
+                let excess = self.deadlines.len().saturating_sub(self.table.config.max_sessions);
+                if excess < MAX_DELAYED_REFUSALS {
+                    pending.fetch = Some(self.start_fetch(ticket, params, Vec::new(), env));
+                }
             }
             Some(params) if request.epoch != FINAL_EPOCH => {
                 self.hold_partitions(ticket, &mut pending, request, params, &mut authorize, env);

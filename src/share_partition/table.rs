@@ -73,6 +73,8 @@ pub(super) struct Table {
     by_partition: BTreeSet<(TopicIdPartition, EntryId)>,
     lock_deadlines: BTreeSet<(Monotonic, EntryId)>,
     calls: BTreeMap<u64, (EntryId, PendingCall)>,
+    /// The number of dead-letter tasks that the host has.
+    pub(super) dead_letter_tasks: usize,
     /// The last id of an entry or a call.
     last_id: u64,
     /// The fetches to try again.
@@ -86,7 +88,7 @@ impl Table {
     }
 
     pub(super) fn pending_calls(&self) -> usize {
-        self.calls.len()
+        self.calls.len() + self.dead_letter_tasks
     }
 
     pub(super) fn has_group(&self, group_id: &str) -> bool {
@@ -119,6 +121,11 @@ impl Table {
             self.check_leader(id, leader_epoch);
         }
         let leader_epoch = leader_epoch?;
+        if self.pending_calls() >= self.config.max_pending_calls {
+            debug!(%key, "the limit on pending calls is reached");
+            // The Java client throws if a fetch gets an error of a coordinator.
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
         let id = match self.find(&key.group_id, key.partition) {
             Some(id) => id,
             None if self.entries.len() >= self.config.max_share_partitions => {

@@ -6,8 +6,9 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use tracing::debug;
+use tracing::{debug, info};
 
+use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
 use crate::share_state::{
@@ -23,6 +24,10 @@ const REQUEST_TIMEOUT_MS: i64 = 30_000;
 const RETRY_TIMEOUT_MS: i64 = 30_000;
 const MIN_BACKOFF_MS: i64 = 100;
 const MAX_BACKOFF_MS: i64 = 2_000;
+/// The limit on the [size](call_bytes) of the pending calls of one operation.
+const MAX_PENDING_BYTES: usize = 64 << 20;
+/// About the memory of one partition of a pending call.
+const PART_BYTES: usize = 256;
 
 /// An action for the host of a [`Persister`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,15 +58,22 @@ pub enum PersisterOutput<T> {
 ///
 /// Each partition of a call is routed and retried on its own, for 30 seconds. One request is in
 /// flight for each broker, operation and group; the calls that queue up behind it share the next
-/// request. Every call completes once, within a minute. The callers limit the number of calls.
-/// A read waits for the earlier writes of its share partition.
+/// request. Every call completes once, within a minute. A read waits for the earlier writes of its
+/// share partition.
+///
+/// Pending initializations are limited to 64 MiB, and so are pending summaries. A partition counts as
+/// 256 bytes plus its group id, so that is about 250,000 partitions. A call that does not fit
+/// completes at once with `COORDINATOR_NOT_AVAILABLE`. Neither limit affects other calls: deletions
+/// always work, and `ShareManagerConfig::max_pending_calls` limits the reads and writes.
 ///
 /// Deviation: the backoff doubles from 100 ms to 2 s. Kafka's doubles from 2 s to 16 s, which delays
-/// acknowledgements after each move of a coordinator.
+/// acknowledgements after each move of a coordinator. Kafka has no limit on pending calls.
 #[doc(alias = "PersisterStateManager")]
 #[derive(Debug)]
 pub struct Persister<T> {
     calls: BTreeMap<u64, PendingCall<T>>,
+    /// The size of `calls`, by operation.
+    pending_bytes: BTreeMap<ShareStateOperation, usize>,
     /// The last id of a call or a request.
     last_id: u64,
     /// The parts that are to be routed, and when.
@@ -120,6 +132,7 @@ impl<T> Default for Persister<T> {
     fn default() -> Self {
         Self {
             calls: BTreeMap::new(),
+            pending_bytes: BTreeMap::new(),
             last_id: 0,
             due: BTreeSet::new(),
             in_flight: BTreeMap::new(),
@@ -140,8 +153,9 @@ impl<T> Persister<T> {
     /// Starts a call. O(partitions × log n).
     pub fn call(&mut self, call: ShareStateCall, caller: T, now: Monotonic) {
         let count = call.request.partitions.len();
-        if count == 0 {
-            let result = call.complete([]);
+        let admitted = self.admit(&call.request);
+        if count == 0 || admitted.is_err() {
+            let result = call.complete(admitted.err().into_iter().cycle().map(Err));
             return self.outputs.push_back(PersisterOutput::Completed { caller, result });
         }
         let id = self.next_id();
@@ -156,7 +170,8 @@ impl<T> Persister<T> {
 
     /// Reports the response to a request, or why there is none: `NETWORK_EXCEPTION` for a lost
     /// connection, which is retried, or an error that is final, such as `UNSUPPORTED_VERSION`. A
-    /// late or repeated report is ignored. O(partitions × log n).
+    /// late or repeated report is ignored. The id must be one of this persister: another uses the
+    /// same ids. O(partitions × log n).
     pub fn response(
         &mut self,
         id: RequestId,
@@ -210,6 +225,24 @@ impl<T> Persister<T> {
     /// The number of calls that have not completed. O(1).
     pub fn pending_calls(&self) -> usize {
         self.calls.len()
+    }
+
+    /// Counts a new call as pending, unless it is refused.
+    fn admit(&mut self, request: &ShareStateRequest) -> Result<(), ErrorCode> {
+        use ShareStateOperation::{Initialize, ReadSummary};
+        let ShareStateRequest { operation, group_id, .. } = request;
+        // An id grows when its invalid UTF-8 is replaced. No request or record can hold it then.
+        if group_id.len() > MAX_STRING_LEN {
+            return Err(ErrorCode::UnknownServerError);
+        }
+        let pending = self.pending_bytes.entry(*operation).or_default();
+        let bytes = pending.saturating_add(call_bytes(request));
+        if bytes > MAX_PENDING_BYTES && matches!(operation, Initialize | ReadSummary) {
+            info!(group = &**group_id, ?operation, "the limit on share state calls is reached");
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        *pending = bytes;
+        Ok(())
     }
 
     const fn next_id(&mut self) -> u64 {
@@ -322,10 +355,19 @@ impl<T> Persister<T> {
         pending.get_mut().unfinished -= 1;
         if pending.get().unfinished == 0 {
             let PendingCall { caller, call, attempts, .. } = pending.remove();
+            if let Some(bytes) = self.pending_bytes.get_mut(&call.request.operation) {
+                *bytes = bytes.saturating_sub(call_bytes(&call.request));
+            }
             let result = call.complete(attempts.into_iter().map(|it| it.last_result));
             self.outputs.push_back(PersisterOutput::Completed { caller, result });
         }
     }
+}
+
+/// What a call counts towards the limit. The group id counts for each partition, since each attempt
+/// copies and hashes it.
+fn call_bytes(request: &ShareStateRequest) -> usize {
+    request.partitions.len().saturating_mul(PART_BYTES + request.group_id.len())
 }
 
 /// The entry of a part in [`Persister::writes`], if its call is a write.

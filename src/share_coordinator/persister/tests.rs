@@ -1,7 +1,7 @@
 //! Unit tests, since only the crate can make a call.
 
 use super::*;
-use crate::share_state::ShareStateOperation::{Initialize, Read, Write};
+use crate::share_state::ShareStateOperation::{Delete, Initialize, Read, ReadSummary, Write};
 use crate::share_state::StateBatch;
 use crate::topic::TopicId;
 use alloc::vec;
@@ -177,4 +177,49 @@ fn a_read_does_not_overtake_a_write_of_its_share_partition() {
     host.call("later write", Write, &[(0, at(2))]);
     assert_eq!((host.poll_one().2.operation, host.sleep()), (Write, 200));
     assert_eq!(host.poll_one().2.operation, Read);
+}
+
+/// Starts a call of a group whose id has `id_len` bytes. Returns its error if it is refused.
+fn refusal(
+    host: &mut Host,
+    operation: ShareStateOperation,
+    id_len: usize,
+    partitions: i32,
+) -> Option<ErrorCode> {
+    let partitions = (0..partitions).map(|index| (partition(index), at(0))).collect();
+    let request = ShareStateRequest { operation, group_id: "g".repeat(id_len).into(), partitions };
+    host.persister.call(ShareStateCall { id: 0, request }, "", host.now);
+    let PersisterOutput::Completed { result, .. } = host.persister.outputs.pop_front()? else {
+        panic!()
+    };
+    assert!(result.partitions.iter().all(|it| it.1 == result.partitions[0].1));
+    result.partitions[0].1.clone().err()
+}
+
+#[test]
+fn pending_initializations_and_summaries_are_limited() {
+    // Each partition counts as 32 KiB.
+    let (host, id_len) = (&mut Host::new(&[]), 32_512);
+    let refused = Some(ErrorCode::CoordinatorNotAvailable);
+    for _ in 0..2 {
+        for operation in [ReadSummary, Initialize] {
+            let results = [2_049, 2_047, 2, 1, 1].map(|it| refusal(host, operation, id_len, it));
+            assert_eq!(results, [refused, None, refused, None, refused]);
+        }
+        for operation in [Read, Write, Delete] {
+            assert_eq!(refusal(host, operation, id_len, 2_049), None);
+        }
+        assert_eq!(host.persister.pending_calls(), 7);
+        // Calls that complete make room.
+        host.now = host.now.saturating_add(RETRY_TIMEOUT_MS);
+        while host.persister.poll(host.now, |_| None).is_some() {}
+    }
+}
+
+#[test]
+fn a_group_id_that_no_request_can_hold_is_not_sent() {
+    let host = &mut Host::new(&[]);
+    assert_eq!(refusal(host, Read, 32_768, 1), Some(ErrorCode::UnknownServerError));
+    assert_eq!(host.persister.next_deadline(), None);
+    assert_eq!(refusal(host, Read, 32_767, 1), None);
 }

@@ -154,6 +154,63 @@ fn limits_refuse_only_what_is_new() {
 }
 
 #[test]
+fn at_the_limit_on_pending_calls_only_acknowledging_and_closing_work() {
+    let mut config = ShareManagerConfig::default();
+    config.max_pending_calls = 1;
+    let leader = &mut leader_with(config);
+    fill(leader, 0, 1, 3, 1);
+    let response = serve(leader, fetch("m", 0, &[0, 1]));
+    assert_eq!(acquired(&response), [(0, 0, 2, 1)]);
+    assert_eq!(errors(&response), [(1, ErrorCode::OffsetNotAvailable)]);
+
+    // A write is pending. Another member is refused at once, although there are records.
+    fill(leader, 0, 1, 3, 1);
+    send(leader, 1, with_ack(fetch("m", 1, &[]), 0, (0, 0), ACCEPT));
+    send(leader, 2, fetch("n", 0, &[0]));
+    leader.run();
+    let refused = self::response(leader, 2);
+    assert_eq!(errors(&refused), [(0, ErrorCode::OffsetNotAvailable)]);
+    assert_eq!((acquired(&refused), leader.calls.len()), (vec![], 1));
+
+    send(leader, 3, with_ack(fetch("m", -1, &[]), 0, (1, 1), ACCEPT));
+    assert_eq!(leader.manager.stats().pending_calls, 2);
+    assert_eq!(settle(leader).len(), 3, "two acceptances and a release");
+    for id in [1, 3] {
+        assert_eq!(self::response(leader, id).responses[0].partitions[0].acknowledge_error_code, 0);
+    }
+    assert_eq!(acquired(&serve(leader, fetch("n", 1, &[]))), [(0, 2, 2, 2), (0, 3, 5, 1)]);
+}
+
+#[test]
+fn dead_letters_count_as_pending_calls_also_after_their_share_partition_is_dropped() {
+    let leader = &mut leader();
+    leader.set_topic("dlq.a", 1);
+    leader.env.config.dead_letter_topic = Some("dlq.a".into());
+    fill(leader, 0, 1, 1, 1);
+    serve(leader, fetch("m", 0, &[0]));
+    serve(leader, with_ack(fetch("m", 1, &[]), 0, (0, 0), REJECT));
+    leader.manager.disconnected(1, &leader.env);
+    assert_eq!(leader.manager.stats().pending_calls, 1);
+    let letters = leader.dead_letters.pop_front().unwrap();
+    leader.manager.dead_letters_produced(letters, Err(ErrorCode::RequestTimedOut), &leader.env);
+    assert_eq!(leader.manager.stats(), <_>::default());
+}
+
+#[test]
+fn only_so_many_fetches_wait_for_the_refusal_of_their_session() {
+    let mut config = ShareManagerConfig::default();
+    config.max_sessions = 1;
+    let leader = &mut leader_with(config);
+    serve(leader, fetch("m", 0, &[]));
+    for id in 0..=5_001 {
+        send(leader, id, fetch("n", 0, &[]).with_max_wait_ms(i32::MAX));
+    }
+    leader.run();
+    assert_eq!(response(leader, 5_001).error_code, ErrorCode::ShareSessionLimitReached.code());
+    assert_eq!(leader.manager.stats().pending_requests, 5_001);
+}
+
+#[test]
 fn the_last_entry_of_a_repeated_partition_counts() {
     let leader = &mut leader();
     fill(leader, 0, 1, 3, 1);
