@@ -33,6 +33,7 @@ pub(super) fn of(response: &ResponseKind) -> Vec<i16> {
         ResponseKind::Heartbeat(it) => errors([it.error_code]),
         ResponseKind::LeaveGroup(it) => errors(codes!(it.members).chain([it.error_code])),
         ResponseKind::ConsumerGroupHeartbeat(it) => errors([it.error_code]),
+        ResponseKind::ShareGroupHeartbeat(it) => errors([it.error_code]),
         ResponseKind::OffsetCommit(it) => errors(codes!(it.topics, partitions)),
         ResponseKind::OffsetFetch(it) => {
             let partitions = it.groups.iter().flat_map(|group| codes!(group.topics, partitions));

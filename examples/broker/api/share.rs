@@ -5,6 +5,7 @@ use super::codec;
 use crate::access::{Requester, mute};
 use crate::broker::Broker;
 use crate::net::server::{ConnectionState, RequestOutcome};
+use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::{RequestHeader, RequestKind};
 use std::sync::Arc;
 
@@ -30,6 +31,7 @@ pub(super) async fn handle(
     let Some(outcome) = pending.outcome(network, requester.meter.max_fetch_bytes()).await else {
         return RequestOutcome::Close;
     };
+    broker.stats.requests.add_errors(header.request_api_key, outcome.errors().map(ErrorCode::code));
     let (bytes, pool) = (outcome.response_size(), &network.responses);
     peer.response_memory = Some(match pool.try_reserve(bytes) {
         Some(reservation) => reservation,

@@ -27,7 +27,7 @@ use tokio::time::sleep;
 /// Passes a result to the maker of its call.
 type Done = Box<dyn FnOnce(ShareStateResult) + Send>;
 
-/// Queues calls for [`Coordinators::run_persister`]. The callers limit their number.
+/// Queues calls for [`Coordinators::run_persister`].
 #[derive(Debug)]
 pub(crate) struct Persister(UnboundedSender<(ShareStateCall, Done)>);
 

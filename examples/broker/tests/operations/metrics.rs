@@ -6,7 +6,11 @@ use crate::self_test::client::{TestTopic, batch, encode};
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::record::PartitionChangeRecord;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, FetchRequest, HeartbeatRequest};
+use kafka_protocol::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, FetchRequest, HeartbeatRequest, ShareAcknowledgeRequest,
+    ShareFetchRequest, ShareGroupHeartbeatRequest, share_fetch_request,
+};
 
 #[track_caller]
 fn assert_has(test_broker: &TestBroker, samples: &[&str]) {
@@ -64,6 +68,37 @@ async fn requests_errors_and_bytes_are_counted() {
         r#"request_errors_total{api="Produce",error="UNKNOWN_TOPIC_OR_PARTITION"} 2"#,
         r#"request_errors_total{api="Fetch",error="UNKNOWN_TOPIC_OR_PARTITION"} 1"#,
         r#"request_errors_total{api="Heartbeat",error="INVALID_GROUP_ID"} 1"#,
+    ];
+    assert_has(&test_broker, &samples);
+}
+
+#[tokio::test]
+async fn errors_of_share_consumers_are_counted() {
+    let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
+    let (group_id, member_id) = (Some(str_bytes("g").into()), Some(str_bytes("m")));
+    let topic = share_fetch_request::FetchTopic::default()
+        .with_partitions(vec![share_fetch_request::FetchPartition::default()]);
+    let fetch = ShareFetchRequest::default()
+        .with_group_id(group_id.clone())
+        .with_member_id(member_id.clone())
+        .with_topics(vec![topic]);
+    client.call(1, &fetch).await.unwrap();
+    let topic = AcknowledgeTopic::default().with_partitions(vec![AcknowledgePartition::default()]);
+    let acknowledge = ShareAcknowledgeRequest::default()
+        .with_group_id(group_id)
+        .with_member_id(member_id)
+        .with_share_session_epoch(1)
+        .with_topics(vec![topic]);
+    for _ in 0..2 {
+        client.call(1, &acknowledge).await.unwrap();
+    }
+    client.call(1, &ShareGroupHeartbeatRequest::default()).await.unwrap();
+    let samples = [
+        r#"request_errors_total{api="ShareFetch",error="UNKNOWN_TOPIC_ID"} 1"#,
+        r#"request_errors_total{api="ShareAcknowledge",error="UNKNOWN_TOPIC_ID"} 1"#,
+        r#"request_errors_total{api="ShareAcknowledge",error="INVALID_SHARE_SESSION_EPOCH"} 1"#,
+        r#"request_errors_total{api="ShareGroupHeartbeat",error="INVALID_REQUEST"} 1"#,
     ];
     assert_has(&test_broker, &samples);
 }

@@ -75,6 +75,13 @@ impl ShareOutcome {
         FIXED_FIELDS_BYTES + self.0.partitions.values().map(size).sum::<usize>()
     }
 
+    /// The errors of the request, of its partitions and of their acknowledgements, for metrics.
+    /// O(partitions).
+    pub fn errors(&self) -> impl Iterator<Item = ErrorCode> {
+        let partitions = self.0.partitions.values().flat_map(|it| [it.error, it.acknowledge_error]);
+        partitions.chain([self.0.error]).filter(|code| !code.is_none())
+    }
+
     /// Encodes the response with its header, without the frame's length prefix. Returns the buffers
     /// to send, in order. Records are not copied. O(partitions + buffers).
     ///
