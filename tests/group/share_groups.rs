@@ -1,22 +1,35 @@
 //! Share groups: their limits, their closing, and their invariants over random operations.
 //!
 //! 1. The live state equals the replay of the log, whole or compacted.
-//! 2. Member epoch ≤ assignment epoch ≤ group epoch.
+//! 2. Member epoch ≤ assignment epoch ≤ group epoch, and none decreases while the group exists.
 //! 3. Each member has a session timer.
 //! 4. A member gets only partitions that it subscribes to, and that were initialized.
 //! 5. No call is emitted before its record is committed. No group has an `Initialize` and a `Delete`
 //!    call outstanding at once.
 //! 6. Once nothing changes and calls succeed, all partitions have state and are evenly assigned,
 //!    and heartbeats write nothing.
+//!
+//! With a share coordinator, at which no call arrives after it has completed:
+//!
+//! 7. Each initialized partition has state, unless its topic is deleted.
+//! 8. After an alteration that overlapped no other initialization has succeeded, the start offset is
+//!    the requested one or higher, until the next alteration or deletion.
+
+#[path = "../support/share_coordinator.rs"]
+mod share_host;
 
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
-use kafka_coordination::broker::{Shard as _, ShareState, ShareStateCall, ShareStateOperation};
-use kafka_coordination::group::share::{ShareGroupConfig, ShareHeartbeat};
+use kafka_coordination::broker::{
+    Shard as _, ShareCoordinatorConfig, ShareState, ShareStateCall, ShareStateOperation,
+    ShareStateRequest,
+};
+use kafka_coordination::group::share::{ShareGroupConfig, ShareGroupDescription, ShareHeartbeat};
 use kafka_coordination::group::{DeleteGroupError, GroupConfig, GroupResponse};
-use kafka_coordination::metadata::MetadataImage as _;
+use kafka_coordination::metadata::{MetadataImage as _, TopicView};
 use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition};
 use proptest::prelude::*;
+use share_host::ShareHost;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOPICS: [&str; 3] = ["a", "b", "c"];
@@ -158,9 +171,40 @@ struct Model {
     /// The requests without a response, each with the topics of a heartbeat.
     waiting: BTreeMap<RequestId, Vec<&'static str>>,
     next_id: u64,
+    /// The group at the last check, and how often it had been deleted.
+    previous: Option<(ShareGroupDescription, usize)>,
+}
+
+/// The partitions that the committed state of the group has as initialized.
+fn initialized(host: &mut Host) -> Vec<TopicIdPartition> {
+    let (calls, responses) = (host.calls.len(), host.responses.len());
+    host.run(|shard, env| shard.describe_share_offsets(RequestId(0), "g", None, env));
+    let mut partitions = Vec::new();
+    for call in host.calls.split_off(calls) {
+        partitions.extend(call.request().partitions.iter().map(|it| it.0));
+        host.run(|shard, env| shard.share_state_completed(call.complete([]), env));
+    }
+    let [(_, GroupResponse::ShareGroupOffsets(Ok(_)))] = host.responses.split_off(responses)[..]
+    else {
+        panic!("the offsets are not described");
+    };
+    partitions
 }
 
 impl Model {
+    fn new() -> Self {
+        let mut model = Self {
+            host: Host::new(config()),
+            stored: BTreeSet::new(),
+            ever_stored: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+            next_id: 0,
+            previous: None,
+        };
+        model.run(&Operation::AddPartitions(0, 2));
+        model
+    }
+
     fn request(&mut self, topics: Vec<&'static str>) -> RequestId {
         self.next_id += 1;
         self.waiting.insert(RequestId(self.next_id), topics);
@@ -264,6 +308,7 @@ impl Model {
                 "invariant 2"
             );
         }
+        let partitions = initialized(&mut self.host);
         let committed =
             &self.host.records[..usize::try_from(self.host.log.high_watermark()).unwrap()];
         for log in [committed.to_vec(), compacted(committed)] {
@@ -275,7 +320,21 @@ impl Model {
                 live,
                 "invariant 1"
             );
+            loaded.image = self.host.image.clone();
+            assert_eq!(initialized(&mut loaded), partitions, "invariant 1");
         }
+        // The tombstones of `ShareGroupMetadata`.
+        let deletions = committed.iter().filter(|it| it.0[1] == 11 && it.1.is_none()).count();
+        if let Some((before, _)) = self.previous.take().filter(|it| it.1 == deletions) {
+            let group = live.as_ref().expect("only its deletion ends a group");
+            assert!(before.epoch <= group.epoch, "invariant 2");
+            assert!(before.assignment_epoch <= group.assignment_epoch, "invariant 2");
+            for member in &group.members {
+                let before = before.members.iter().find(|it| it.member_id == member.member_id);
+                assert!(before.is_none_or(|it| it.epoch <= member.epoch), "invariant 2");
+            }
+        }
+        self.previous = live.ok().map(|group| (group, deletions));
     }
 
     /// Lets all members subscribe to all topics, and checks invariant 6.
@@ -309,6 +368,155 @@ impl Model {
     }
 }
 
+/// A [`Model`] whose calls go to a real share coordinator.
+struct Cluster {
+    model: Model,
+    shares: ShareHost,
+    /// The alterations without a response that invariant 8 covers. Each has an offset of its own.
+    altering: BTreeMap<RequestId, (TopicIdPartition, i64)>,
+    /// The offsets of those that have succeeded.
+    altered: BTreeMap<TopicIdPartition, i64>,
+}
+
+impl Cluster {
+    /// Lets the share coordinator handle one partition of a request.
+    fn send(
+        &mut self,
+        operation: ShareStateOperation,
+        partition: (TopicIdPartition, ShareState),
+    ) -> Result<ShareState, ErrorCode> {
+        let request =
+            ShareStateRequest { operation, group_id: "g".into(), partitions: vec![partition] };
+        self.shares.handle(RequestId(0), &request);
+        self.shares.responses.pop().unwrap().1.partitions.remove(0).1
+    }
+
+    /// Makes an attempt of a call. Unless it `is_whole`, `bits` say which partitions arrive, whether
+    /// the response is lost, and whether the call stays outstanding.
+    fn attempt(&mut self, index: usize, is_whole: bool, bits: u8) {
+        let bits = if is_whole { 0b1111 } else { bits };
+        let ShareStateRequest { operation, partitions, .. } =
+            self.model.host.calls[index].request().clone();
+        let (is_lost, is_retried) = (bits & 0x30 == 0x30, bits & 0x40 != 0);
+        let results = partitions.into_iter().enumerate().map(|(at, partition)| {
+            let result = (bits >> (at % 4) & 1 == 1).then(|| self.send(operation, partition));
+            result.filter(|_| !is_lost).unwrap_or(Err(ErrorCode::RequestTimedOut))
+        });
+        let results: Vec<_> = results.collect();
+        if !is_retried {
+            let result = self.model.host.calls.remove(index).complete(results);
+            self.model.host.run(|shard, env| shard.share_state_completed(result, env));
+        }
+    }
+
+    /// Ends what invariant 8 promises for the `named` partitions, unless the last request was refused.
+    fn supersede(&mut self, named: impl Fn(TopicIdPartition) -> bool) {
+        let request = RequestId(self.model.next_id);
+        let is_refused = self.model.host.responses.iter().any(|(id, response)| match response {
+            _ if *id != request => false,
+            GroupResponse::ShareGroupOffsets(result) => result.is_err(),
+            GroupResponse::DeleteGroups(results) => results[0].1.is_err(),
+            other => panic!("{other:?}"),
+        });
+        if !is_refused {
+            self.altering.retain(|_, it| !named(it.0));
+            self.altered.retain(|partition, _| !named(*partition));
+        }
+    }
+
+    fn run(&mut self, operation: &Operation, bits: u8) {
+        let image = self.model.host.image.clone();
+        let id_of = |topic: usize| image.topic_by_name(TOPICS[topic]).map(TopicView::id);
+        match *operation {
+            // With one member, the group is often empty.
+            Operation::Heartbeat(_, topics) => self.model.run(&Operation::Heartbeat(0, topics)),
+            Operation::Complete(index, succeeds) => {
+                if let Some(index) = index.checked_rem(self.model.host.calls.len()) {
+                    self.attempt(index, succeeds, bits);
+                }
+            }
+            Operation::Alter(topic, index) => {
+                let id = self.model.request(Vec::new());
+                let offset = 100 + id.0.cast_signed();
+                let topics = [(TOPICS[topic], &[(index, offset)][..])];
+                self.model.host.run(|shard, env| shard.alter_share_offsets(id, "g", &topics, env));
+                if let Some(partition) = id_of(topic).map(|it| TopicIdPartition::new(it, index)) {
+                    self.supersede(|it| it == partition);
+                    self.altering.insert(id, (partition, offset));
+                }
+            }
+            Operation::DeleteOffsets(topic) => {
+                self.model.run(operation);
+                self.supersede(|it| Some(it.topic_id) == id_of(topic));
+            }
+            Operation::DeleteGroup => {
+                self.model.run(operation);
+                self.supersede(|_| true);
+            }
+            Operation::DeleteTopic(topic) => {
+                self.model.run(operation);
+                if let Some(id) = id_of(topic) {
+                    self.shares.change_image(bits & 1 == 1, |delta| _ = delta.delete_topic(id));
+                }
+            }
+            // Both coordinators move. The new group coordinator may lack what was not committed.
+            Operation::Reload => {
+                let host = &mut self.model.host;
+                if bits & 1 == 1 {
+                    host.records.truncate(host.log.high_watermark().try_into().unwrap());
+                }
+                self.model.run(operation);
+                self.shares.load(self.shares.redundant_offset());
+            }
+            Operation::Wait(_) => {
+                self.model.run(operation);
+                self.shares.time_out();
+            }
+            Operation::AddPartitions(..) => self.model.run(operation),
+        }
+        self.model.host.run(|_, _| {});
+        self.shares.image = self.model.host.image.clone();
+    }
+
+    fn check(&mut self) {
+        let calls = self.model.host.calls.iter().map(ShareStateCall::request);
+        for request in calls.filter(|it| it.operation == ShareStateOperation::Initialize) {
+            for (named, state) in &request.partitions {
+                self.altering.retain(|_, it| it.0 != *named || it.1 == state.start_offset);
+            }
+        }
+        for (request, response) in self.model.host.responses.drain(..) {
+            if let Some(altered) = self.altering.remove(&request)
+                && let GroupResponse::ShareGroupOffsets(Ok(topics)) = response
+                && topics[0].partitions[0].error.is_none()
+            {
+                self.altered.extend([altered]);
+            }
+        }
+        for partition in initialized(&mut self.model.host) {
+            let state = self.send(ShareStateOperation::ReadSummary, (partition, <_>::default()));
+            // The state epoch is 0 without state, and no group has that epoch.
+            assert!(state.unwrap().state_epoch > 0, "invariant 7: {partition}");
+        }
+        self.altered.retain(|it, _| self.shares.image.topic_by_id(it.topic_id).is_some());
+        for (partition, offset) in self.altered.clone() {
+            let state = self.send(ShareStateOperation::ReadSummary, (partition, <_>::default()));
+            assert!(state.unwrap().start_offset >= offset, "invariant 8: {partition}");
+        }
+    }
+}
+
+/// Like [`operation`], with more alterations, attempts and moves.
+fn cluster_operation() -> impl Strategy<Value = Operation> {
+    prop_oneof![
+        12 => operation(),
+        2 => (0..2).prop_map(|it| Operation::Alter(0, it)),
+        3 => (0..3_usize, any::<bool>()).prop_map(|(it, ok)| Operation::Complete(it, ok)),
+        1 => Just(Operation::DeleteOffsets(0)),
+        1 => Just(Operation::Reload),
+    ]
+}
+
 proptest! {
     #![proptest_config(seed::cases(150))]
 
@@ -317,14 +525,7 @@ proptest! {
     fn share_groups_keep_their_invariants(
         steps in prop::collection::vec((operation(), 0..10_u8), 0..60),
     ) {
-        let mut model = Model {
-            host: Host::new(config()),
-            stored: BTreeSet::new(),
-            ever_stored: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            next_id: 0,
-        };
-        model.run(&Operation::AddPartitions(0, 2));
+        let mut model = Model::new();
         for (operation, fault) in steps {
             (model.host.holds, model.host.refuses) = (fault < 2, fault == 2);
             let calls = model.host.calls.len();
@@ -333,5 +534,21 @@ proptest! {
             model.check();
         }
         model.converge();
+    }
+
+    /// In one step of three the group coordinator's log commits nothing, and in one of ten it refuses
+    /// writes.
+    #[test]
+    fn share_groups_and_their_share_coordinator_agree(
+        steps in prop::collection::vec((cluster_operation(), 0..10_u8, any::<u8>()), 0..150),
+    ) {
+        let (model, mut shares) = (Model::new(), ShareHost::new(ShareCoordinatorConfig::default()));
+        shares.image = model.host.image.clone();
+        let mut cluster = Cluster { model, shares, altering: BTreeMap::new(), altered: BTreeMap::new() };
+        for (operation, fault, bits) in steps {
+            (cluster.model.host.holds, cluster.model.host.refuses) = (fault < 3, fault == 3);
+            cluster.run(&operation, bits);
+            cluster.check();
+        }
     }
 }

@@ -6,15 +6,17 @@
 //! 3. A response has the batch of each offset that it acquires.
 //! 4. Once nothing is outstanding, no fetch waits while records are free.
 //! 5. In the end every record is accepted, and nothing is left behind.
+//! 6. No records are acquired for a session that is gone.
+//! 7. A partition with records is served within as many fetches as its session has partitions.
 
-use super::{ACCEPT, RELEASE, acquired, fetch, fill, leader, pass, with_ack};
+use super::{ACCEPT, RELEASE, acquired, fetch, fill, leader, pass, serve, with_ack};
 use crate::seed::seeds;
 use crate::share_leader::{Leader, headers};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use kafka_coordination::broker::{ShareState, ShareStateOperation, StateBatch};
 use kafka_coordination::wire::fields::AcquireModeField as _;
 use kafka_coordination::{ErrorCode, SeededRandom};
-use kafka_protocol::messages::ResponseKind;
+use kafka_protocol::messages::{ResponseKind, ShareAcknowledgeRequest};
 use rand_core::Rng as _;
 
 const MEMBERS: [&str; 3] = ["m", "n", "o"];
@@ -39,6 +41,8 @@ struct Run {
     last_id: u64,
     /// What each request in flight accepts.
     accepting: BTreeMap<u64, Range>,
+    /// The requests with acknowledgements, whose responses wait for a write.
+    acknowledging: BTreeSet<u64>,
     /// The offsets that the share coordinator has as accepted.
     stored: BTreeSet<(i32, i64)>,
     confirmed: BTreeSet<(i32, i64)>,
@@ -60,6 +64,7 @@ impl Run {
             member.connection = self.last_id;
         } else if let Some(range @ (partition, first, last)) = member.held.pop_front() {
             request = with_ack(request, partition, (first, last), kind);
+            self.acknowledging.insert(self.last_id);
             self.accepting.extend((kind == ACCEPT).then_some((self.last_id, range)));
         }
         (member.request, member.epoch) = (Some(self.last_id), member.epoch + 1);
@@ -97,6 +102,9 @@ impl Run {
             let ResponseKind::ShareFetch(response) = response else { panic!() };
             let accepted = self.accepting.remove(&id);
             let Some(member) = self.members.iter_mut().find(|it| it.request == Some(id)) else {
+                // Its connection has ended. Unless it waited for a write, it waited for records.
+                let is_failed = response.error_code == ErrorCode::ShareSessionNotFound.code();
+                assert!(is_failed || self.acknowledging.contains(&id), "6: {response:?}");
                 continue;
             };
             member.request = None;
@@ -211,6 +219,7 @@ fn every_record_is_accepted_once() {
             members: <_>::default(),
             last_id: 0,
             accepting: BTreeMap::new(),
+            acknowledging: BTreeSet::new(),
             stored: BTreeSet::new(),
             confirmed: BTreeSet::new(),
             records: 0,
@@ -244,5 +253,46 @@ fn every_record_is_accepted_once() {
         run.drain();
         let manager = &run.leader.manager;
         assert_eq!((manager.stats(), manager.next_deadline()), (<_>::default(), None), "5");
+    }
+}
+
+#[test]
+fn no_partition_of_a_session_starves() {
+    const FETCHES: usize = 20;
+    for seed in seeds(20) {
+        let (leader, mut random) = (&mut leader(), SeededRandom::new(seed));
+        let mut pick = |values: &[i32]| values[random.next_u32() as usize % values.len()];
+        let partitions: Vec<_> = (0..pick(&[2, 3, 4, 6])).collect();
+        leader.set_topic("a", 6);
+        // For each partition with records, how many fetches have passed it over.
+        let mut passed = BTreeMap::new();
+        for &index in partitions.iter().filter(|_| pick(&[0, 1, 1, 1]) == 1) {
+            fill(leader, index, 3 * FETCHES, 2, 1);
+            passed.insert(index, 0);
+        }
+        // The first fetch loads the share partitions.
+        serve(leader, fetch("m", 0, &partitions).with_max_records(1));
+        let mut epochs = 1..;
+        for _ in 0..FETCHES {
+            let request = fetch("m", 0, &[]);
+            for _ in 0..pick(&[0, 0, 1, 2]) {
+                let acknowledge = ShareAcknowledgeRequest::default()
+                    .with_group_id(request.group_id.clone())
+                    .with_member_id(request.member_id.clone())
+                    .with_share_session_epoch(epochs.next().unwrap());
+                leader.request(1, 1, 2, &acknowledge.into());
+                leader.run();
+            }
+            let request = request
+                .with_share_session_epoch(epochs.next().unwrap())
+                .with_max_records(pick(&[1, 1, 4]))
+                .with_max_bytes(pick(&[1, 200, 1 << 20]))
+                .with_share_acquire_mode((pick(&[0, 1]) == 1).into());
+            let served = acquired(&serve(leader, request));
+            for (index, count) in &mut passed {
+                *count = if served.iter().any(|it| it.0 == *index) { 0 } else { *count + 1 };
+                assert!(*count < partitions.len(), "7: seed {seed}, partition {index}");
+            }
+        }
     }
 }
