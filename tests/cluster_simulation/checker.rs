@@ -55,7 +55,7 @@ pub(crate) enum Invariant {
     /// A leader gives a record to no member of a share group while one holds it.
     OneMemberPerRecord,
     /// Once a leader has confirmed the acceptance of a record, neither it nor a later leader
-    /// delivers the record again.
+    /// delivers the record again, apart from the cases that [`ShareLedger`] explains.
     NoDeliveryAfterAcceptance,
     /// A consumer gets the batches of the committed log, in order, and at least one if there is any
     /// that it may read.

@@ -47,6 +47,17 @@ struct Hold {
     is_renewal: bool,
 }
 
+/// A leader's response that an acceptance has succeeded.
+#[derive(Clone, Copy, Debug)]
+struct Confirmation {
+    at: Moment,
+    load: Load,
+    /// Whether the same load had archived the record after its last delivery.
+    is_given_up: bool,
+    /// Whether a leader had deleted the record from its log.
+    is_deleted: bool,
+}
+
 /// What is known of one offset.
 #[derive(Default)]
 struct Record {
@@ -55,18 +66,45 @@ struct Record {
     releases: Vec<(String, Moment)>,
     /// The types with which members have acknowledged it.
     acknowledgements: BTreeSet<i8>,
-    /// When an acceptance was confirmed, and by which load.
-    confirmations: Vec<(Moment, Load)>,
+    confirmations: Vec<Confirmation>,
     /// Whether a leader has written, with a reason, that it is finished.
     is_finished: bool,
-    /// Whether Kafka's protocol allows a delivery after a confirmed acceptance.
-    may_be_redelivered: bool,
+    /// The loads that have archived it after its last delivery, by their sequence.
+    given_up_by: BTreeSet<u64>,
+    /// Whether a write has succeeded in which it is finished.
+    is_stored: bool,
+    /// The sequence of the last initialization that may have erased that it is finished.
+    erased_at: Option<u64>,
+}
+
+impl Record {
+    /// Whether Kafka's protocol lets `load` deliver the record after `confirmation`, while its broker
+    /// knows `leader_epoch`. A repair of any case would change what Kafka's peers see.
+    fn may_redeliver(&self, confirmation: Confirmation, load: Load, leader_epoch: i32) -> bool {
+        let Confirmation { load: confirmer, is_given_up, is_deleted, .. } = confirmation;
+        // Acquiring asks nobody, so a deposed leader delivers until it learns of its successor. The
+        // alternative is a call to the share coordinator for each fetch.
+        let is_deposed = leader_epoch < confirmer.leader_epoch;
+        // An acknowledgement below the start offset succeeds without a write, and must: clients
+        // repeat those whose response was lost. The start offset passes two kinds of records before
+        // that is stored: those whose last lock has timed out, and deleted ones, which the next
+        // leader may still have.
+        let is_stored = self.is_stored && self.erased_at.is_none();
+        let is_unstored = (is_given_up || is_deleted) && !is_stored;
+        // An initialization that is late or repeated equals that of an `AlterShareGroupOffsets`,
+        // which must erase the state: Kafka 4.4.0 sends both with the group epoch, and does not
+        // raise it for the latter.
+        let is_erased = self.erased_at.is_some_and(|it| confirmer.at.sequence < it);
+        load.at.sequence != confirmer.at.sequence && (is_deposed || is_unstored || is_erased)
+    }
 }
 
 #[derive(Default)]
 pub(crate) struct ShareLedger {
     loads: BTreeMap<TopicIdPartition, Vec<Load>>,
     records: BTreeMap<(TopicIdPartition, i64), Record>,
+    /// The highest state epoch that a leader has loaded and then written with.
+    state_epochs: BTreeMap<TopicIdPartition, i32>,
     /// When a broker has seen a connection of a member end.
     disconnections: Vec<(String, Moment)>,
     /// When a broker has got a member's last request. The release follows at some later time.
@@ -116,24 +154,26 @@ impl ShareLedger {
         &mut self,
         (id, offset, kind): (TopicIdPartition, i64, i8),
         member: &str,
-        received: Moment,
-        at: Moment,
+        (received, at): (Moment, Moment),
+        is_deleted: bool,
     ) {
         let load = self.load_at(id, received);
         let record = self.record(id, offset);
         if kind == ACCEPT {
-            record.confirmations.push((at, load));
+            let is_given_up = record.given_up_by.contains(&load.at.sequence);
+            record.confirmations.push(Confirmation { at, load, is_given_up, is_deleted });
         } else if kind == RENEW {
             record.holds.push(Hold { member: member.into(), at: received, load, is_renewal: true });
         }
     }
 
-    /// A broker responds with a record that `member` acquired at `at`.
+    /// A broker responds with a record that `member` acquired at `at`, when the broker knew
+    /// `leader_epoch`.
     pub(crate) fn delivered(
         &mut self,
         (id, offset): (TopicIdPartition, i64),
         member: &str,
-        at: Moment,
+        (at, leader_epoch): (Moment, i32),
         log: &CommittedLog,
     ) -> Result<(), Violation> {
         let load = self.load_at(id, at);
@@ -144,11 +184,8 @@ impl ShareLedger {
         self.record(id, offset).holds.push(hold.clone());
         let record = &self.records[&(id, offset)];
 
-        let mut confirmations = record.confirmations.iter();
-        let earlier = confirmations
-            .find(|it| it.0.sequence < at.sequence && it.1.leader_epoch <= load.leader_epoch);
-        // A new leader may still have records that its predecessor has deleted and forgotten.
-        if earlier.is_some() && !record.may_be_redelivered && offset >= log.start_offset {
+        let mut earlier = record.confirmations.iter().filter(|it| it.at.sequence < at.sequence);
+        if let Some(earlier) = earlier.find(|it| !record.may_redeliver(**it, load, leader_epoch)) {
             let detail = format!("{id:?}@{offset}: {hold:?} after {earlier:?}");
             return violation(Invariant::NoDeliveryAfterAcceptance, detail);
         }
@@ -183,9 +220,12 @@ impl ShareLedger {
         &mut self,
         id: TopicIdPartition,
         state: &ShareState,
+        at: Moment,
         log: &CommittedLog,
     ) -> Result<(), Violation> {
         const INVARIANT: Invariant = Invariant::RecordIsDeliveredOrArchived;
+        let (load, epoch) = (self.load_at(id, at), self.state_epochs.entry(id).or_default());
+        *epoch = state.state_epoch.max(*epoch);
         for batch in state.batches.iter().filter(|it| it.delivery_state != AVAILABLE) {
             let is_accepted = batch.delivery_state == ACKNOWLEDGED;
             let is_given_up = !is_accepted && batch.delivery_count == DELIVERY_LIMIT as i16;
@@ -196,9 +236,7 @@ impl ShareLedger {
                     return violation(INVARIANT, format!("{id:?}@{offset} is in {batch:?}"));
                 }
                 record.is_finished = true;
-                // The timeout of the last delivery counts before it is stored, and any
-                // acknowledgement below the start offset succeeds.
-                record.may_be_redelivered |= is_given_up;
+                record.given_up_by.extend(is_given_up.then_some(load.at.sequence));
             }
         }
         match self.first_unfinished(id, log).filter(|offset| *offset < state.start_offset) {
@@ -207,11 +245,24 @@ impl ShareLedger {
         }
     }
 
-    /// A share coordinator gets an `InitializeShareGroupState`. As in Kafka, one that is repeated
-    /// or late erases the state.
-    pub(crate) fn initializing(&mut self, id: TopicIdPartition) {
-        for (_, record) in self.records.range_mut((id, 0)..(id, i64::MAX)) {
-            record.may_be_redelivered |= record.is_finished;
+    /// The write of `state` has succeeded.
+    pub(crate) fn stored(&mut self, id: TopicIdPartition, state: &ShareState) {
+        for batch in state.batches.iter().filter(|it| it.delivery_state != AVAILABLE) {
+            for offset in batch.first_offset..=batch.last_offset {
+                self.record(id, offset).is_stored = true;
+            }
+        }
+    }
+
+    /// A share coordinator gets an `InitializeShareGroupState`. It erases the state, unless its
+    /// state epoch is fenced.
+    pub(crate) fn initializing(&mut self, id: TopicIdPartition, state_epoch: i32, at: Moment) {
+        if self.state_epochs.get(&id).is_some_and(|it| state_epoch < *it) {
+            return;
+        }
+        let records = self.records.range_mut((id, 0)..(id, i64::MAX)).map(|(_, record)| record);
+        for record in records.filter(|it| it.is_finished) {
+            record.erased_at = Some(at.sequence);
         }
     }
 

@@ -240,8 +240,10 @@ impl Broker {
     pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) -> bool {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
-                // The ids of a persister and a share partition manager are unique only within their
-                // process, as are the connections on which the responses would arrive.
+                // No real host can get these responses: the connections on which they would arrive
+                // died with the process, and so did the `DeadLetters` that a result must come with.
+                // Nor could the crate detect them: a new persister or share partition manager uses
+                // the same ids again. The requests still reach their receivers, however late.
                 self.in_flight.retain(|_, it| {
                     !matches!(it, InFlightRequest::ShareState(_) | InFlightRequest::DeadLetters(_))
                 });

@@ -38,6 +38,8 @@ struct ShareRequest {
     acknowledgements: Vec<(TopicIdPartition, i64, i8)>,
     /// When its last read completed. That is when a fetch acquires its records.
     last_read: Option<Moment>,
+    /// The leader epochs that the broker knew then.
+    leader_epochs: BTreeMap<TopicIdPartition, i32>,
 }
 
 enum Delayed {
@@ -129,7 +131,7 @@ impl Broker {
         call(&mut self.share_partitions.manager, &env)
     }
 
-    const fn moment(&self, cx: &mut Context) -> Moment {
+    pub(super) const fn moment(&self, cx: &mut Context) -> Moment {
         Moment { broker: self.id, now: cx.now, sequence: cx.unique_id() }
     }
 
@@ -162,7 +164,14 @@ impl Broker {
             cx.checker.shares.closing(member.clone(), received);
         }
         self.share_partitions.members.insert(connection, member.clone());
-        let request = ShareRequest { origin, member, received, acknowledgements, last_read: None };
+        let request = ShareRequest {
+            origin,
+            member,
+            received,
+            acknowledgements,
+            last_read: None,
+            leader_epochs: BTreeMap::new(),
+        };
         self.share_partitions.requests.insert(id, request);
     }
 
@@ -220,6 +229,8 @@ impl Broker {
         let at = self.moment(cx);
         if let Some(request) = self.share_partitions.requests.get_mut(&id) {
             request.last_read = Some(at);
+            let replicas = self.replication.manager().partitions();
+            request.leader_epochs = replicas.map(|it| (it.id(), it.leader_epoch())).collect();
         }
         self.with_manager(cx, |it, env| it.read_completed(read, env));
     }
@@ -238,7 +249,7 @@ impl Broker {
         let is_write = request.operation == ShareStateOperation::Write;
         for (id, state) in &request.partitions {
             if is_write {
-                cx.checker.check_shares(*id, |shares, log| shares.writing(*id, state, log));
+                cx.checker.check_shares(*id, |shares, log| shares.writing(*id, state, at, log));
             } else {
                 cx.checker.shares.loading(*id, state.leader_epoch, at);
             }
@@ -248,7 +259,7 @@ impl Broker {
             self.with_manager(cx, |it, env| it.state_completed(result, env));
             return self.share_state.call(call, Caller::Nobody, cx);
         }
-        self.share_state.call(call, Caller::Partitions, cx);
+        self.share_state.call(call.clone(), Caller::Partitions(call), cx);
     }
 
     fn produce_dead_letters(&mut self, mut letters: DeadLetters, cx: &mut Context) {
@@ -306,7 +317,8 @@ impl Broker {
         }
         let at = self.moment(cx);
         for it in request.acknowledgements.iter().filter(|it| confirmed.contains(&it.0)) {
-            cx.checker.shares.confirmed(*it, &request.member, request.received, at);
+            let is_deleted = it.1 < cx.checker.log(it.0).start_offset;
+            cx.checker.shares.confirmed(*it, &request.member, (request.received, at), is_deleted);
         }
         self.respond_encoded(origin, response.bytes, cx);
     }
@@ -324,13 +336,15 @@ fn check_delivery(
     let batches: Vec<_> = whole_batches(records).map(|batch| BatchId::of(&batch)).collect();
     for range in &data.acquired_records {
         let at = request.last_read.expect("records are read before they are acquired");
+        let acquired = (at, request.leader_epochs[&id]);
         for offset in range.first_offset..=range.last_offset {
             checker.check_log(Invariant::ConsumerReadsCommittedLog, id, false, |log| {
                 let is_sent = log.batch_at(offset).is_some_and(|it| batches.contains(&it));
                 if is_sent { Ok(()) } else { Err(format!("{offset} is not in {batches:?}")) }
             });
-            checker
-                .check_shares(id, |it, log| it.delivered((id, offset), &request.member, at, log));
+            checker.check_shares(id, |it, log| {
+                it.delivered((id, offset), &request.member, acquired, log)
+            });
         }
     }
 }

@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// Who gets the result of a call of the persister.
 pub(super) enum Caller {
     Groups,
-    Partitions,
+    /// With a copy of the call, for the checker.
+    Partitions(ShareStateCall),
     /// Only with an injected bug.
     Nobody,
 }
@@ -60,10 +61,11 @@ impl Broker {
         cx: &mut Context,
     ) {
         if let RequestKind::InitializeShareGroupState(request) = &request {
+            let at = self.moment(cx);
             for topic in &request.topics {
                 for it in &topic.partitions {
                     let id = TopicIdPartition::new(topic.topic_id.into(), it.partition);
-                    cx.checker.shares.initializing(id);
+                    cx.checker.shares.initializing(id, it.state_epoch, at);
                 }
             }
         }
@@ -155,7 +157,14 @@ impl Broker {
                 let _ = self.with_groups(cx, |it, _, _, env| it.share_state_completed(result, env));
                 self.poll_shard(OFFSETS_PARTITION, cx);
             }
-            Some(PersisterOutput::Completed { caller: Caller::Partitions, result }) => {
+            Some(PersisterOutput::Completed { caller: Caller::Partitions(call), result }) => {
+                let request = call.request().clone();
+                if request.operation == ShareStateOperation::Write
+                    && result == call.complete([Ok(<_>::default())])
+                {
+                    let (id, state) = &request.partitions[0];
+                    cx.checker.shares.stored(*id, state);
+                }
                 self.with_manager(cx, |it, env| it.state_completed(result, env));
             }
             Some(PersisterOutput::Completed { caller: Caller::Nobody, .. }) => {}
