@@ -7,9 +7,14 @@ from logs import IN_SHUTDOWN
 
 # How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
 LOST_IN_JAVA = r"[^\n]*\njava\.(io\.IOException: Connection to |net\.SocketTimeoutException)"
-LOST_IN_RUST = r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response)"
+LOST_IN_RUST = (
+    r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response"
+    r"|tls handshake eof|unexpected end of file)"
+)
 # How a Java client reports an error that it retries, followed by the class of the exception.
 RETRIED = r"^WARN org\.apache\.kafka\.clients\..*\n\S+\."
+# How Kafka Streams reports the end of a transaction that it repeats, followed by the class of the cause.
+IN_STREAMS = r"org\.apache\.kafka\.streams\.(?s:.*)\n(Caused by: )?org\.apache\.kafka\.\S+\."
 
 KAFKA_NODES = [
     # Every controller logs its election as a warning.
@@ -28,6 +33,8 @@ KAFKA_NODES = [
     r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
     r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
+    # The initial rebalance delay of a streams group ends before Kafka has configured its topology, or it is gone.
+    r"Cannot compute delayed target assignment: configured topology is not|Group not found during initial rebalance",
     # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
     r"\njava\.[\w.]+\.(NullPointer|IllegalState|Interrupted|RejectedExecution|ClosedSelector|Cancellation)Exception"
     rf"(?s:.*)\n{IN_SHUTDOWN}$",
@@ -43,6 +50,7 @@ METADATA_CHANGES = [
     r"Auto topic creation failed for \S+ with error 'TOPIC_ALREADY_EXISTS'",
     # A replica is deleted or reassigned while its broker reports its directory.
     r"AssignReplicasToDirsRequest from broker \d+ references (unknown topic ID|non assigned partition)",
+    r"handleResponse: error assigning \S+: (UNKNOWN_TOPIC_ID|NOT_LEADER_OR_FOLLOWER)",
     r"replicas have no directory yet: (UNKNOWN_TOPIC_ID|NOT_LEADER_OR_FOLLOWER)",
     # A fenced follower waits for the new leader epoch. Kafka logs any other cause of a failure as an error first.
     r"ReplicaFetcher .* Partition \S+ marked as failed",
@@ -65,14 +73,17 @@ METADATA_CHANGES = [
     # A partition refuses the marker of a transaction coordinator whose successor has already written one.
     r"(the log has refused a write|marker refused).*(TRANSACTION_COORDINATOR_FENCED|TransactionCoordinatorFenced)",
     r"^(WARN|ERROR) [^\n]*\n\S+\.TransactionCoordinatorFencedException",
+    # A transaction coordinator of Kafka's loads again when it stays the leader in a new epoch.
+    r"Unloaded transaction metadata .* as part of loading metadata at epoch",
     # A former leader applies a change while its coordinator loads.
     r"Attempted to load transaction metadata from \S+, but found no log",
+    r"Execution of \w+\(.*\) failed due to [^\n]*\n\S+\.NotCoordinatorException",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
 ]
 
 STOPPED_BROKERS = [
     # Its peers lose their connections, and cannot connect until it is back.
-    r"Connection to node \S+ \S+ could not be established",
+    r"Connection to node \S+ \S+ (could not be established|terminated during authentication)",
     r"Error in response for fetch request" + LOST_IN_JAVA,
     r"Error when sending leader epoch request" + LOST_IN_JAVA,
     r"AddPartitionsToTxnRequest failed for node .* with a network exception",
@@ -94,7 +105,8 @@ STOPPED_BROKERS = [
     r'the load of a coordinator makes no progress .*waits_for="the high watermark"',
     r"(the log has refused a write|transaction record refused|marker refused).*NOT_ENOUGH_REPLICAS",
     r"marker refused .*(NotEnoughReplicas|RequestTimedOut)",
-    r"Error processing append operation[^\n]*\n\S+\.NotEnoughReplicasException",
+    r"(Error processing append operation|Failed to write (records|the transaction marker) to)"
+    r"[^\n]*\n\S+\.NotEnoughReplicasException",
 ]
 
 STOPPED_CONTROLLERS = [
@@ -139,19 +151,24 @@ STALE_BROKERS = [
     r"exception in a client\n\S+\.(CommitFailed|Timeout|ProducerFenced|InvalidProducerEpoch)Exception",
     r"exception in a client\n(?s:.*)Caused by: \S+\.(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
     r"Error processing append operation[^\n]*\n\S+\.Invalid(ProducerEpoch|TxnState)Exception",
+    # Kafka Streams does likewise.
+    IN_STREAMS + r"(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
 ]
 
-# A new replica starts at the leader's log start offset. Kafka then deletes index files that it has not created.
+# A new replica, or one that was down, starts at the leader's log start offset. Kafka then deletes index files that it
+# has not created. A share coordinator raises that offset every five minutes.
+RAISED = r"(trimmed-0|__share_group_state-\d+)"
 RAISED_LOG_START = [
-    r"Truncate fully and reset fetch offset for partition trimmed-0",
-    r"Failed atomic move of \S+/trimmed-0/\S+index to[^\n]*\njava\.nio\.file\.NoSuchFileException",
+    rf"Truncate fully and reset fetch offset for partition {RAISED}",
+    rf"Failed atomic move of \S+/{RAISED}/\S+index to[^\n]*\njava\.nio\.file\.NoSuchFileException",
 ]
 
 # A transaction coordinator of Kafka's serves until it has applied the change that moves it. If the copy loop has begun
 # its next transaction at the successor, the former one refuses that `EndTxn` from its old state. The loop restarts.
 MOVED_KAFKA_COORDINATOR = [
     r"exception in a client\n\S+\.(ProducerFenced|InvalidTxnState)Exception",
-    r"TransactionalId: copier's state is \w+, but received transaction marker result to send",
+    IN_STREAMS + r"(ProducerFenced|InvalidTxnState)Exception",
+    r"TransactionalId: (copier|streams-\S+)'s state is \w+, but received transaction marker result to send",
 ]
 
 # A former leader of Kafka's serves a share partition until it has applied the change, or until its write is fenced.
@@ -162,14 +179,46 @@ MOVED_SHARE_PARTITIONS = [
     # Kafka's share coordinator logs each call that it fences, whichever broker has made it.
     r"(Read|Write) request leader epoch is smaller than last recorded",
     # A new leader names no end offset until its high watermark has reached its own epoch.
-    r"Partition end offset fetch failed for topicPartition jobs-",
+    r"Partition end offset fetch failed for topicPartition (jobs|numbers)-",
     # This periodic job of Kafka's also runs on a share coordinator that is loading or has just moved.
     r"Received error while snapshotting cold partitions(?s:.*)\.(CoordinatorLoadInProgress|NotCoordinator)Exception",
+    # So does the one that deletes old records.
+    r"(deleting records in __share_group_state|share-group state topic prune)(?s:.*)\.NotLeaderOrFollowerException",
+    # A fetch of Kafka's ends, or a lock expires, while the partition is fenced or an acknowledgement is being written.
+    r"Completing async fetch for group workers.* with empty response|Unable to release acquisition lock on timeout",
+    # A member opens a new session with the acknowledgements of one that it has lost.
+    r"Acknowledge data present in Initial Fetch Request for group workers",
     # A member closes a session that still names the partition, or that has ended with its last partition.
     r"No share partition found for groupId workers|Share session error for .*: no such share session found",
     r"Releasing share session close .* failed with error .*share session was not found",
     # A former leader of Kafka's writes when its locks expire, by which time the group may be deleted.
     r"Failed to write the share group state(?s:.*)Write operation on uninitialized share partition not allowed",
+]
+
+SWAPPED_IN_PLACE = [
+    # The example broker gets Kafka's `server.properties`, with configs that only Kafka has.
+    r"these configs have no effect on this broker",
+    # The two brokers are one observer of the quorum, and each has its own copy of the metadata log.
+    r"Detected non-monotonic update of fetch offset",
+]
+
+# A request to the controller times out if the broker is suspended meanwhile, or if the machine is overloaded.
+LATE_CONTROLLER_RESPONSES = [
+    r"a request to the controller failed .*error=REQUEST_TIMED_OUT|AlterPartition failed error=RequestTimedOut",
+    r"Unable to send broker heartbeat for \d+\. Retrying|controller event queue overloaded",
+    r"sent a heartbeat request but received error REQUEST_TIMED_OUT|Timed out when requesting AllocateProducerIds",
+    r"handleResponse: \d+ assignments failed; global error: Timeout|have no directory yet: REQUEST_TIMED_OUT",
+]
+
+# What the faults of the scenario `swap` may log, while no broker is Kafka's.
+SWAPPED = [
+    *SWAPPED_IN_PLACE,
+    *LATE_CONTROLLER_RESPONSES,
+    *DAMAGED_LOGS,
+    *STALE_BROKERS,
+    # A coordinator moves, or a broker stops, during a push. The application pushes again.
+    r"topology description not stored .*Transient.*(another broker|REQUEST_TIMED_OUT|NOT_LEADER|NOT_ENOUGH)",
+    r"topology description not stored .*Transient" + LOST_IN_RUST,
 ]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
@@ -190,12 +239,9 @@ PROVOKED_IN_CLUSTER = {
     "secured": [
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
     ],
-    "in_place": [
-        # The example broker gets Kafka's `server.properties`, with configs that only Kafka has.
-        r"these configs have no effect on this broker",
-        # The two brokers are one observer of the quorum, and each has its own copy of the metadata log.
-        r"Detected non-monotonic update of fetch offset",
-    ],
+    "in_place": SWAPPED_IN_PLACE,
+    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS],
+    "swap-faults": SWAPPED,
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "share": MOVED_SHARE_PARTITIONS,
     "migration": [*RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR],

@@ -88,7 +88,7 @@ def check_logs(report: Report, expected: Iterable[str]) -> None:
         time.sleep(1)
         found, ends = unexpected()
     _checked.update(ends)
-    listed = "".join(f"\n     {count} x {summary}" for summary, count in found.most_common(40))
+    listed = "".join(f"\n     {count} x {summary}" for summary, count in found.most_common())
     report.check("no log has an unexpected warning, error or exception", not found, listed)
 
 

@@ -3,6 +3,9 @@
 import random
 import socket
 
+# A port that was returned may not be bound yet, or its node may be down.
+_returned: set[int] = set()
+
 
 def free_ports(count):
     """Returns free ports below the ephemeral range, so that a node can bind its port again after a crash."""
@@ -14,6 +17,7 @@ def free_ports(count):
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
-        if port not in found:
+        if port not in _returned:
+            _returned.add(port)
             found.append(port)
     return found

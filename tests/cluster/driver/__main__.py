@@ -29,6 +29,7 @@ from programs import Missing, build, limit
 from report import Report
 from secured import secured, secured_cluster
 from share import share
+from swap import swap, swap_cluster
 
 Scenario = Callable[[Report, Cluster], None]
 
@@ -111,6 +112,8 @@ def main() -> int:
     run(without_brokers, {"migration": migration})
     run(partial(secured_cluster, program), {"secured": secured})
     run(without_brokers, {"in_place": in_place})
+    swapped = partial(swap_cluster, program, BROKER | REPLICATED, CONTROLLER | REPLICATED)
+    run(swapped, {"swap": partial(swap, count=options.faults, seed=options.seed)})
     report.close()
     return 1 if report.failed or not report.passed else 0
 

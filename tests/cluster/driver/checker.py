@@ -64,27 +64,45 @@ def keys_and_values(batch: bytes) -> Iterator[tuple[bytes, bytes]]:
         stream.seek(end)
 
 
-def differing_replicas(cluster: Cluster, topics: tuple[str, ...], compacted: tuple[str, ...] = ()) -> list[str]:
-    """The partitions whose replicas differ in their batches, or in a compacted topic in a key's last value."""
+def overlap(logs: list[list[bytes]]) -> list[list[bytes]]:
+    """The batches at the offsets that all of these logs have. A batch begins with its offset, in big endian."""
+    if not all(logs):
+        return [[] for _ in logs]
+    first, last = max(log[0][:8] for log in logs), min(log[-1][:8] for log in logs)
+    return [[batch for batch in log if first <= batch[:8] <= last] for log in logs]
+
+
+def differing_replicas(
+    cluster: Cluster, topics: tuple[str, ...], compacted: tuple[str, ...] = (), changing: tuple[str, ...] = ()
+) -> list[str]:
+    """The partitions whose replicas differ in their batches, or in a compacted topic in a key's last value.
+
+    A changing topic grows, or loses its oldest records, so its replicas are compared where they overlap.
+    """
     brokers, differing = {broker.id: broker for broker in cluster.brokers}, []
     for (topic, index), partition in cluster.metadata().of(*topics).items():
         logs = [batches(brokers[it].log_directory(topic, index)) for it in partition.replicas]
         if topic in compacted:
             logs = [dict(pair for batch in log for pair in keys_and_values(batch)) for log in logs]
+        elif topic in changing:
+            logs = overlap(logs)
         if any(log != logs[0] for log in logs):
             differing.append(f"{topic}-{index} on {partition.replicas} has {[len(log) for log in logs]}")
     return differing
 
 
-def check_replicas(report: Report, cluster: Cluster, *topics: str, compacted: tuple[str, ...] = ()) -> None:
+def check_replicas(
+    report: Report, cluster: Cluster, *topics: str, compacted: tuple[str, ...] = (), changing: tuple[str, ...] = ()
+) -> None:
     """Checks that all replicas are equal. Followers may lag by a fetch, so the check is retried."""
-    found = tuple(topic for topic in cluster.topic_ids() if topic in topics + compacted)
-    what = f"all replicas of {', '.join(topics + compacted)} are equal"
+    named = topics + compacted + changing
+    found = tuple(topic for topic in cluster.topic_ids() if topic in named)
+    what = f"all replicas of {', '.join(named)} are equal"
     try:
-        wait(what, lambda: not differing_replicas(cluster, found, compacted), 60)
-        report.check(what, len(found) == len(topics + compacted), f"only {found} exist")
+        wait(what, lambda: not differing_replicas(cluster, found, compacted, changing), 60)
+        report.check(what, len(found) == len(named), f"only {found} exist")
     except Died:
-        report.fail(what, differing_replicas(cluster, found, compacted))
+        report.fail(what, differing_replicas(cluster, found, compacted, changing))
 
 
 def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> int:
@@ -101,10 +119,16 @@ def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> in
 def check_records(report: Report, cluster: Cluster, topic: str, count: int) -> None:
     """Waits until `count` records are committed, and checks them."""
     what = f"{topic} has each of {count} records once and in order"
+    records: Records = []
+
+    def has_all() -> bool:
+        records[:] = cluster.load.read(topic)
+        return len({value for _, _, value in records}) >= count
+
     try:
-        wait(what, lambda: len({value for _, _, value in cluster.load.read(topic)}) >= count)
+        wait(what, has_all)
     finally:
-        found = violations(count, cluster.load.read(topic))
+        found = violations(count, records)
         report.check(what, count > 0 and not found, found)
 
 

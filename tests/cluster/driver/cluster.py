@@ -128,9 +128,22 @@ class Cluster:
 
         wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
         if any(it.leader != replicas[0] for it in states()):
-            file = self.json_file({"partitions": partitions})
-            self.tool("leader-election", "--election-type", "preferred", "--path-to-json-file", file)
+            self.elect_preferred("--path-to-json-file", self.json_file({"partitions": partitions}))
         wait(f"{replicas[0]} leads {topics}", lambda: all(it.leader == replicas[0] for it in states()))
+
+    def elect_preferred(self, *partitions: object) -> None:
+        """On a slow machine a preferred replica can drop out of its ISR just before. The election is then repeated."""
+
+        def is_elected() -> bool:
+            try:
+                self.tool("leader-election", "--election-type", "preferred", *partitions)
+            except java.Failed as error:
+                if "PreferredLeaderNotAvailable" not in str(error):
+                    raise
+                return False
+            return True
+
+        wait("the preferred replicas are elected", is_elected)
 
     def move_leadership(self, leader: Broker, *topics: str) -> None:
         self.reassign([leader.id, *(broker.id for broker in self.brokers if broker is not leader)], *topics)

@@ -5,7 +5,7 @@ import random
 import re
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 
 import wire
 from checker import (
@@ -48,7 +48,7 @@ def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
     """Suspends the broker until it is fenced, so that it resumes as a stale leader."""
     other = next(it for it in cluster.brokers if it is not broker)
     broker.process.signal(signal.SIGSTOP)
-    wait(f"{broker.id} is fenced", lambda: broker.id not in wire.metadata(other.port).brokers)
+    wait(f"{broker.id} is fenced", lambda: broker.id not in cluster.metadata_of(other).brokers)
     time.sleep(rng.uniform(0, 2))
     broker.process.signal(signal.SIGCONT)
 
@@ -59,7 +59,7 @@ def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
     for segment in broker.last_segments():
         size = segment.stat().st_size
         kept = int(size * rng.uniform(0.3, 1))
-        zeros = rng.choice([0, size, PAGE]) if isinstance(broker, ExampleBroker) else 0
+        zeros = 0 if broker.is_kafka else rng.choice([0, size, PAGE])
         if zeros:
             with segment.open("r+b") as file:
                 file.seek(kept)
@@ -107,34 +107,58 @@ def move_partitions(cluster: Cluster, _: Broker, rng: random.Random) -> None:
 
 
 FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link, move_partitions]
+# The topics of `start_load` whose leaders `inject` gathers on one broker.
+TOPICS = "numbers", "numbers-copied", "updated", *INTERNAL
 
 
-def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
-    """Injects one fault at a time, each after all ISRs are full again. Each kind occurs before any repeats."""
-    rng, load = random.Random(seed), cluster.load
-    print(f"     --seed {seed}", flush=True)
+def start_load(cluster: Cluster, partitions: int, updates: Sequence[str] = (), consumer: Sequence[str] = ()) -> None:
+    """The producer of the compacted topic gets the configs `updates`, and the consumer of mixed sizes `consumer`."""
     for topic in ("numbers", "numbers-copied"):
         cluster.create(topic)
     cluster.create("updated", "cleanup.policy=compact", "segment.ms=1000")
-    load("produce", "producer", "numbers")
-    load("produce", "updates", "updated")
-    load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
-    start_mixed_load(cluster, "mixed", partitions=4, period=200)
+    cluster.load("produce", "producer", "numbers")
+    cluster.load("produce", "updates", "updated", *updates)
+    cluster.load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
+    start_mixed_load(cluster, "mixed", partitions, long=4, period=200, configs=consumer)
+
+
+def schedule(cluster: Cluster, count: int, rng: random.Random) -> Iterator[tuple[int, Fault]]:
+    """Numbers random faults from 1. Each kind occurs before any repeats."""
     kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
     for number in range(1, count + 1):
-        cluster.await_progress("producer", "copier")
         remaining = remaining or rng.sample(kinds, len(kinds))
-        # Kafka's broker is slow to start, so it has fewer faults.
-        fault, broker = remaining.pop(), rng.choices(cluster.brokers, [1, 3, 3])[0]
-        if rng.random() < 0.5:
-            cluster.move_leadership(broker, "numbers", "numbers-copied", "updated", *INTERNAL)
-        target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
-        print(f"     {number}: {fault.__name__}{target}", flush=True)
-        fault(cluster, broker, rng)
-        cluster.await_in_sync()
+        yield number, remaining.pop()
+
+
+def inject(cluster: Cluster, number: int, fault: Fault, rng: random.Random, topics: Sequence[str] = TOPICS) -> None:
+    """Injects a fault into a random broker, which half of the time leads these topics, and waits for full ISRs."""
+    # Kafka's broker is slow to start, so it has fewer faults.
+    broker = rng.choices(cluster.brokers, [1 if it.is_kafka else 3 for it in cluster.brokers])[0]
+    if rng.random() < 0.5:
+        cluster.move_leadership(broker, *topics)
+    target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
+    print(f"     {number}: {fault.__name__}{target}", flush=True)
+    fault(cluster, broker, rng)
+    cluster.await_in_sync()
+
+
+def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
+    rng = random.Random(seed)
+    print(f"     --seed {seed}", flush=True)
+    start_load(cluster, partitions=4)
     cluster.await_progress("producer", "copier")
+    for number, fault in schedule(cluster, count, rng):
+        inject(cluster, number, fault, rng)
+        cluster.await_progress("producer", "copier")
+    stop_load(report, cluster)
+
+
+def stop_load(report: Report, cluster: Cluster) -> int:
+    """Checks the topics of `start_load` and their replicas. Returns how many records `numbers` has."""
+    load = cluster.load
     stop_mixed_load(report, cluster, "mixed")
-    check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
+    count = stop_producer(report, cluster, "producer", "numbers")
+    check_records(report, cluster, "numbers-copied", count)
     load("stop", "copier")
     updates = int(load("stop", "updates")["done"])
     check_last_values(report, cluster, "updated", updates)
@@ -147,6 +171,7 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
 
     compacted = wait("updated is compacted", lambda: all(map(is_compacted, cluster.brokers)))
     report.check("each broker has compacted away most of its records", compacted)
+    return count
 
 
 def shutdowns(report: Report, cluster: Cluster) -> None:

@@ -85,9 +85,9 @@ class Tools:
 class Load:
     """The clients of `Load.java`, which describes the commands."""
 
-    def __init__(self, directory: Path, servers: str) -> None:
+    def __init__(self, directory: Path, servers: str, *properties: Path) -> None:
         self._file = directory / "records.txt"
-        self._process = Process("the clients", command("Load", servers), directory / "clients.log")
+        self._process = Process("the clients", command("Load", servers, *properties), directory / "clients.log")
 
     def __call__(self, *words: object) -> dict[str, str]:
         self._process.send_line("\t".join(map(str, words)))

@@ -1,11 +1,18 @@
 """A proxy in front of each node, which can stall the connections that one broker makes to it."""
 
 import asyncio
+import os
 import re
 import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache, partial
+from pathlib import Path
 
 # The client ids with which Kafka's brokers and example brokers connect to each other, and fetch the metadata log.
 SENDER = re.compile(r"(?:broker|raft-client|AddPartitionsManager-client)-(\d+)")
+# The first byte of a TLS connection.
+HANDSHAKE = 0x16
 
 
 class Network:
@@ -14,6 +21,8 @@ class Network:
         self.cut: set[tuple[int, int]] = set()
         # An admin client picks any broker. If this id is set, all other nodes close admin connections.
         self.admin_target: int | None = None
+        # The process id of each node. TLS hides the client id, so the sender is the process that has the socket.
+        self.pids: dict[int, int] = {}
         self._loop = asyncio.new_event_loop()
         self._servers: list[asyncio.Server] = []
         self._relays: set[asyncio.Task[None]] = set()
@@ -37,23 +46,48 @@ class Network:
             writers.append(inner_writer)
             # The length, API key, version, correlation id and client id of the first request.
             header = await reader.readexactly(14)
-            client_id = await reader.readexactly(max(int.from_bytes(header[12:], "big", signed=True), 0))
+            is_tls = header[0] == HANDSHAKE
+            length = 0 if is_tls else max(int.from_bytes(header[12:], "big", signed=True), 0)
+            client_id = await reader.readexactly(length)
             if client_id.startswith(b"adminclient") and self.admin_target not in (None, node):
                 return
-            sender = SENDER.match(client_id.decode(errors="replace"))
-            link = (int(sender[1]) if sender else -1, node)
+            named = SENDER.match(client_id.decode(errors="replace"))
+            ports = writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1]
+            sender = cache(partial(self._owner, *ports)) if is_tls else lambda: int(named[1]) if named else None
+
+            def is_cut() -> bool:
+                return bool(self.cut) and (sender(), node) in self.cut
+
             inner_writer.write(header + client_id)
-            await asyncio.gather(self._copy(link, reader, inner_writer), self._copy(link, inner_reader, writer))
+            await asyncio.gather(self._copy(is_cut, reader, inner_writer), self._copy(is_cut, inner_reader, writer))
         except (OSError, asyncio.IncompleteReadError):
             pass
         finally:
             for it in writers:
                 it.close()
 
-    async def _copy(self, link: tuple[int, int], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def _owner(self, source: int, destination: int) -> int | None:
+        """The node that has connected from the first port to the second."""
+        # Java connects from an IPv6 socket.
+        tables = (file for file in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if file.exists())
+        rows = (line.split() for file in tables for line in file.read_text().splitlines())
+        ends = f"{source:04X}", f"{destination:04X}"
+        sockets = {f"socket:[{row[9]}]" for row in rows if (row[1][-4:], row[2][-4:]) == ends}
+        if not sockets:
+            # The tables can skip a row while they change. The sender then connects again.
+            raise ConnectionResetError
+        for node, pid in list(self.pids.items()):
+            for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
+                with suppress(FileNotFoundError):
+                    if os.readlink(descriptor) in sockets:
+                        return node
+        return None
+
+    @staticmethod
+    async def _copy(is_cut: Callable[[], bool], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while data := await reader.read(1 << 16):
-                while link in self.cut:
+                while is_cut():
                     await asyncio.sleep(0.05)
                 writer.write(data)
                 await writer.drain()

@@ -74,6 +74,8 @@ class Node:
     def start(self) -> None:
         self._starts = self.logged().count(self.STARTED)
         self.process = Process(f"node {self.id}", self.command(), self.log, logged=True, is_server=True)
+        if self.site.network:
+            self.site.network.pids[self.id] = self.process.pid
 
     def wait_started(self) -> None:
         def has_started() -> bool:
@@ -125,21 +127,25 @@ class Controller(Node):
 
 
 class Broker(Node):
+    is_kafka = True
+
     def __init__(self, site: Site, node_id: int) -> None:
         super().__init__(site, node_id)
         self.rack = f"rack-{node_id}"
+        self.directories = [self.data]
 
     def log_directory(self, topic: str, partition: int) -> Path:
-        return self.data / f"{topic}-{partition}"
+        candidates = [directory / f"{topic}-{partition}" for directory in self.directories]
+        return next(filter(Path.exists, candidates), candidates[0])
 
     def has_shut_down_cleanly(self) -> bool:
-        return (self.data / ".kafka_cleanshutdown").exists()
+        return all((directory / ".kafka_cleanshutdown").exists() for directory in self.directories)
 
     def last_segments(self) -> list[Path]:
         """The active segment of each replica."""
         # Other folders are Kafka's metadata log, strays, and logs that are being deleted.
-        directories = {file.parent for file in self.data.glob("*[0-9]/*.log")} - {self.data / "__cluster_metadata-0"}
-        return sorted(max(directory.glob("*.log")) for directory in directories)
+        logs = {file.parent for directory in self.directories for file in directory.glob("*[0-9]/*.log")}
+        return sorted(max(log.glob("*.log")) for log in logs if log.name != "__cluster_metadata-0")
 
 
 class KafkaBroker(Broker):
@@ -155,6 +161,7 @@ class KafkaBroker(Broker):
 class ExampleBroker(Broker):
     STARTED = "listening on"
     EXIT_CODE = 0
+    is_kafka = False
 
     def __init__(self, site: Site, node_id: int, program: Path) -> None:
         super().__init__(site, node_id)
@@ -195,14 +202,21 @@ class InPlaceBroker(Broker):
 
     def __init__(self, site: Site, node_id: int, program: Path, configs: Configs) -> None:
         super().__init__(site, node_id)
-        self._program, self.is_kafka = program, True
+        self._program = program
         # The example broker's further options, and its `ulimit -n`.
         self.options: list[str] = []
         self.open_files: int | None = None
         self.directories = [self.data / "first", self.data / "second"]
         own = {"broker.rack": self.rack, "log.dirs": ",".join(map(str, self.directories))}
         self._properties = self._kafka("broker", "PLAINTEXT", own | site.configs | configs)
-        run(*java.command("kafka.tools.StorageTool", "format", "-t", site.cluster_id, "-c", self._properties))
+        self._format()
+
+    def _format(self) -> None:
+        run(*java.command("kafka.tools.StorageTool", "format", "-t", self.site.cluster_id, "-c", self._properties))
+
+    def wipe(self) -> None:
+        super().wipe()
+        self._format()
 
     def start(self) -> None:
         kind = KafkaBroker if self.is_kafka else ExampleBroker

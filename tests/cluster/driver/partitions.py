@@ -1,6 +1,7 @@
 """Single partitions move under a load of mixed sizes, so that one fetch has both records and a new leader."""
 
 import random
+from collections.abc import Sequence
 
 import java
 from checker import check_replicas, stop_producer, violations
@@ -9,14 +10,19 @@ from nodes import wait
 from report import Report
 
 
-def start_mixed_load(cluster: Cluster, topic: str, partitions: int, period: int) -> None:
-    """Creates the topic, and starts a producer and one consumer of all partitions. Every `period`th record is large."""
+def start_mixed_load(
+    cluster: Cluster, topic: str, partitions: int, long: int, period: int, configs: Sequence[str] = ()
+) -> None:
+    """Creates the topic, and starts a producer and one consumer of all partitions. Every `period`th record is large.
+
+    The first `long` partitions begin with several segments. The consumer gets `configs`.
+    """
     ids = [broker.id for broker in cluster.brokers]
     replicas = [ids[index % len(ids) :] + ids[: index % len(ids)] for index in range(partitions)]
     cluster.create(topic, f"segment.bytes={1 << 20}", replicas=replicas)
-    cluster.load("mixed", f"{topic}-producer", topic, period)
-    cluster.load("follow", f"{topic}-consumer", topic, cluster.site.directory / f"{topic}.txt")
-    wait("each partition has several segments", lambda: cluster.load.done(f"{topic}-consumer") > 4 * partitions)
+    cluster.load("mixed", f"{topic}-producer", topic, period, long)
+    cluster.load("follow", f"{topic}-consumer", topic, cluster.site.directory / f"{topic}.txt", *configs)
+    wait("the long partitions have their segments", lambda: cluster.load.done(f"{topic}-consumer") > 4 * partitions)
 
 
 def stop_mixed_load(report: Report, cluster: Cluster, topic: str) -> None:
@@ -45,7 +51,7 @@ def move_partition(cluster: Cluster, topic: str, rng: random.Random, is_copied: 
 def partitions(report: Report, cluster: Cluster, moves: int, seed: int) -> None:
     rng, topic = random.Random(seed), "moving"
     print(f"     --seed {seed}", flush=True)
-    start_mixed_load(cluster, topic, partitions=12, period=25)
+    start_mixed_load(cluster, topic, partitions=12, long=12, period=25)
     for number in range(1, moves + 1):
         move_partition(cluster, topic, rng, is_copied=number % 10 == 0)
         cluster.await_progress(f"{topic}-consumer")

@@ -86,10 +86,7 @@ def secured(report: Report, cluster: SecuredCluster) -> None:
         wait(f"{topic} exists", partial(find_coordinator, cluster, first, key_type, topic))
     deny = "--deny-principal", "User:auditor", "--operation", "All", "--topic", "secret-", "--group", "secret-"
     cluster.tool("acls", "--add", *deny, *OPEN.split())
-    for user, acls in (MATRIX | OTHERS).items():
-        for acl in acls:
-            cluster.tool("acls", "--add", "--allow-principal", f"User:{user}", *acl.split())
-    cluster.await_acl("User:creator")
+    cluster.allow(MATRIX | OTHERS)
 
     matrix(report, cluster, clients)
     for part in (real_clients, quota, throttle):

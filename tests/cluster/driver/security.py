@@ -5,6 +5,7 @@ import secrets
 import socket
 import ssl
 import struct
+from functools import cached_property
 from pathlib import Path
 
 import java
@@ -87,11 +88,17 @@ class SecuredController(Controller):
 class SecuredBroker(Broker):
     """Both kinds of broker get the same properties."""
 
-    mutual_port: int
+    @cached_property
+    def mutual_port(self) -> int:
+        return free_ports(1)[0]
 
     def _kafka(self, role: str, listener: str, configs: Configs) -> Path:
-        listeners = f"INTERNAL://{self.address},MUTUAL://127.0.0.1:{self.mutual_port}"
-        return super()._kafka(role, listener, configs | {"listeners": listeners, "advertised.listeners": listeners})
+        mutual = f"MUTUAL://127.0.0.1:{self.mutual_port}"
+        listeners = {
+            "listeners": f"INTERNAL://127.0.0.1:{self.port},{mutual}",
+            "advertised.listeners": f"INTERNAL://{self.address},{mutual}",
+        }
+        return super()._kafka(role, listener, configs | listeners)
 
 
 class SecuredKafkaBroker(SecuredBroker, KafkaBroker):
@@ -108,24 +115,29 @@ class SecuredExampleBroker(SecuredBroker, ExampleBroker):
 
 
 class SecuredCluster(Cluster):
-    def __init__(self, directory: Path, program: Path, configs: Configs, users: tuple[str, ...]) -> None:
-        """Starts a controller. The brokers get `configs`, and each of `users` gets a password."""
+    def __init__(
+        self,
+        directory: Path,
+        program: Path,
+        configs: Configs,
+        users: tuple[str, ...],
+        controller: Configs | None = None,
+    ) -> None:
+        """Starts a controller with the configs `controller`. Brokers get `configs`, and each of `users` a password."""
         self.secrets = Secrets(directory, users)
         security = self.secrets.node_configs()
         self.site, self.program = Site(new_uuid(), directory, configs | security), program
         own = {"listener.name.controller.sasl.enabled.mechanisms": "PLAIN", "auto.leader.rebalance.enable": "false"}
-        controller = SecuredController(self.site, 1, security | own)
-        self.controllers, self.brokers = [controller], []
-        self.site.controllers = controller.address
-        controller.format_with(self.secrets.passwords)
-        controller.start()
-        controller.wait_started()
+        node = SecuredController(self.site, 1, security | own | (controller or {}))
+        self.controllers, self.brokers = [node], []
+        self.site.controllers = node.address
+        node.format_with(self.secrets.passwords)
+        node.start()
+        node.wait_started()
 
     def add(self, kafka: tuple[int, ...] = (), ours: tuple[int, ...] = ()) -> list[Broker]:
         added: list[Broker] = [SecuredKafkaBroker(self.site, node_id) for node_id in kafka]
         added += [SecuredExampleBroker(self.site, node_id, self.program) for node_id in ours]
-        for broker, port in zip(added, free_ports(len(added)), strict=True):
-            broker.mutual_port = port
         return self.start(added)
 
     def connect(self, broker: Broker, user: str = ADMIN) -> socket.socket:
@@ -161,6 +173,13 @@ class SecuredCluster(Cluster):
 
     def metadata_of(self, broker: Broker) -> wire.Metadata:
         return wire.metadata(self.connect(broker))
+
+    def allow(self, acls: dict[str, list[str]]) -> None:
+        """Adds the ACLs of each user, which are options of `kafka-acls`, and waits for those of the last."""
+        for user, options in acls.items():
+            for acl in options:
+                self.tool("acls", "--add", "--allow-principal", f"User:{user}", *acl.split())
+        self.await_acl(f"User:{user}")
 
     def await_acl(self, text: str, exists: bool = True) -> None:
         """Waits until every broker has an ACL with this principal or name, or has none."""

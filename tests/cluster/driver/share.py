@@ -12,29 +12,53 @@ MEMBERS = ("worker-1", "worker-2")
 ROLES = {"partition leader": TOPIC, "share coordinator": STATE, "group coordinator": "__consumer_offsets"}
 
 
-def share(report: Report, cluster: Cluster) -> None:
-    kafka, first, second = cluster.brokers
-    load, directory = cluster.load, cluster.site.directory
-    cluster.create(TOPIC)
+def start_members(cluster: Cluster, topic: str, *members: str) -> None:
     configs = "share.auto.offset.reset=earliest,share.record.lock.duration.ms=15000"
     cluster.tool("configs", "--alter", "--group", GROUP, "--add-config", configs)
+    for name in members:
+        cluster.load("share", name, GROUP, topic, cluster.site.directory / f"{name}.txt")
+
+
+def described(cluster: Cluster) -> list[list[str]]:
+    """The start offset and the lag of each partition."""
+    table = cluster.tool("share-groups", "--describe", "--group", GROUP, "--offsets")
+    return [row[-2:] for row in sorted(map(str.split, table.splitlines())) if row[:1] == [GROUP]]
+
+
+def is_finished(cluster: Cluster) -> bool:
+    """A partition without records has no lag."""
+    rows = described(cluster)
+    return any(lag == "0" for _, lag in rows) and all(lag == "0" or start in ("-", "0") for start, lag in rows)
+
+
+def stop_members(report: Report, cluster: Cluster, count: int, *members: str) -> None:
+    """Checks that the group, whose coordinator is Kafka's, has got and accepted `count` records."""
+
+    def delivered() -> list[int]:
+        return [value for name in members for _, _, value in records(cluster.site.directory / f"{name}.txt")]
+
+    holds = wait("all are delivered", lambda: set(delivered()) == set(range(count)))
+    report.check(f"each of {count} records is delivered, in {len(delivered())} deliveries", holds)
+    report.check("Kafka's coordinator reports no lag", wait("there is no lag", lambda: is_finished(cluster)))
+    for name in members:
+        cluster.load("stop", name)
+
+
+def share(report: Report, cluster: Cluster) -> None:
+    kafka, first, second = cluster.brokers
+    load = cluster.load
+    cluster.create(TOPIC)
     load("produce", "producer", TOPIC)
-    for name in MEMBERS:
-        load("share", name, GROUP, TOPIC, directory / f"{name}.txt")
+    start_members(cluster, TOPIC, *MEMBERS)
 
     def await_progress() -> None:
         """A member may have only a partition without keys, so they count together."""
         before = sum(map(load.done, MEMBERS))
         wait("the group accepts records", lambda: sum(map(load.done, MEMBERS)) > before + 20)
 
-    def described() -> list[list[str]]:
-        """The start offset and the lag of each partition."""
-        table = cluster.tool("share-groups", "--describe", "--group", GROUP, "--offsets")
-        return [row[-2:] for row in sorted(map(str.split, table.splitlines())) if row[:2] == [GROUP, TOPIC]]
-
     def finished() -> int:
         """The sum of the stored start offsets. It is 0 while none is stored."""
-        return sum(int(start) for start, _ in described() if start.isdigit())
+        return sum(int(start) for start, _ in described(cluster) if start.isdigit())
 
     def move(role: str, broker: Broker) -> None:
         before = finished()
@@ -53,22 +77,10 @@ def share(report: Report, cluster: Cluster) -> None:
     for role, broker in moves:
         move(role, broker)
     count = stop_producer(report, cluster, "producer", TOPIC)
-
-    def is_finished() -> bool:
-        """A partition without records has no lag."""
-        rows = described()
-        return any(lag == "0" for _, lag in rows) and all(lag == "0" or start in ("-", "0") for start, lag in rows)
-
-    def delivered() -> set[int]:
-        return {value for name in MEMBERS for _, _, value in records(directory / f"{name}.txt")}
-
-    report.check("each record is delivered", wait("all are delivered", lambda: delivered() == set(range(count))))
-    report.check("Kafka's coordinator reports no lag", wait("there is no lag", is_finished))
-    for name in MEMBERS:
-        load("stop", name)
+    stop_members(report, cluster, count, *MEMBERS)
     # A member that has not found the new coordinator yet cannot leave, and its session expires.
     wait("the group is empty", lambda: "Empty" in cluster.tool("share-groups", "--list", "--state"))
     cluster.move_leadership(second, ROLES[group])
-    report.check("nor does the example's", wait("there is no lag", is_finished))
+    report.check("nor does the example's", wait("there is no lag", lambda: is_finished(cluster)))
     deleted = cluster.tool("share-groups", "--delete", "--group", GROUP)
     report.check("it deletes the group", "was successful" in deleted, deleted)

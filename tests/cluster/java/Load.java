@@ -1,9 +1,10 @@
 // Unmodified Kafka clients, any number of them in one process. Each line of standard input is a command, and gets one
-// line in response: `ok` with KEY=VALUE pairs, or `error` with a reason.
+// line in response: `ok` with KEY=VALUE pairs, or `error` with a reason. The arguments are the bootstrap servers, and
+// optionally a file with properties for all clients.
 //
 //   produce NAME TOPIC [KEY=VALUE...]        an idempotent producer of the numbers 0, 1, ...
-//   mixed NAME TOPIC PERIOD                  the same, with every PERIODth record padded to between 10 B and 900 kB
-//   follow NAME TOPIC FILE                   a consumer of all partitions without a group, which writes as `read` does
+//   mixed NAME TOPIC PERIOD LONG             the same, with every PERIODth record padded to between 10 B and 900 kB
+//   follow NAME TOPIC FILE [KEY=VALUE...]    a consumer of all partitions without a group, which writes as `read` does
 //   copy NAME FROM TO [KEY=VALUE...]         an exactly-once loop, which aborts and repeats every tenth transaction
 //   consume NAME TOPIC [KEY=VALUE...]        a member of the group NAME, which commits what it has read
 //   share NAME GROUP TOPIC FILE              a member of a share group, which accepts and writes as `read` does
@@ -18,7 +19,10 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.io.PrintWriter;
+import java.io.Reader;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.HashMap;
@@ -29,6 +33,7 @@ import java.util.Random;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.function.LongFunction;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -36,6 +41,7 @@ import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.Metric;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.common.serialization.StringDeserializer;
@@ -52,6 +58,7 @@ public final class Load {
     private static final int KEYS = 16;
     private static final int SMALLEST = 10;
     private static final int LARGEST = 900_000;
+    private static final Properties COMMON = new Properties();
     private static volatile String servers;
 
     private interface Work {
@@ -80,6 +87,18 @@ public final class Load {
             status.merge(counter, amount, (old, more) -> (Long) old + (Long) more);
         }
 
+        /** Repeats a step until the task is stopped, also after an exception. */
+        void repeat(Runnable step) throws InterruptedException {
+            while (running) {
+                try {
+                    step.run();
+                } catch (KafkaException error) {
+                    LOG.error("exception in a client", error);
+                    Thread.sleep(POLL.toMillis());
+                }
+            }
+        }
+
         void idle() throws InterruptedException {
             while (running) {
                 Thread.sleep(50);
@@ -93,6 +112,7 @@ public final class Load {
 
     private static Properties config(List<String> given, String... defaults) {
         Properties config = new Properties();
+        config.putAll(COMMON);
         config.put("bootstrap.servers", servers);
         for (List<String> pairs : List.of(List.of(defaults), given)) {
             pairs.stream().map(pair -> pair.split("=", 2)).forEach(pair -> config.put(pair[0], pair[1]));
@@ -125,6 +145,8 @@ public final class Load {
      */
     private static void send(Task task, KafkaProducer<String, String> producer,
         LongFunction<ProducerRecord<String, String>> records) throws InterruptedException {
+        Metric throttle = producer.metrics().values().stream()
+            .filter(it -> it.metricName().name().equals("produce-throttle-time-max")).findAny().orElseThrow();
         for (long number = 0; task.running; number++) {
             producer.send(records.apply(number), (written, error) -> {
                 if (error == null) {
@@ -134,6 +156,7 @@ public final class Load {
                 }
             });
             task.add("sent", 1);
+            task.status.put("throttle", throttle.metricValue());
             if (number < KEYS) {
                 producer.flush();
             }
@@ -147,15 +170,16 @@ public final class Load {
         }
     }
 
-    /** Begins with three of the largest records in each partition, so that a new replica is segments behind. */
-    private static void mixed(Task task, String topic, int period) throws InterruptedException {
+    /** Begins with three of the largest records in the first partitions, so that a new replica is segments behind. */
+    private static void mixed(Task task, String topic, int period, int longPartitions) throws InterruptedException {
         try (KafkaProducer<String, String> producer = producer(List.of("buffer.memory=" + (48 << 20)))) {
             int partitions = producer.partitionsFor(topic).size();
             Random random = new Random(0);
             send(task, producer, number -> {
                 boolean isInitial = number < 3L * partitions;
                 int partition = isInitial ? (int) (number % partitions) : random.nextInt(partitions);
-                double exponent = isInitial ? 1 : number % period == 0 ? random.nextDouble() : 0;
+                boolean isLargest = isInitial && partition < longPartitions;
+                double exponent = isLargest ? 1 : number % period == 0 ? random.nextDouble() : 0;
                 int size = (int) (SMALLEST * Math.pow((double) LARGEST / SMALLEST, exponent));
                 String value = Long.toString(number);
                 return new ProducerRecord<>(topic, partition, "key-" + partition,
@@ -175,15 +199,16 @@ public final class Load {
         return record.partition() + " " + record.key() + " " + record.value().strip();
     }
 
-    private static void follow(Task task, String topic, String file) throws Exception {
-        try (KafkaConsumer<String, String> consumer = consumer(null, List.of("isolation.level=read_uncommitted"));
+    private static void follow(Task task, String topic, String file, List<String> given) throws Exception {
+        List<String> config = Stream.concat(Stream.of("isolation.level=read_uncommitted"), given.stream()).toList();
+        try (KafkaConsumer<String, String> consumer = consumer(null, config);
             PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
             assignAll(consumer, topic);
-            while (task.running) {
+            task.repeat(() -> {
                 ConsumerRecords<String, String> records = consumer.poll(POLL);
                 records.forEach(it -> out.println(line(it)));
                 task.add("done", records.count());
-            }
+            });
         }
     }
 
@@ -248,7 +273,7 @@ public final class Load {
             new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer());
             PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
             consumer.subscribe(List.of(topic));
-            while (task.running) {
+            task.repeat(() -> {
                 ConsumerRecords<String, String> records = consumer.poll(POLL);
                 // The driver reads the file meanwhile, so each line is one write.
                 for (ConsumerRecord<String, String> record : records) {
@@ -260,7 +285,7 @@ public final class Load {
                         task.add("done", records.records(partition.topicPartition()).size());
                     }
                 });
-            }
+            });
         }
     }
 
@@ -274,8 +299,7 @@ public final class Load {
         try (KafkaStreams streams = new KafkaStreams(builder.build(), config)) {
             streams.setUncaughtExceptionHandler(error -> {
                 LOG.error("exception in a client", error);
-                task.status.put("died", error.getClass().getSimpleName());
-                return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+                return StreamThreadExceptionResponse.REPLACE_THREAD;
             });
             streams.start();
             task.idle();
@@ -314,8 +338,9 @@ public final class Load {
         Work work;
         switch (command) {
             case "produce" -> work = task -> produce(task, words.get(0), rest);
-            case "mixed" -> work = task -> mixed(task, words.get(0), Integer.parseInt(words.get(1)));
-            case "follow" -> work = task -> follow(task, words.get(0), words.get(1));
+            case "mixed" -> work =
+                task -> mixed(task, words.get(0), Integer.parseInt(words.get(1)), Integer.parseInt(words.get(2)));
+            case "follow" -> work = task -> follow(task, words.get(0), words.get(1), rest);
             case "copy" -> work = task -> copy(task, name, words.get(0), words.get(1), rest);
             case "consume" -> work = task -> consume(task, name, words.get(0), rest);
             case "share" -> work = task -> share(task, words.get(0), words.get(1), words.get(2));
@@ -348,6 +373,11 @@ public final class Load {
 
     public static void main(String[] arguments) throws Exception {
         servers = arguments[0];
+        if (arguments.length > 1) {
+            try (Reader reader = Files.newBufferedReader(Path.of(arguments[1]))) {
+                COMMON.load(reader);
+            }
+        }
         Map<String, Task> tasks = new HashMap<>();
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = commands.readLine(); line != null; line = commands.readLine()) {

@@ -1,0 +1,124 @@
+"""Each broker of a secured cluster is swapped in place under load, goes through faults, and is swapped back."""
+
+import random
+from functools import cached_property
+from pathlib import Path
+
+import expected
+import java
+import wire
+from checker import check_records, check_replicas
+from cluster import INTERNAL, small_internal_topics
+from faults import TOPICS, inject, restart, schedule, start_load, stop_load, wipe
+from logs import check_logs
+from network import Network
+from nodes import WAIT_SECONDS, Configs, InPlaceBroker, wait
+from partitions import move_partition
+from report import Report
+from security import CERTIFIED, SecuredBroker, SecuredCluster
+from share import GROUP, STATE, start_members, stop_members
+
+# All clients log in as this user with SCRAM, but for the two that have the certificate.
+USER, STRANGER = "application", "nobody"
+PREFIXED = "--resource-pattern-type prefixed"
+ACLS = {
+    USER: [
+        f"--operation Read --operation Write --topic numbers --topic mixed --topic updated {PREFIXED}",
+        f"--operation Read --group copier --group streams --group {GROUP}",
+        f"--operation Write --transactional-id copier --transactional-id streams {PREFIXED}",
+    ],
+    CERTIFIED: ["--operation Read --topic mixed", "--operation Write --topic updated"],
+}
+# In bytes per second. The producer of the compacted topic exceeds it with a request for each record, and keeps up
+# once its batches have grown. Its metrics cover the last two seconds.
+QUOTA = 3000
+THROTTLED = "linger.ms=0", "compression.type=gzip", "metrics.sample.window.ms=1000"
+CLIENTS = "producer", "updates", "copier", "mixed-producer", "mixed-consumer", "streams", "worker"
+STREAMED = "numbers-streamed"
+# Most faults last as long as one of these timeouts.
+BROKER: Configs = {"broker.heartbeat.interval.ms": 1000, "replica.lag.time.max.ms": 6000}
+CONTROLLER: Configs = {"broker.session.timeout.ms": 6000}
+# Beside the load and the other nodes, Kafka may need more than the default of a minute to start.
+START: Configs = {"initial.broker.registration.timeout.ms": WAIT_SECONDS * 1000}
+
+
+class SwappedBroker(SecuredBroker, InPlaceBroker):
+    pass
+
+
+class SwapCluster(SecuredCluster):
+    @cached_property
+    def load(self) -> java.Load:
+        return java.Load(self.site.directory, self.servers, self.client_file(USER))
+
+    def await_in_sync(self) -> wire.Metadata:
+        """A replica in a new directory cannot lead until its broker has reported that directory."""
+        wait("no replica is offline", lambda: not any(it.offline for it in self.metadata().partitions.values()))
+        return super().await_in_sync()
+
+
+def swap_cluster(program: Path, brokers: Configs, controller: Configs, directory: Path) -> SwapCluster:
+    configs = brokers | BROKER | small_internal_topics(3)
+    cluster = SwapCluster(directory, program, configs, (USER, STRANGER), controller | CONTROLLER)
+    cluster.site.network = Network()
+    cluster.start([SwappedBroker(cluster.site, node_id, program, START) for node_id in (11, 12, 13)])
+    return cluster
+
+
+def start_clients(cluster: SwapCluster) -> None:
+    entity = "--entity-type", "users", "--entity-name", CERTIFIED
+    cluster.tool("configs", "--alter", *entity, "--add-config", f"producer_byte_rate={QUOTA}")
+    cluster.allow(ACLS)
+    certified = cluster.client_file(CERTIFIED).read_text().splitlines()
+    cluster.create(STREAMED)
+    start_load(cluster, partitions=12, updates=(*certified, *THROTTLED), consumer=certified)
+    cluster.load("streams", "streams", "numbers", STREAMED, cluster.site.directory / "streams")
+    start_members(cluster, "numbers", "worker")
+    cluster.await_progress(*CLIENTS)
+
+
+def swap_all(cluster: SwapCluster, rng: random.Random) -> None:
+    """Stops one broker after the other, starts the other kind in its place, and lets that one lead."""
+    for broker in rng.sample(cluster.brokers, len(cluster.brokers)):
+        broker.stop()
+        broker.is_kafka = not broker.is_kafka
+        print(f"     {'Kafka' if broker.is_kafka else 'the example broker'} takes over {broker.id}", flush=True)
+        restart(broker)
+        cluster.await_in_sync()
+        cluster.elect_preferred("--all-topic-partitions")
+        move_partition(cluster, "mixed", rng, is_copied=False)
+        cluster.await_progress(*CLIENTS)
+
+
+def check_access(report: Report, cluster: SwapCluster) -> None:
+    def topics(user: str) -> list[set[str]]:
+        return [{topic for topic, _ in wire.metadata(cluster.connect(it, user)).partitions} for it in cluster.brokers]
+
+    seen = topics(CERTIFIED), topics(STRANGER)
+    report.check("a user sees only the topics of its ACLs", seen == ([{"mixed", "updated"}] * 3, [set()] * 3), seen)
+    is_throttled = wait("the quota applies", lambda: float(cluster.load("status", "updates")["throttle"]) > 0)
+    report.check("the producer with a quota is throttled", is_throttled)
+
+
+def swap(report: Report, cluster: SwapCluster, count: int, seed: int) -> None:
+    rng = random.Random(seed)
+    print(f"     --seed {seed}", flush=True)
+    start_clients(cluster)
+    swap_all(cluster, rng)
+    check_logs(report, expected.of_cluster("swap"))
+    for number, fault in schedule(cluster, count, rng):
+        if fault is wipe:
+            # The fault would hide a replica that differs. A long run also reports what was logged so far.
+            check_replicas(report, cluster, changing=("numbers", "numbers-copied", STREAMED, "mixed", STATE, *INTERNAL))
+            check_logs(report, expected.of_cluster("swap-faults"))
+        inject(cluster, number, fault, rng, (*TOPICS, STREAMED, STATE))
+        cluster.await_progress(*CLIENTS)
+    check_access(report, cluster)
+    check_logs(report, expected.of_cluster("swap-faults"))
+    swap_all(cluster, rng)
+
+    written = stop_load(report, cluster)
+    check_records(report, cluster, STREAMED, written)
+    cluster.load("stop", "streams")
+    stop_members(report, cluster, written, "worker")
+    check_replicas(report, cluster, STREAMED, changing=(STATE,))
