@@ -1,108 +1,252 @@
-"""Measures three example brokers and three of Kafka's, with acks=all and replication factor 3."""
+"""Measures three example brokers, three of Kafka's and a bare relay, with acks=all and replication factor 3."""
 
 import argparse
+import itertools
+import json
+import os
 import re
 import shutil
+import socket
+import struct
 import subprocess
+import sys
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import java
-from cluster import Cluster, new_uuid
-from nodes import Site, wait
-from process import kill_all
-from programs import build, limit
+from cluster import Cluster, new_uuid, small_internal_topics
+from nodes import Configs, Site, wait
+from process import Process, kill_all
+from programs import ROOT, build, limit
+from security import ADMIN, SecuredCluster
 
 IDS = (11, 12, 13)
+TOPIC = "measured"
 RECORD_BYTES = 100
+LOW_RATE = 1_000
+# The default of the producer's `max.in.flight.requests.per.connection`.
+IN_FLIGHT = 5
+# Where a batch has its number of records.
+RECORD_COUNT_POSITION = 57
 # Longer than the broker session timeout, so that the next registration is not a duplicate.
 SESSION_SECONDS = 11
+DIRECTORY = java.WORK / "throughput"
+CONFIGS: Configs = small_internal_topics(3) | {
+    "min.insync.replicas": 2,
+    "log.segment.bytes": 64 << 20,
+    "group.initial.rebalance.delay.ms": 0,
+}
+
+# The label of each row, and its decimal places.
+ROWS = {
+    "rate": ("produce: records a second", 0),
+    "cost": ("produce: processor seconds for 1,000,000 records", 2),
+    "batch": ("produce: mean bytes of a batch", 0),
+    "tls_rate": ("produce with SASL over TLS: records a second", 0),
+    "tls_cost": ("produce with SASL over TLS: processor seconds for 1,000,000 records", 2),
+    "read_rate": ("consume from a cold page cache: records a second", 0),
+    "read_cost": ("consume from a cold page cache: processor seconds for 1,000,000 records", 2),
+    "half_p99": ("at half of Kafka's peak rate: 99th percentile of latency, ms", 0),
+    "low_p50": (f"at {LOW_RATE:,} records a second: median latency, ms", 0),
+    "low_p99": (f"at {LOW_RATE:,} records a second: 99th percentile of latency, ms", 0),
+    "idle": ("idle with {partitions:,} partitions: % of a core", 2),
+    "start": ("seconds from process start to unfenced", 2),
+}
+Figures = dict[str, float]
+T = TypeVar("T")
 
 
-@dataclass
-class Results:
-    records_per_second: float
-    # The CPU seconds of all three brokers per million records.
-    seconds_per_million: float
-    p99_ms: float
-    idle_percent: float
-    start_seconds: float
+def with_processor_seconds(processes: list[Process], work: Callable[[], T]) -> tuple[T, float]:
+    before = sum(process.processor_seconds() for process in processes)
+    return work(), sum(process.processor_seconds() for process in processes) - before
 
 
-def produce(cluster: Cluster, records: int, rate: int = -1) -> tuple[float, float]:
-    """Returns the records per second, and the 99th percentile of their latency in milliseconds."""
-    arguments = "--topic", "measured", "--num-records", records, "--record-size", RECORD_BYTES, "--throughput", rate
-    configs = "--bootstrap-server", cluster.servers, "--command-property", "acks=all", "linger.ms=1"
-    command = java.command(
-        "org.apache.kafka.tools.ProducerPerformance", *arguments, *configs, options=java.SERVER, level="warn"
-    )
-    output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
-    found = re.search(rf"^{records} records sent, ([\d.]+) records/sec.* (\d+) ms 99th", output, re.M)
+def brokers(cluster: Cluster) -> list[Process]:
+    return [broker.process for broker in cluster.brokers]
+
+
+def performance_tool(cluster: Cluster, name: str, records: int, *arguments: object) -> str:
+    common = ["--bootstrap-server", cluster.servers, "--topic", TOPIC, "--num-records", records]
+    if isinstance(cluster, SecuredCluster):
+        common += "--command-config", cluster.client_file(ADMIN)
+    command = java.command(f"org.apache.kafka.tools.{name}", *common, *arguments, options=java.SERVER, level="warn")
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def produce(cluster: Cluster, records: int, rate: int = -1, *more: object) -> str:
+    arguments = "--record-size", RECORD_BYTES, "--throughput", rate, "--command-property", "acks=all", "linger.ms=1"
+    return performance_tool(cluster, "ProducerPerformance", records, *arguments, *more)
+
+
+def peak(cluster: Cluster, records: int) -> tuple[float, float]:
+    """Returns the records per second, and the processor seconds for a million, in the second of two runs."""
+    cluster.create(TOPIC)
+    produce(cluster, records)
+    output, seconds = with_processor_seconds(brokers(cluster), lambda: produce(cluster, records))
+    rate = re.search(rf"^{records} records sent, ([\d.]+) records/sec.* 99th", output, re.M)[1]
+    return float(rate), seconds / records * 1e6
+
+
+def latency(cluster: Cluster, rate: int, seconds: int) -> tuple[float, float]:
+    """Returns the median and the 99th percentile in milliseconds, after the producer has run for half as long."""
+    warm_up = rate * seconds // 2
+    output = produce(cluster, warm_up + rate * seconds, rate, "--warmup-records", warm_up)
+    found = re.search(r"steady state records sent.* (\d+) ms 50th.* (\d+) ms 99th", output)
     return float(found[1]), float(found[2])
 
 
-def processor_seconds(cluster: Cluster, work: Callable[[], object]) -> float:
-    before = sum(broker.process.processor_seconds() for broker in cluster.brokers)
-    work()
-    return sum(broker.process.processor_seconds() for broker in cluster.brokers) - before
+def read_old_records(cluster: Cluster, records: int) -> tuple[float, float]:
+    """Like `peak`, for a consumer of the oldest records. No segment is in the page cache when a run begins."""
+    for _ in range(2):
+        for path in DIRECTORY.glob(f"*/{TOPIC}-*/*.log"):
+            with path.open("rb") as file:
+                os.fsync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        arguments = "ConsumerPerformance", records, "--group", new_uuid(), "--timeout", 60_000
+        output, seconds = with_processor_seconds(brokers(cluster), partial(performance_tool, cluster, *arguments))
+    # A consumer that has timed out prints a warning first.
+    header, values = output.splitlines()
+    row = dict(zip(header.split(", "), values.split(", "), strict=True))
+    return float(row["fetch.nMsg.sec"]), seconds / int(row["data.consumed.in.nMsg"]) * 1e6
 
 
-def measure(options: argparse.Namespace, program: Path, kind: str, peak: float | None) -> Results:
-    """Measures a cluster of one kind of broker. `peak` is Kafka's throughput, if it has been measured."""
-    directory = java.WORK / "throughput"
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir()
-    configs = {"min.insync.replicas": 2, "log.segment.bytes": 64 << 20, "log.retention.check.interval.ms": 1000}
-    cluster = Cluster(Site(new_uuid(), directory, configs, jvm=java.SERVER), program, 1, configs)
-    broker = cluster.add(**{kind: IDS})[0]
+def idle_percent(cluster: Cluster, partitions: int, seconds: int) -> float:
+    cluster.tool("topics", "--create", "--topic", "idle", "--partitions", partitions, "--replication-factor", 3)
+    wait("the partitions are in sync", lambda: cluster.await_in_sync().of("idle"))
+    time.sleep(seconds)
+    return with_processor_seconds(brokers(cluster), lambda: time.sleep(seconds))[1] / seconds * 100
 
+
+def start_seconds(cluster: Cluster) -> float:
+    broker = cluster.brokers[0]
     broker.stop()
     time.sleep(SESSION_SECONDS)
     began = time.monotonic()
     broker.start()
     broker.wait_started()
-    start_seconds = time.monotonic() - began
+    return time.monotonic() - began
 
-    cluster.create("measured", f"retention.bytes={64 << 20}")
-    produce(cluster, options.records)
-    rates: list[float] = []
-    seconds = processor_seconds(cluster, lambda: rates.append(produce(cluster, options.records)[0]))
-    half = int((peak or rates[0]) / 2)
-    _, p99_ms = produce(cluster, half * options.seconds, half)
 
-    cluster.tool("topics", "--create", "--topic", "idle", "--partitions", options.partitions, "--replication-factor", 3)
-    wait("the partitions are in sync", lambda: cluster.await_in_sync().of("idle"))
-    time.sleep(options.seconds)
-    idle = processor_seconds(cluster, lambda: time.sleep(options.seconds))
+def newer_batches(cluster: Cluster) -> list[bytes]:
+    """The newer half of the first partition's batches, which are those of the second run of `peak`."""
+    batches = []
+    for path in sorted(cluster.brokers[0].log_directory(TOPIC, 0).glob("*.log")):
+        with path.open("rb") as segment:
+            while prefix := segment.read(12):
+                batches.append(prefix + segment.read(int.from_bytes(prefix[8:], "big")))
+    return batches[len(batches) // 2 :]
+
+
+def build_relay() -> str:
+    command = "cargo", "build", "--locked", "--release", "--package", "relay", "--message-format=json"
+    messages = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+    return next(it["executable"] for it in map(json.loads, messages) if it.get("executable"))
+
+
+def measure_relay(program: str, batches: list[bytes], records: int) -> Figures:
+    """Sends these batches, repeated until they have that many records, to a relay with two followers."""
+    relays: list[Process] = []
+
+    def start(*followers: str) -> str:
+        path = DIRECTORY / f"relay-{len(relays)}"
+        relays.append(Process(path.name, [program, str(path), *followers], path.with_suffix(".log")))
+        return relays[-1].until(time.monotonic() + 60)
+
+    def send() -> None:
+        sent, in_flight = 0, 0
+        for batch in itertools.cycle(batches):
+            while in_flight > (IN_FLIGHT - 1 if sent < records else 0):
+                if not leader.recv(1):
+                    raise ConnectionResetError(relays[-1].last_output())
+                in_flight -= 1
+            if sent >= records:
+                return
+            leader.sendall(batch)
+            sent, in_flight = sent + struct.unpack_from(">i", batch, RECORD_COUNT_POSITION)[0], in_flight + 1
+
+    with socket.create_connection(("127.0.0.1", int(start(start(), start()))), 60) as leader:
+        leader.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _, seconds = with_processor_seconds(relays, send)
+    return {"cost": seconds / records * 1e6, "batch": mean_bytes(batches)}
+
+
+def mean_bytes(batches: list[bytes]) -> float:
+    return sum(map(len, batches)) / len(batches)
+
+
+def clear() -> None:
+    """Ends the last cluster, and deletes its files."""
     kill_all()
-    shutil.rmtree(directory)
-    return Results(rates[0], seconds / options.records * 1e6, p99_ms, idle / options.seconds * 100, start_seconds)
+    shutil.rmtree(DIRECTORY, ignore_errors=True)
+    DIRECTORY.mkdir()
+
+
+def measure(options: argparse.Namespace, kind: str, kafka_rate: float | None = None) -> tuple[Figures, list[bytes]]:
+    """Measures one kind of broker. Also returns batches that the producer has sent at its peak rate."""
+    figures: Figures = {}
+    began = time.monotonic()
+
+    def note(**new: float) -> None:
+        figures.update(new)
+        listed = ", ".join(f"{name} {value:,.2f}" for name, value in new.items())
+        print(f"{kind}, after {time.monotonic() - began:.0f} s: {listed}", file=sys.stderr)
+
+    clear()
+    cluster = Cluster(Site(new_uuid(), DIRECTORY, CONFIGS, jvm=java.SERVER), options.program, 1, CONFIGS)
+    cluster.add(**{kind: IDS})
+    if not options.only_produce:
+        note(start=start_seconds(cluster))
+    rate, cost = peak(cluster, options.records)
+    batches = newer_batches(cluster)
+    note(rate=rate, cost=cost, batch=mean_bytes(batches))
+    if options.only_produce:
+        return figures, batches
+    note(half_p99=latency(cluster, int((kafka_rate or rate) / 2), options.seconds)[1])
+    p50, p99 = latency(cluster, LOW_RATE, options.seconds)
+    note(low_p50=p50, low_p99=p99)
+    rate, cost = read_old_records(cluster, 2 * options.records)
+    note(read_rate=rate, read_cost=cost)
+    note(idle=idle_percent(cluster, options.partitions, options.seconds))
+
+    clear()
+    cluster = SecuredCluster(DIRECTORY, options.program, CONFIGS, ())
+    cluster.site.jvm = java.SERVER
+    cluster.add(**{kind: IDS})
+    rate, cost = peak(cluster, options.records // 2)
+    note(tls_rate=rate, tls_cost=cost)
+    return figures, batches
+
+
+def print_table(kafka: Figures, ours: Figures, relay: Figures, partitions: int) -> None:
+    print("| `acks=all`, replication factor 3 | Kafka | example broker | example broker / Kafka | relay |")
+    print("| --- | --- | --- | --- | --- |")
+    for row, (label, digits) in ROWS.items():
+        if row in ours:
+            theirs, own, bare = (f"{it[row]:,.{digits}f}" if row in it else "" for it in (kafka, ours, relay))
+            ratio = f"{ours[row] / kafka[row]:.2f}×" if kafka.get(row) else ""
+            print(f"| {label.format(partitions=partitions)} | {theirs} | {own} | {ratio} | {bare} |")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/cluster/throughput", description=__doc__)
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
-    parser.add_argument("--records", type=int, default=5_000_000, metavar="N", help="at the peak rate (5,000,000)")
-    parser.add_argument("--seconds", type=int, default=30, metavar="N", help="of each timed phase (30)")
-    parser.add_argument("--partitions", type=int, default=5_000, metavar="N", help="of the idle cluster (5,000)")
+    parser.add_argument("--records", type=int, default=1_500_000, metavar="N", help="at the peak rate (1,500,000)")
+    parser.add_argument("--seconds", type=int, default=8, metavar="N", help="of each timed phase (8)")
+    parser.add_argument("--partitions", type=int, default=1_000, metavar="N", help="of the idle cluster (1,000)")
+    parser.add_argument("--only-produce", action="store_true", help="only the first rows, and without Kafka's brokers")
     options = parser.parse_args()
     limit(3600)
     java.install()
-    program = options.program or build("broker")
-    kafka = measure(options, program, "kafka", None)
-    ours = measure(options, program, "ours", kafka.records_per_second)
-    print("| `acks=all`, replication factor 3 | Kafka | example broker | ratio |\n| --- | --- | --- | --- |")
-    for name, field, digits in [
-        (f"records of {RECORD_BYTES} bytes a second", "records_per_second", 0),
-        ("processor seconds of the brokers for 1,000,000 records", "seconds_per_million", 2),
-        ("99th percentile of latency at half of Kafka's peak rate, ms", "p99_ms", 0),
-        (f"% of a core while idle, {options.partitions:,} partitions", "idle_percent", 2),
-        ("seconds from process start to unfenced", "start_seconds", 2),
-    ]:
-        theirs, own = getattr(kafka, field), getattr(ours, field)
-        print(f"| {name} | {theirs:,.{digits}f} | {own:,.{digits}f} | {f'{own / theirs:.2f}' if theirs else '-'} |")
+    options.program, relay_program = options.program or build("broker"), build_relay()
+    kafka = {} if options.only_produce else measure(options, "kafka")[0]
+    ours, batches = measure(options, "ours", kafka.get("rate"))
+    clear()
+    relay = measure_relay(relay_program, batches, options.records)
+    clear()
+    print_table(kafka, ours, relay, options.partitions)
 
 
 main()
