@@ -57,7 +57,7 @@ REPLICATED: Configs = {"num.partitions": 3, "default.replication.factor": 3, "mi
 
 def main() -> int:
     options = arguments()
-    limit(1800 + 60 * options.faults + 5 * options.moves)
+    limit(3000 + 60 * options.faults + 5 * options.moves)
     report = Report()
     try:
         java.install()

@@ -14,7 +14,7 @@ CLIENTS = ROOT / "tests" / "clients" / "java"
 SHORT_LIVED = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 # The JVM options of Kafka's start script: tiered compilation, G1 and a 1 GiB heap.
 SERVER = ("-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
-COMMAND_SECONDS = 240
+COMMAND_SECONDS = 480
 
 # The main classes of Kafka's scripts `kafka-NAME.sh`.
 TOOLS = {

@@ -16,7 +16,8 @@ from ports import free_ports
 from process import Died, Process
 from programs import run
 
-WAIT_SECONDS = 180
+# A guard against hangs. Kafka has needed 100 s to start on a busy machine.
+WAIT_SECONDS = 360
 T = TypeVar("T")
 Configs = dict[str, object]
 

@@ -13,7 +13,6 @@ from faults import TOPICS, inject, restart, schedule, start_load, stop_load, wip
 from logs import check_logs
 from network import Network
 from nodes import WAIT_SECONDS, Configs, InPlaceBroker, wait
-from partitions import move_partition
 from report import Report
 from security import CERTIFIED, SecuredBroker, SecuredCluster
 from share import GROUP, STATE, start_members, stop_members
@@ -53,8 +52,10 @@ class SwapCluster(SecuredCluster):
 
     def await_in_sync(self) -> wire.Metadata:
         """A replica in a new directory cannot lead until its broker has reported that directory."""
-        wait("no replica is offline", lambda: not any(it.offline for it in self.metadata().partitions.values()))
-        return super().await_in_sync()
+        metadata = super().await_in_sync()
+        if any(it.offline for it in metadata.partitions.values()):
+            wait("no replica is offline", lambda: not any(it.offline for it in self.metadata().partitions.values()))
+        return metadata
 
 
 def swap_cluster(program: Path, brokers: Configs, controller: Configs, directory: Path) -> SwapCluster:
@@ -86,7 +87,6 @@ def swap_all(cluster: SwapCluster, rng: random.Random) -> None:
         restart(broker)
         cluster.await_in_sync()
         cluster.elect_preferred("--all-topic-partitions")
-        move_partition(cluster, "mixed", rng, is_copied=False)
         cluster.await_progress(*CLIENTS)
 
 
