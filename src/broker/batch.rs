@@ -60,6 +60,8 @@ pub enum LogError {
         code: ErrorCode,
     },
     /// This broker is not the partition's leader, or its leader epoch differs from the request's.
+    /// A replica also concludes this from a batch whose producer has ended a transaction that is
+    /// still open here.
     #[error("this broker is not the leader")]
     NotLeader,
     /// The host's storage failed to store the batch.

@@ -541,9 +541,19 @@ impl PartitionLog {
             content,
             position: None,
         };
-        if let ProducerVerdict::Duplicate(original) =
-            self.producers.push(&mut append, &producer_batch)?
+        let verdict = self.producers.push(&mut append, &producer_batch);
+        // A producer's next transaction is admitted only once the leader has the last marker. So a
+        // replica without it has been replaced, and does not know yet. The client must retry.
+        #[cfg(feature = "cluster")]
+        if self.replica.is_some()
+            && matches!(
+                verdict,
+                Err(crate::producer::ProducerAppendError::EpochInTransaction { .. })
+            )
         {
+            return Err(LogError::NotLeader);
+        }
+        if let ProducerVerdict::Duplicate(original) = verdict? {
             self.check_duplicate(header, &original);
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });

@@ -2,7 +2,7 @@
 
 use super::OK;
 use super::data_host::{
-    NOW, batch, batch_with, idempotent, partitions, request, response, results,
+    NOW, batch, batch_with, idempotent, partitions, request, response, results, transactional,
 };
 use super::list_offsets::{Listed, failed, list, listed, search};
 use super::produce::next_append;
@@ -22,7 +22,7 @@ use kafka_coordination::metadata::record::{
 };
 use kafka_coordination::metadata::{ClusterImage, MetadataLoader};
 use kafka_coordination::partition::ReplicationConfig;
-use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
 use kafka_coordination::wire::dispatch::{
     AppendCall, Call, CallId, Context, Exchange, ProduceExchange, ProduceOutcome, Reply,
 };
@@ -209,6 +209,29 @@ fn the_first_result_of_the_replication_counts_also_before_the_reply() {
     let (mut exchange, id) = broker.produce(write(batch(1)), true);
     exchange.complete(id, OK.into());
     assert!(!exchange.is_complete());
+}
+
+/// The new leader has got the marker of epoch 0, and the client still sends to this broker.
+#[test]
+fn a_replaced_leader_that_lacks_a_marker_sends_the_next_transaction_to_its_successor() {
+    let next_transaction = |log: &mut PartitionLog| {
+        let results = [0, 1].map(|epoch| {
+            let bytes = transactional(ProducerKey::new(7, epoch), 0);
+            let batch = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
+            let batch = batch.unwrap();
+            let admission = log.admission(&batch, NOW).unwrap().unwrap();
+            let added = TransactionResponse::AddPartitions(Ok(()));
+            let admitted = log.finish_admission(admission, added.into()).unwrap();
+            log.append(&batch, Some(admitted), NOW, |_| Ok(())).err().map(ErrorCode::from)
+        });
+        (results, log.end_offset())
+    };
+    assert_eq!(next_transaction(&mut Broker::new().log), ([None, Some(NotLeaderOrFollower)], 1));
+
+    // Without replicas there is no successor, and a retry cannot succeed.
+    let mut sole = new_log();
+    sole.set_leader_epoch(Some(0));
+    assert_eq!(next_transaction(&mut sole), ([None, Some(ErrorCode::InvalidTxnState)], 1));
 }
 
 #[test]
