@@ -5,6 +5,7 @@ use super::{LocalLog, Log};
 use crate::storage::Priority;
 use crate::storage::disk::{self, with_path};
 use crate::sync::lock;
+use crate::tasks::block;
 use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -35,6 +36,18 @@ pub(crate) fn flush(log: &Mutex<Log>) -> io::Result<()> {
         }
     }
     synced
+}
+
+/// Fsyncs a single node's log before its start offset advances. The checkpoints do so too, but other
+/// logs wait for them. The log is not locked meanwhile.
+pub(crate) fn flush_for_start_offset(log: &Mutex<Log>) -> io::Result<()> {
+    let locked = lock(log);
+    if locked.local.resources.is_replicated || locked.local.files.is_none() {
+        return Ok(());
+    }
+    let unflushed = locked.local.unflushed_through(i64::MAX, -1);
+    drop(locked);
+    block(|| unflushed.iter().try_for_each(|path| disk::sync(path)))
 }
 
 impl LocalLog {

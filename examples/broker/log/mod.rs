@@ -36,7 +36,7 @@ pub(crate) mod tests;
 pub(crate) use compaction::{compact, reclaim};
 pub(crate) use config::{LogConfig, LogContext};
 pub(crate) use files::LogFolder;
-pub(crate) use flush::flush;
+pub(crate) use flush::{flush, flush_for_start_offset};
 pub(crate) use manager::{LogManager, Replica};
 pub(crate) use permit::{DISK_PERMITS, DiskPermit};
 pub(crate) use reader::{find_timestamp, read_blocking};

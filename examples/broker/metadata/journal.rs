@@ -49,8 +49,8 @@ impl Journal {
     pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
         let length = ProducerIdBlock::LENGTH;
         let first = match self {
-            Self::OnDisk(metadata, store) => {
-                let allocated = block(|| lock(metadata).allocate_producer_id_block(store));
+            Self::OnDisk(metadata, _) => {
+                let allocated = block(|| lock(metadata).allocate_producer_id_block());
                 allocated.map_err(|error| storage_error(&error)).ok()?.start
             }
             Self::InMemory(next) => next.fetch_add(length.into(), Ordering::Relaxed),

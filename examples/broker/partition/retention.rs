@@ -17,6 +17,7 @@ impl Partition {
         offset: i64,
         timeout_ms: i32,
     ) -> Result<ReplicationWait, ErrorCode> {
+        log::flush_for_start_offset(&self.log).map_err(|error| log::storage_error(&error))?;
         let mut log = self.log_with_current_hwm();
         log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !log.may_delete_records() {

@@ -67,6 +67,11 @@ impl Journal {
         Ok(())
     }
 
+    /// Fsyncs the appended records.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        disk::sync(&self.path)
+    }
+
     /// Whether the journal has grown enough that most of its records are probably obsolete.
     pub(crate) fn needs_rewrite(&self) -> bool {
         self.len > MIN_REWRITE_BYTES && self.len / GROWTH_FACTOR > self.len_when_rewritten

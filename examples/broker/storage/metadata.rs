@@ -171,11 +171,11 @@ impl Metadata {
     }
 
     /// Allocates a block of unused producer ids.
-    pub(crate) fn allocate_producer_id_block(&mut self, store: &Store) -> io::Result<Range<i64>> {
+    pub(crate) fn allocate_producer_id_block(&mut self) -> io::Result<Range<i64>> {
         let first = self.next_producer_id;
         self.journal.append(&producer_ids_record(first + PRODUCER_ID_BLOCK_SIZE))?;
         // After a power failure, a new producer must not get the id of one that a log still has.
-        store.flush_journal_later();
+        self.journal.sync()?;
         self.next_producer_id = first + PRODUCER_ID_BLOCK_SIZE;
         self.rewrite_if_needed();
         Ok(first..first + PRODUCER_ID_BLOCK_SIZE)

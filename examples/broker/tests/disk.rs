@@ -73,12 +73,11 @@ async fn a_checkpoint_after_retention_is_not_ahead_of_the_log() {
 }
 
 #[tokio::test]
-async fn producer_ids_are_flushed_with_the_checkpoints() {
+async fn a_producer_id_is_not_issued_again_after_a_power_failure() {
     let directory = Directory::new("flushed-ids").unwrap();
     injection::track_flushes(directory.path());
-    let (TestBroker { broker, .. }, mut client) = start(&directory).await;
+    let (_test_broker, mut client) = start(&directory).await;
     let first = new_producer(&mut client).await.unwrap();
-    broker.logs.checkpoint(&broker.replicas).unwrap();
     injection::power_failure(Loss::Data);
     assert!(new_producer(&mut start(&directory).await.1).await.unwrap() > first);
 }
