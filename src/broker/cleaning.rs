@@ -20,6 +20,9 @@ impl PartitionLog {
     /// Begins a round of [compaction](crate::log#compaction), with a copy of the log's transaction
     /// index and active producers. O(n log n) in these.
     ///
+    /// Deviation: an abort marker below the log start offset stays while a batch of its transaction
+    /// does. Kafka removes it, and a replay of that batch would open the transaction again.
+    ///
     /// # Errors
     /// [`CleanerError::StalePlan`].
     pub fn begin_cleaning(&self, plan: CleaningPlan) -> Result<OffsetMap, CleanerError> {
@@ -29,7 +32,8 @@ impl PartitionLog {
             producer_epoch: entry.epoch(),
             last_data_offset: entry.window().newest().map(|batch| batch.last_offset),
         });
-        Ok(OffsetMap::new(plan, self.aborted.iter().copied().collect(), producers))
+        let aborted = self.aborted.iter().copied().collect();
+        Ok(OffsetMap::new(plan, aborted, producers).keeping_unindexed_aborts())
     }
 
     /// Updates the transaction index when the host replaces the batches of a group. No fetch may

@@ -87,7 +87,10 @@ impl LocalLog {
         let mut usable = usable.copied().take_while(|it| *it >= first);
         let Some(newest) = usable.next() else { return Ok(None) };
         // No snapshot is taken at offset 0, where there are no producers.
-        let Some(previous) = usable.next().or_else(|| (first == 0).then_some(0)) else {
+        let previous = usable.next().or_else(|| (first == 0).then_some(0));
+        // Below the log start offset, Kafka's cleaner leaves aborted batches without their markers.
+        let is_cleaned = self.cleaner.first_dirty_offset.is_some();
+        let Some(previous) = previous.filter(|it| !is_cleaned || *it >= self.start_offset) else {
             return Ok(Some(newest));
         };
         let extra_bytes =

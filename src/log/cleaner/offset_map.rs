@@ -61,6 +61,12 @@ impl OffsetMap {
         }
     }
 
+    /// For a log that replays batches below its start offset, where the transaction index ends.
+    pub(crate) const fn keeping_unindexed_aborts(mut self) -> Self {
+        self.transactions.keeps_unindexed_aborts = true;
+        self
+    }
+
     /// The base offsets of the batches to [`add`](Self::add): whole segments. Batches that end
     /// below the log start offset may be left out.
     pub fn offsets(&self) -> Range<i64> {

@@ -33,6 +33,9 @@ pub(super) struct Transactions {
     ongoing_committed: BTreeSet<i64>,
     /// The aborted transactions of the current group that stay in the index.
     retained: Vec<AbortedTransaction>,
+    /// Whether an abort marker that the index lacks stays with the batches of its transaction, which
+    /// pass for committed.
+    pub(super) keeps_unindexed_aborts: bool,
 }
 
 impl Transactions {
@@ -45,6 +48,7 @@ impl Transactions {
             ongoing_aborted: BTreeMap::new(),
             ongoing_committed: BTreeSet::new(),
             retained: Vec::new(),
+            keeps_unindexed_aborts: false,
         }
     }
 
@@ -81,13 +85,10 @@ impl Transactions {
     }
 
     /// Notes an abort marker. Returns whether its transaction had a batch.
-    ///
-    /// The index may lack a transaction that ends below the log start offset. Its batches then pass
-    /// for committed, and without their marker a replay would open it again.
     pub(super) fn on_abort(&mut self, producer_id: i64) -> bool {
         let aborted = self.ongoing_aborted.remove(&producer_id);
         self.retained.extend(aborted);
-        self.ongoing_committed.remove(&producer_id) || aborted.is_some()
+        aborted.is_some() || self.keeps_unindexed_aborts && self.on_commit(producer_id)
     }
 
     /// Takes the transaction index of the batches since the last call.
