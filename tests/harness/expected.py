@@ -8,7 +8,7 @@ from logs import IN_SHUTDOWN
 # How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
 LOST_IN_JAVA = r"[^\n]*\njava\.(io\.IOException: Connection to |net\.SocketTimeoutException)"
 LOST_IN_RUST = (
-    r".*(connection was closed|Connection re(fused|set)|Broken pipe|timed out|no response"
+    r".*(connection was closed|[Cc]onnection re(fused|set)|[Bb]roken pipe|timed out|no response"
     r"|tls handshake eof|unexpected end of file)"
 )
 # How a Java client reports an error that it retries, followed by the class of the exception.
