@@ -29,6 +29,8 @@ KAFKA_NODES = [
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
     # The example broker gives it 2 s for a fetch or a handshake, and then tries again.
     r"cannot fetch the metadata log from \S+: timed out",
+    # It gives a registration or a heartbeat as long, the handshake included.
+    r'a request to the controller failed api="Broker(Registration|Heartbeat)" error=REQUEST_TIMED_OUT',
     # A client has closed its connection while a request was pending.
     r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
@@ -73,6 +75,9 @@ METADATA_CHANGES = [
     # A partition refuses the marker of a transaction coordinator whose successor has already written one.
     r"(the log has refused a write|marker refused).*(TRANSACTION_COORDINATOR_FENCED|TransactionCoordinatorFenced)",
     r"^(WARN|ERROR) [^\n]*\n\S+\.TransactionCoordinatorFencedException",
+    # If the producer has begun its next transaction by then, the check of the producer epoch fails first.
+    r"marker refused .*outcome=Answered\(InvalidProducerEpoch\)",
+    r"the log has refused a write: rolling back code=INVALID_PRODUCER_EPOCH",
     # A transaction coordinator of Kafka's loads again when it stays the leader in a new epoch.
     r"Unloaded transaction metadata .* as part of loading metadata at epoch",
     # A former leader applies a change while its coordinator loads.
@@ -202,6 +207,12 @@ SWAPPED_IN_PLACE = [
     r"Detected non-monotonic update of fetch offset",
 ]
 
+# A broker of Kafka's that shuts down in the middle of a TLS handshake sends `close_notify`, which is an error there.
+STOPPED_KAFKA_WITH_TLS = [
+    r"(cannot fetch from broker \d+|gets no requests for [a-z ]+|topology description not stored .*)"
+    r": TLS: received fatal alert: CloseNotify",
+]
+
 # A request to the controller times out if the broker is suspended meanwhile, or if the machine is overloaded.
 LATE_CONTROLLER_RESPONSES = [
     r"a request to the controller failed .*error=REQUEST_TIMED_OUT|AlterPartition failed error=RequestTimedOut",
@@ -222,6 +233,9 @@ SWAPPED = [
     # The first push comes while one of the three brokers is down. The topic is created when it is back.
     r"a topic was not created: __streams_topology_descriptions: Unable to replicate the partition 3 time",
     r"topology description not stored .*Transient.*the topic does not exist",
+    # A push has waited for that topic, and its time ends just after the creation or a move, before the leader serves.
+    r"topology description not stored .*Transient.*is not available: "
+    r"(UNKNOWN_TOPIC_(ID|OR_PARTITION)|(UNKNOWN|FENCED)_LEADER_EPOCH|OFFSET_NOT_AVAILABLE)",
 ]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
@@ -243,7 +257,7 @@ PROVOKED_IN_CLUSTER = {
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
     ],
     "in_place": SWAPPED_IN_PLACE,
-    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS],
+    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS, *STOPPED_KAFKA_WITH_TLS],
     "swap-faults": SWAPPED,
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "share": MOVED_SHARE_PARTITIONS,
