@@ -27,6 +27,8 @@ KAFKA_NODES = [
     r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
+    # A heartbeat that waits behind such an event expires after half of its interval. The broker sends the next one.
+    r"controller event queue overloaded\. Timed out heartbeat|heartbeat request but received error REQUEST_TIMED_OUT",
     # The example broker gives it 2 s for a fetch or a handshake, and then tries again.
     r"cannot fetch the metadata log from \S+: timed out",
     # It gives a registration or a heartbeat as long, the handshake included.
@@ -37,6 +39,9 @@ KAFKA_NODES = [
     r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
     # The initial rebalance delay of a streams group ends before Kafka has configured its topology, or it is gone.
     r"Cannot compute delayed target assignment: configured topology is not|Group not found during initial rebalance",
+    # Retention reads the clock, and a record arrives before it looks at the active segment. A timestamp that is not
+    # in the same 100 s as the last write to the file is not here.
+    r"lastModifiedTime=(\d{8})\d{5}, largestRecordTimestamp=\1\d{5}\) contains future timestamp",
     # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
     r"\njava\.[\w.]+\.(NullPointer|IllegalState|Interrupted|RejectedExecution|ClosedSelector|Cancellation)Exception"
     rf"(?s:.*)\n{IN_SHUTDOWN}$",
@@ -66,6 +71,8 @@ METADATA_CHANGES = [
     # A leader has appended in an epoch in which nothing was replicated, or nothing at all.
     r"New epoch entry .* caused truncation of conflicting entries",
     r"Based on replica's leader epoch, leader replied with epoch \d+ unknown to the replica",
+    # A former leader of Kafka's truncates records that it is still sending to a slow follower, which fetches again.
+    r"Unexpected error from [^\n]*\n\S+\.KafkaException: Size of FileRecords \S+ has been truncated during write",
     # A coordinator's partition moves during a write. The client retries at the next coordinator.
     r"(the log has refused a write|transaction record refused).* code=NOT_(LEADER_OR_FOLLOWER|COORDINATOR)",
     r"Failed to write empty metadata for group \S+: This is not the correct coordinator",
@@ -84,6 +91,8 @@ METADATA_CHANGES = [
     r"Attempted to load transaction metadata from \S+, but found no log",
     r"Execution of \w+\(.*\) failed due to [^\n]*\n\S+\.NotCoordinatorException",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
+    r"Failed to load metadata from \S+ with epoch \d+ due to (Stopped loading|Could not load) records from "
+    r"[^\n]*\n\S+\.NotLeaderOrFollowerException",
 ]
 
 STOPPED_BROKERS = [
