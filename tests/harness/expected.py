@@ -42,6 +42,8 @@ KAFKA_NODES = [
     # Retention reads the clock, and a record arrives before it looks at the active segment. A timestamp that is not
     # in the same 100 s as the last write to the file is not here.
     r"lastModifiedTime=(\d{8})\d{5}, largestRecordTimestamp=\1\d{5}\) contains future timestamp",
+    # The cleaner or retention renames a segment while the background thread flushes it.
+    r"Failed to flush file \S+(index|snapshot)\njava\.nio\.file\.NoSuchFileException",
     # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
     r"\njava\.[\w.]+\.(NullPointer|IllegalState|Interrupted|RejectedExecution|ClosedSelector|Cancellation)Exception"
     rf"(?s:.*)\n{IN_SHUTDOWN}$",
