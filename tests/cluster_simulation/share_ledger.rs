@@ -82,8 +82,8 @@ impl Record {
     /// knows `leader_epoch`. A repair of any case would change what Kafka's peers see.
     fn may_redeliver(&self, confirmation: Confirmation, load: Load, leader_epoch: i32) -> bool {
         let Confirmation { load: confirmer, is_given_up, is_deleted, .. } = confirmation;
-        // Acquiring asks nobody, so a deposed leader delivers until it learns of its successor. The
-        // alternative is a call to the share coordinator for each fetch.
+        // Acquiring sends no request, so a deposed leader delivers until it learns of its successor.
+        // The alternative is a call to the share coordinator for each fetch.
         let is_deposed = leader_epoch < confirmer.leader_epoch;
         // An acknowledgement below the start offset succeeds without a write, and must: clients
         // repeat those whose response was lost. The start offset passes two kinds of records before

@@ -70,7 +70,7 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// The last holder may have deleted the file since it was opened. Its lock then excludes nobody.
+/// The last holder may have deleted the file since it was opened. Its lock then has no effect.
 #[cfg_attr(not(unix), allow(unused_variables, clippy::unnecessary_wraps, reason = "needs Unix"))]
 fn check_not_deleted(file: &File) -> io::Result<()> {
     #[cfg(unix)]
