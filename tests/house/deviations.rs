@@ -1,10 +1,13 @@
 //! Each deliberate difference from Kafka has a `Deviation:` comment in the source and a row in
-//! `docs/deviations.md`, and each row names items and tests that exist.
+//! one of the [`PAGES`], and each row names items and tests that exist.
 
 use super::{numbered_lines, rust_files, source_files};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+
+/// The pages that list the deviations.
+const PAGES: [&str; 2] = ["docs/deviations.md", "docs/deviations-edge-cases.md"];
 
 /// The marker of a deviation in a comment.
 const DEVIATION_MARKER: &str = "Deviation:";
@@ -91,7 +94,7 @@ fn deviation_comments() -> Vec<(String, String, String)> {
     found
 }
 
-/// A table row of `docs/deviations.md`, with the module that its heading names.
+/// A table row of one of the [`PAGES`], with the module that its heading names.
 struct Row<'a> {
     module: &'a str,
     /// What Kafka does.
@@ -131,9 +134,9 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The contents of `docs/deviations.md`.
-fn page() -> String {
-    fs::read_to_string(root().join("docs/deviations.md")).unwrap()
+/// The contents of all [`PAGES`].
+fn pages() -> String {
+    PAGES.map(|page| fs::read_to_string(root().join(page)).unwrap()).concat()
 }
 
 /// The names of all functions that have the attribute `#[test]`.
@@ -167,8 +170,8 @@ fn has_vectors(folder: &str, label: &str) -> bool {
 
 #[test]
 fn each_deviation_has_a_row() {
-    let page = page();
-    let rows = rows(&page);
+    let pages = pages();
+    let rows = rows(&pages);
     let mut missing: Vec<String> = Vec::new();
     for (module, name, location) in deviation_comments() {
         if !rows.iter().any(|row| row.module == module && row.items.contains(&name.as_str())) {
@@ -185,14 +188,14 @@ fn each_deviation_has_a_row() {
             missing.push(format!("no item `{name}`, which a row under `{}` names", row.module));
         }
     }
-    assert!(missing.is_empty(), "docs/deviations.md:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "{PAGES:?}:\n{}", missing.join("\n"));
 }
 
 #[test]
 fn each_deviation_has_a_reason_and_a_test() {
-    let (page, functions) = (page(), test_functions());
+    let (pages, functions) = (pages(), test_functions());
     let mut missing: Vec<String> = Vec::new();
-    for Row { kafka, why, items, tests, .. } in rows(&page) {
+    for Row { kafka, why, items, tests, .. } in rows(&pages) {
         if why.is_empty() || items.is_empty() || code_spans(tests).next().is_none() {
             missing.push(format!("no reason, item or test: {kafka}"));
         }
@@ -203,7 +206,7 @@ fn each_deviation_has_a_reason_and_a_test() {
         let unknown = code_spans(tests).filter(|test| !exists(test));
         missing.extend(unknown.map(|test| format!("no test `{test}`: {kafka}")));
     }
-    assert!(missing.is_empty(), "docs/deviations.md:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "{PAGES:?}:\n{}", missing.join("\n"));
 }
 
 #[test]
