@@ -1,8 +1,11 @@
 """The warnings, errors and exceptions that a scenario may log, by cause.
 
 Each is a regular expression that is searched for in an entry, its stack trace included, and has its reason above it.
+An entry that would also be the sign of a lost record or a failed transaction is expected only `After` its cause.
+Each run prints the matches of each pattern. Add a pattern only for an entry that a run has shown.
 """
 
+from causes import After, Cause
 from logs import IN_SHUTDOWN
 
 # How Kafka and the example broker report a peer that has gone or hangs. A response that cannot be parsed is not here.
@@ -65,11 +68,11 @@ METADATA_CHANGES = [
     r"ReplicaFetcher .* Partition \S+ marked as failed",
     r'not fetching until the next leader epoch .* reason="the leader has a newer epoch"',
     # A new leader's high watermark is the one it had as a follower, a fetch behind that of the old leader.
-    r"Non-monotonic update of high watermark",
+    After(Cause.NEW_LEADER, r"Non-monotonic update of high watermark"),
     # A replica has fetched just before it was reassigned.
     r"The replica state of replica ID:\[\d+\] doesn't exist in the leader node",
     # The first of several batches in flight arrives just before the broker leads. The producer retries all of them.
-    r"Error processing append operation[^\n]*\n\S+\.OutOfOrderSequenceException",
+    After(Cause.NEW_LEADER, r"Error processing append operation[^\n]*\n\S+\.OutOfOrderSequenceException"),
     # A leader has appended in an epoch in which nothing was replicated, or nothing at all.
     r"New epoch entry .* caused truncation of conflicting entries",
     r"Based on replica's leader epoch, leader replied with epoch \d+ unknown to the replica",
@@ -156,7 +159,7 @@ DAMAGED_LOGS = [
     r"Resetting first dirty offset|The last checkpoint dirty offset",
     r"Trying to roll a new log segment .* is active with size 0",
     # The high watermark of the checkpoint is beyond what is left, or beyond that of the new leader.
-    r"Truncating \S+ to offset \d+ below high watermark",
+    After(Cause.DAMAGE, r"Truncating \S+ to offset \d+ below high watermark"),
 ]
 
 # A broker that was suspended or cut off acts on what it knew before, and a client that waits for it times out.
@@ -166,7 +169,9 @@ STALE_BROKERS = [
     # The copy loop loses its membership or its transaction, and starts again with new clients.
     r"exception in a client\n\S+\.(CommitFailed|Timeout|ProducerFenced|InvalidProducerEpoch)Exception",
     r"exception in a client\n(?s:.*)Caused by: \S+\.(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
-    r"Error processing append operation[^\n]*\n\S+\.Invalid(ProducerEpoch|TxnState)Exception",
+    After(
+        Cause.BROKER_FAULT, r"Error processing append operation[^\n]*\n\S+\.Invalid(ProducerEpoch|TxnState)Exception"
+    ),
     # Kafka Streams does likewise.
     IN_STREAMS + r"(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
 ]
@@ -182,8 +187,8 @@ RAISED_LOG_START = [
 # A transaction coordinator of Kafka's serves until it has applied the change that moves it. If the copy loop has begun
 # its next transaction at the successor, the former one refuses that `EndTxn` from its old state. The loop restarts.
 MOVED_KAFKA_COORDINATOR = [
-    r"exception in a client\n\S+\.(ProducerFenced|InvalidTxnState)Exception",
-    IN_STREAMS + r"(ProducerFenced|InvalidTxnState)Exception",
+    After(Cause.KAFKA_REPLACED, r"exception in a client\n\S+\.(ProducerFenced|InvalidTxnState)Exception"),
+    After(Cause.KAFKA_REPLACED, IN_STREAMS + r"(ProducerFenced|InvalidTxnState)Exception"),
     r"TransactionalId: (copier|streams-\S+)'s state is \w+, but received transaction marker result to send",
 ]
 
@@ -276,7 +281,7 @@ PROVOKED_IN_CLUSTER = {
 }
 
 
-def of_cluster(scenario: str) -> list[str]:
+def of_cluster(scenario: str) -> list[str | After]:
     """The scenarios that come before any broker stops expect no failed connection."""
     stopped = [] if scenario in ("metadata", "partitions", "secured") else STOPPED_BROKERS
     return [*KAFKA_NODES, *METADATA_CHANGES, *stopped, *PROVOKED_IN_CLUSTER.get(scenario, [])]

@@ -5,14 +5,16 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
 from pathlib import Path
 
+from causes import After, forget_causes
 from report import Report
 
 # The first line of an entry: of SLF4J's simple logger, of `tracing`, or of a thread that has died.
 HEADER = re.compile(
-    r"(?:[\d:.]+ )?\[.*?\] (?P<java>TRACE|DEBUG|INFO|WARN|ERROR) "
-    r"|\S+Z +(?P<rust>TRACE|DEBUG|INFO|WARN|ERROR) "
+    r"(?:(?P<local_time>[\d:.]+) )?\[.*?\] (?P<java>TRACE|DEBUG|INFO|WARN|ERROR) "
+    r"|(?P<utc>\S+)Z +(?P<rust>TRACE|DEBUG|INFO|WARN|ERROR) "
     r"|Exception in thread |thread .* panicked at |Traceback \(most recent call last\)|panic: "
 )
 # An exception is printed on the line after its message. Some of Kafka's have no stack trace.
@@ -41,53 +43,74 @@ def mark_shutdown(log: Path) -> None:
     _shutdowns.setdefault(log, []).append(range(log.stat().st_size, sys.maxsize))
 
 
-def problems(log: Path, start: int, content: bytes) -> Iterator[str]:
-    """The entries of these bytes of a file that need a reason, without their time and with their stack trace.
+def time_of(header: re.Match[str]) -> float | None:
+    """When an entry was logged. Java's have only the time of day, and are less than a day old."""
+    if header["utc"]:
+        return datetime.fromisoformat(f"{header['utc']}+00:00").timestamp()
+    if header["local_time"]:
+        now = datetime.now()
+        today = datetime.fromisoformat(f"{now.date()}T{header['local_time']}")
+        return (today - timedelta(days=today > now + timedelta(hours=1))).timestamp()
+    return None
+
+
+def problems(log: Path, start: int, content: bytes) -> Iterator[tuple[float | None, str]]:
+    """The entries of these bytes of a file that need a reason: the time of each, and its text with its stack trace.
 
     A client logs every error code that it retries, so only its exceptions count.
     """
-    entries: list[tuple[int, str, list[str]]] = []
+    entries: list[tuple[int, re.Match[str], list[str]]] = []
     for raw in content.splitlines(keepends=True):
         line = raw.decode(errors="replace").rstrip("\r\n")
         if header := HEADER.match(line):
-            level = header["java"] or header["rust"]
-            entries.append((start, level, [line[header.end() :]]) if level else (start, "UNCAUGHT", [line]))
+            entries.append((start, header, [line[header.end() :] if header["java"] or header["rust"] else line]))
         elif entries:
             entries[-1][2].append(line)
         start += len(raw)
-    for position, level, lines in entries:
+    for position, header, lines in entries:
+        level = header["java"] or header["rust"] or "UNCAUGHT"
         if any(position in it for it in _shutdowns[log]):
             lines.append(IN_SHUTDOWN)
         entry = "\n".join(lines)
         if level == "UNCAUGHT" or (level in ("WARN", "ERROR") and (log in _servers or EXCEPTION.search(entry))):
-            yield f"{level} {entry}"
+            yield time_of(header), f"{level} {entry}"
 
 
-def check_logs(report: Report, expected: Iterable[str]) -> None:
-    """Checks what was logged since the last check against these regular expressions."""
-    patterns = [re.compile(it) for it in expected]
+def explains(expected: str | After, log: Path, logged_at: float | None, entry: str) -> bool:
+    if isinstance(expected, After):
+        return expected.applies(log, logged_at) and explains(expected.pattern, log, logged_at, entry)
+    return re.search(expected, entry) is not None
 
-    def unexpected() -> tuple[Counter[str], dict[Path, int]]:
+
+def check_logs(report: Report, expected: Iterable[str | After]) -> None:
+    """Checks what was logged since the last check against these regular expressions, and counts their matches."""
+    patterns = dict.fromkeys(expected)
+
+    def unexpected() -> tuple[Counter[str], Counter[str], dict[Path, int]]:
         found: Counter[str] = Counter()
+        matches = Counter({str(it): 0 for it in patterns})
         ends = {}
         for log, start in _checked.items():
             with log.open("rb") as file:
                 file.seek(start)
                 content = b"".join(file.read().rpartition(b"\n")[:2])
             ends[log] = start + len(content)
-            for entry in problems(log, start, content):
-                if not any(pattern.search(entry) for pattern in patterns):
+            for logged_at, entry in problems(log, start, content):
+                reasons = [str(it) for it in patterns if explains(it, log, logged_at, entry)]
+                matches.update(reasons)
+                if not reasons:
                     # Entries that differ only in numbers are listed once.
                     summary = re.sub(r"\d+", "N", " | ".join(entry.splitlines()[:2])[:400])
                     found[f"{log.name}: {summary}"] += 1
-        return found, ends
+        return found, matches, ends
 
-    found, ends = unexpected()
+    found, matches, ends = unexpected()
     if found:
         # A stack trace that explains an entry may not have been written yet.
         time.sleep(1)
-        found, ends = unexpected()
+        found, matches, ends = unexpected()
     _checked.update(ends)
+    report.log_matches.update(matches)
     listed = "".join(f"\n     {count} x {summary}" for summary, count in found.most_common())
     report.check("no log has an unexpected warning, error or exception", not found, listed)
 
@@ -97,3 +120,4 @@ def forget_logs() -> None:
     _checked.clear()
     _servers.clear()
     _shutdowns.clear()
+    forget_causes()

@@ -9,6 +9,7 @@ import threading
 import time
 from pathlib import Path
 
+from causes import Cause, causing
 from logs import mark_shutdown, watch
 
 _processes = []
@@ -32,7 +33,9 @@ class Process:
         self.name = name
         self._log = log
         self._logged = logged
-        with log.open("ab") as errors:
+        # What it causes when it starts, or gets a signal.
+        self.causes = (Cause.NEW_LEADER,) if is_server else ()
+        with log.open("ab") as errors, causing(*self.causes):
             self._child = subprocess.Popen(
                 command,
                 cwd=directory,
@@ -65,7 +68,8 @@ class Process:
     def signal(self, number):
         if number == signal.SIGTERM:
             mark_shutdown(self._log)
-        self._child.send_signal(number)
+        with causing(*self.causes if number != signal.SIGUSR1 else ()):
+            self._child.send_signal(number)
 
     def until(self, deadline):
         """Returns the next line of output. Raises `Died` if none arrives before the deadline."""
@@ -97,7 +101,7 @@ class Process:
     def kill(self):
         """Kills the process (SIGKILL), if it is still running."""
         if self.running():
-            self._child.kill()
+            self.signal(signal.SIGKILL)
             self._child.wait()
 
     def last_output(self):

@@ -1,10 +1,14 @@
 """The results of the checks."""
 
+from collections import Counter
+
 
 class Report:
     def __init__(self):
         self.passed = self.failed = self.skipped = 0
         self.failures: list[str] = []
+        # How many log entries each expected pattern has matched.
+        self.log_matches: Counter[str] = Counter()
 
     def check(self, what, holds, detail=""):
         if holds:
@@ -27,6 +31,10 @@ class Report:
 
     def close(self):
         """Prints the totals. Repeats the failures, so that the end of a long output has them."""
+        if self.log_matches:
+            print("\nlog entries by expected pattern")
+        for pattern, count in self.log_matches.most_common():
+            print(f"{count:7} {pattern}")
         for failure in self.failures:
             print(f"\n{failure}")
         skipped = f", {self.skipped} skipped" if self.skipped else ""

@@ -61,6 +61,7 @@ class ClientReport(Report):
         self.failed += other.failed
         self.failures += other.failures
         self.skipped += other.skipped
+        self.log_matches.update(other.log_matches)
         self._outcomes |= other._outcomes
         for software, total in other._seen.items():
             self._add_usage(software, total["apis"], total["id"], total["name"])

@@ -4,11 +4,14 @@ import base64
 import json
 import re
 import uuid
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from functools import cached_property
 from pathlib import Path
 
 import java
 import wire
+from causes import Cause, causing
 from nodes import Broker, Configs, Controller, ExampleBroker, KafkaBroker, Site, wait
 
 INTERNAL = ("__consumer_offsets", "__transaction_state")
@@ -75,7 +78,14 @@ class Cluster:
         """Runs one of Kafka's tools, by default against the broker that was added last."""
         server = "--bootstrap-server", (via or self.brokers[-1]).address
         # Only this tool takes the server after its subcommand.
-        return self.tools(name, *((*arguments, *server) if name == "cluster" else (*server, *arguments)))
+        words = (*arguments, *server) if name == "cluster" else (*server, *arguments)
+        with causing(*[Cause.NEW_LEADER] if {"--create", "--execute"} & set(map(str, arguments)) else []):
+            return self.tools(name, *words)
+
+    def replacing_leaders(self, partitions: Iterable[wire.Partition]) -> AbstractContextManager[None]:
+        """Records the causes of a block that gives these partitions other leaders."""
+        leaders = {it.leader for it in partitions}
+        return causing(*{cause for it in self.brokers if it.id in leaders for cause in it.replacement})
 
     def json_file(self, content: object) -> Path:
         file = self.site.directory / "request.json"
@@ -118,18 +128,19 @@ class Cluster:
 
     def reassign(self, replicas: list[int], *topics: str, only: int | None = None) -> None:
         """Moves the partitions of these topics, or `only` that one, to these brokers. The first becomes the leader."""
-        keys = [key for key in self.metadata().of(*topics) if only in (None, key[1])]
-        partitions = [{"topic": topic, "partition": index} for topic, index in keys]
+        before = {key: state for key, state in self.metadata().of(*topics).items() if only in (None, key[1])}
+        partitions = [{"topic": topic, "partition": index} for topic, index in before]
         plan = self.json_file({"version": 1, "partitions": [it | {"replicas": replicas} for it in partitions]})
-        self.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan)
 
         def states() -> list[wire.Partition]:
-            return [state for key, state in self.await_in_sync().partitions.items() if key in keys]
+            return [state for key, state in self.await_in_sync().partitions.items() if key in before]
 
-        wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
-        if any(it.leader != replicas[0] for it in states()):
-            self.elect_preferred("--path-to-json-file", self.json_file({"partitions": partitions}))
-        wait(f"{replicas[0]} leads {topics}", lambda: all(it.leader == replicas[0] for it in states()))
+        with self.replacing_leaders(before.values()):
+            self.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan)
+            wait(f"{topics} are on {replicas}", lambda: all(it.replicas == replicas for it in states()))
+            if any(it.leader != replicas[0] for it in states()):
+                self.elect_preferred("--path-to-json-file", self.json_file({"partitions": partitions}))
+            wait(f"{replicas[0]} leads {topics}", lambda: all(it.leader == replicas[0] for it in states()))
 
     def elect_preferred(self, *partitions: object) -> None:
         """On a slow machine a preferred replica can drop out of its ISR just before. The election is then repeated."""

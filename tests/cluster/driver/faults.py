@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 import wire
+from causes import Cause, causing
 from checker import (
     batches,
     check_last_values,
@@ -34,6 +35,12 @@ def restart(node: Node) -> None:
     node.wait_started()
 
 
+def restart_damaged(cluster: Cluster, broker: Broker) -> None:
+    with causing(Cause.DAMAGE, log=broker.log):
+        restart(broker)
+        cluster.await_in_sync()
+
+
 def kill(_: Cluster, broker: Broker, rng: random.Random) -> None:
     broker.process.kill()
     restart(broker)
@@ -53,7 +60,7 @@ def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
     broker.process.signal(signal.SIGCONT)
 
 
-def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
+def lose_tail(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
     """Simulates a power failure: each log is truncated, usually within a batch, or has some pages zeroed."""
     broker.process.kill()
     for segment in broker.last_segments():
@@ -66,7 +73,7 @@ def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
                 file.write(bytes(min(zeros, size - kept)))
         else:
             os.truncate(segment, kept)
-    restart(broker)
+    restart_damaged(cluster, broker)
 
 
 def wipe(_: Cluster, broker: Broker, rng: random.Random) -> None:
@@ -138,8 +145,9 @@ def inject(cluster: Cluster, number: int, fault: Fault, rng: random.Random, topi
         cluster.move_leadership(broker, *topics)
     target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
     print(f"     {number}: {fault.__name__}{target}", flush=True)
-    fault(cluster, broker, rng)
-    cluster.await_in_sync()
+    with causing(Cause.NEW_LEADER, *[] if fault is move_partitions else [Cause.BROKER_FAULT]):
+        fault(cluster, broker, rng)
+        cluster.await_in_sync()
 
 
 def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
@@ -196,8 +204,9 @@ def shutdowns(report: Report, cluster: Cluster) -> None:
     cluster.await_in_sync()
 
     # A write to the start of this file fails with EIO: no process has memory at address 0.
-    (second.data / "replication-offset-checkpoint.new").symlink_to("/proc/self/mem")
-    code = second.process.ended(WAIT_SECONDS)
+    with causing(*second.replacement):
+        (second.data / "replication-offset-checkpoint.new").symlink_to("/proc/self/mem")
+        code = second.process.ended(WAIT_SECONDS)
     report.check("a failed disk ends the broker", code == 1 and "the disk has failed" in second.logged(), code)
     report.check("that shutdown is not recorded as clean", not second.has_shut_down_cleanly())
     leaders = {it.leader for it in wire.metadata(first.port).of("interrupted").values()}
@@ -258,8 +267,7 @@ def checker(report: Report, cluster: Cluster) -> None:
     first.process.kill()
     segment = max(first.log_directory("unreplicated", 0).glob("*.log"))
     os.truncate(segment, segment.stat().st_size // 2)
-    restart(first)
-    cluster.await_in_sync()
+    restart_damaged(cluster, first)
     found = violations(counts[0], load.read("unreplicated"))
     report.check("it finds the records that a sole replica has lost", any("lost" in it for it in found), found)
     cluster.tool("topics", "--delete", "--topic", "unreplicated|twice")

@@ -19,8 +19,9 @@ def move_everything(cluster: Cluster, brokers: list[Broker]) -> None:
         "reassign-partitions", "--generate", "--topics-to-move-json-file", listed, "--broker-list", ids
     )
     plan = "--reassignment-json-file", cluster.json_file(json.loads(output.splitlines()[-1]))
-    cluster.tool("reassign-partitions", "--execute", *plan)
-    wait("the reassignment ends", lambda: "No partition reassignments" in cluster.tool("reassign-partitions", "--list"))
+    with cluster.replacing_leaders(cluster.metadata().partitions.values()):
+        cluster.tool("reassign-partitions", "--execute", *plan)
+        wait("the move ends", lambda: "No partition reassignments" in cluster.tool("reassign-partitions", "--list"))
     cluster.tool("reassign-partitions", "--verify", *plan)
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 import java
+from causes import Cause
 from network import Network
 from ports import free_ports
 from process import Died, Process
@@ -134,6 +135,15 @@ class Broker(Node):
         super().__init__(site, node_id)
         self.rack = f"rack-{node_id}"
         self.directories = [self.data]
+
+    @property
+    def replacement(self) -> tuple[Cause, ...]:
+        """What it causes when another broker takes over its partitions."""
+        return (Cause.NEW_LEADER, Cause.KAFKA_REPLACED) if self.is_kafka else (Cause.NEW_LEADER,)
+
+    def start(self) -> None:
+        super().start()
+        self.process.causes = self.replacement
 
     def log_directory(self, topic: str, partition: int) -> Path:
         candidates = [directory / f"{topic}-{partition}" for directory in self.directories]

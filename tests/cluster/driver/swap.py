@@ -85,8 +85,8 @@ def swap_all(cluster: SwapCluster, rng: random.Random) -> None:
         broker.is_kafka = not broker.is_kafka
         print(f"     {'Kafka' if broker.is_kafka else 'the example broker'} takes over {broker.id}", flush=True)
         restart(broker)
-        cluster.await_in_sync()
-        cluster.elect_preferred("--all-topic-partitions")
+        with cluster.replacing_leaders(cluster.await_in_sync().partitions.values()):
+            cluster.elect_preferred("--all-topic-partitions")
         cluster.await_progress(*CLIENTS)
 
 
