@@ -1,12 +1,12 @@
 //! A stand-in for Kafka's controller, which replays a metadata log that Kafka 4.4.0 wrote.
 //!
-//! The log has the runs of the broker that wrote the directory `member`. It ends with the broker's
+//! The log has the runs of the broker that wrote a directory `member`. It ends with the broker's
 //! next start: its registration, its unfencing, and its election as the leader of all partitions.
-//! That end is withheld until a broker registers, and then has that broker's incarnation id.
+//! That end is withheld until a broker registers, and then has that broker's incarnation id and port.
 
 use crate::program::{read_frame, write_frame};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::metadata::record::MetadataRecord;
+use kafka_coordination::metadata::record::{MetadataRecord, RegisterBrokerRecord};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::wire::dispatch::api_versions_response;
 use kafka_protocol::messages::fetch_response::{
@@ -23,23 +23,31 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-const LOG: &[u8] = include_bytes!("directories/member-metadata.log");
 const NODE_ID: i32 = 1;
 const LEADER_EPOCH: i32 = 1;
-/// The offset of the last registration in the log, which is also its broker epoch.
-const BROKER_EPOCH: i64 = 58;
 
 pub(crate) struct Controller {
     pub(crate) address: SocketAddr,
     pub(crate) registration: OnceLock<BrokerRegistrationRequest>,
+    batches: Vec<RecordBatch<'static>>,
+    /// The offset of the last registration in the log, which is also its broker epoch.
+    broker_epoch: i64,
 }
 
 impl Controller {
     /// Starts a controller for one start of the broker.
-    pub(crate) fn start() -> Arc<Self> {
+    pub(crate) fn start(mut log: &'static [u8]) -> Arc<Self> {
+        let mut batches = Vec::new();
+        while !log.is_empty() {
+            let batch;
+            (batch, log) = RecordBatch::read_first(log).unwrap();
+            batches.push(batch);
+        }
+        let broker_epoch = batches.iter().rev().find_map(registration).unwrap().broker_epoch;
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let controller = Arc::new(Self { address, registration: OnceLock::new() });
+        let controller =
+            Arc::new(Self { address, registration: OnceLock::new(), batches, broker_epoch });
         let shared = Arc::clone(&controller);
         thread::spawn(move || {
             for stream in listener.incoming() {
@@ -80,10 +88,10 @@ impl Controller {
             RequestKind::Fetch(request) => self.fetch(&request).into(),
             RequestKind::BrokerRegistration(request) => {
                 self.registration.get_or_init(|| request);
-                BrokerRegistrationResponse::default().with_broker_epoch(BROKER_EPOCH).into()
+                BrokerRegistrationResponse::default().with_broker_epoch(self.broker_epoch).into()
             }
             RequestKind::BrokerHeartbeat(request) => BrokerHeartbeatResponse::default()
-                .with_is_caught_up(request.current_metadata_offset >= BROKER_EPOCH)
+                .with_is_caught_up(request.current_metadata_offset >= self.broker_epoch)
                 .with_is_fenced(request.want_fence)
                 .into(),
             other => unreachable!("not advertised: {other:?}"),
@@ -117,13 +125,12 @@ impl Controller {
 
     /// Returns the batches from an offset on, and the log end offset.
     fn read(&self, from: i64) -> (Vec<u8>, i64) {
-        let (mut rest, mut records, mut end_offset) = (LOG, Vec::new(), 0);
-        while !rest.is_empty() {
-            let batch;
-            (batch, rest) = RecordBatch::read_first(rest).unwrap();
-            let bytes = match (batch.header().base_offset, self.registration.get()) {
-                (BROKER_EPOCH, None) => break,
-                (BROKER_EPOCH, Some(it)) => with_incarnation(&batch, it.incarnation_id.as_bytes()),
+        let (mut records, mut end_offset) = (Vec::new(), 0);
+        for batch in &self.batches {
+            let is_withheld = batch.header().base_offset == self.broker_epoch;
+            let bytes = match (is_withheld, self.registration.get()) {
+                (true, None) => break,
+                (true, Some(request)) => with_identity(batch, request),
                 _ => batch.bytes().to_vec(),
             };
             end_offset = batch.header().last_offset() + 1;
@@ -135,14 +142,27 @@ impl Controller {
     }
 }
 
-/// Returns a batch that starts with a registration, with another incarnation id.
-fn with_incarnation(batch: &RecordBatch<'_>, id: &[u8; 16]) -> Vec<u8> {
+/// The registration with which a batch starts.
+fn registration<'a>(batch: &RecordBatch<'a>) -> Option<RegisterBrokerRecord<'a>> {
+    if batch.header().is_control {
+        return None;
+    }
     let record = batch.records().unwrap().next().unwrap().unwrap();
-    let (record, _version) = MetadataRecord::decode(record.value.unwrap()).unwrap();
-    let MetadataRecord::RegisterBroker(recorded) = record else { unreachable!("{record:?}") };
+    match MetadataRecord::decode(record.value.unwrap()).unwrap() {
+        (MetadataRecord::RegisterBroker(it), _version) => Some(it),
+        _ => None,
+    }
+}
+
+/// Returns a batch that starts with a registration, with the incarnation id and port of a request.
+fn with_identity(batch: &RecordBatch<'_>, request: &BrokerRegistrationRequest) -> Vec<u8> {
     let mut bytes = batch.bytes().to_vec();
-    let start = bytes.windows(16).position(|it| it == recorded.incarnation_id.as_bytes()).unwrap();
-    bytes[start..start + 16].copy_from_slice(id);
+    let end_of =
+        |part: &[u8]| bytes.windows(part.len()).position(|it| it == part).unwrap() + part.len();
+    let id = end_of(registration(batch).unwrap().incarnation_id.as_bytes()) - 16;
+    let port = end_of(b"127.0.0.1");
+    bytes[id..id + 16].copy_from_slice(request.incarnation_id.as_bytes());
+    bytes[port..port + 2].copy_from_slice(&request.listeners[0].port.to_be_bytes());
     // The checksum covers all that follows it.
     let checksum = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());

@@ -1,5 +1,5 @@
-//! What was written for the released commits `0f22f80`, `5678956` and `a37e4295`, and what they
-//! wrote, still works.
+//! What was written for the released commits `0f22f80`, `5678956`, `a37e4295` and `72c2ba45`, and
+//! what they wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,
@@ -12,6 +12,7 @@
 mod controller;
 mod coordinators;
 mod directories;
+mod layout;
 mod nodes;
 mod program;
 #[allow(

@@ -24,7 +24,7 @@ const DYNAMIC_GROUP_CONFIG: i8 = 8;
 /// `StreamsGroupDescribe` (89) version 1 of the group `words`, with its topology description.
 const DESCRIBE_WORDS: &[u8] = b"\0\x59\0\x01\0\0\0\x07\xff\xff\0\x02\x06words\0\x01\0";
 
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let has_happened = (0..3_000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));
         condition()
@@ -70,7 +70,7 @@ fn check_contents(client: &mut Client) {
     assert_eq!(values(&payments), ["committed"]);
 }
 
-fn commit_the_open_transaction(client: &mut Client) {
+pub(crate) fn commit_the_open_transaction(client: &mut Client) {
     let open = transaction(client, "left-open");
     let end = EndTxnRequest::default()
         .with_transactional_id(name("left-open"))
@@ -83,7 +83,7 @@ fn commit_the_open_transaction(client: &mut Client) {
 }
 
 /// The description that the member of `words` has pushed.
-fn description() -> Vec<u8> {
+fn description() -> TopologyDescription {
     let source = TopologyNode {
         name: "source".into(),
         node_type: TopologyNode::SOURCE,
@@ -98,34 +98,42 @@ fn description() -> Vec<u8> {
         ..TopologyNode::default()
     };
     let subtopologies = vec![("0".into(), vec![source, sink])];
-    TopologyDescription { subtopologies, global_stores: Vec::new() }.to_bytes()
+    TopologyDescription { subtopologies, global_stores: Vec::new() }
+}
+
+pub(crate) fn has_description(client: &mut Client) -> bool {
+    let description = description().to_bytes();
+    client.exchange(DESCRIBE_WORDS).windows(description.len()).any(|it| it == description)
 }
 
 #[test]
 fn a_single_node_has_everything_before_and_after_a_restart() {
-    let (directory, description) = (Directory::copy("single"), description());
+    let directory = Directory::copy("single");
     for is_restarted in [false, true] {
         let mut broker = Program::start("broker", &directory, &["--listen", "127.0.0.1:0"]);
         let client = &mut broker.connect();
         check_contents(client);
-        let described = client.exchange(DESCRIBE_WORDS);
-        assert!(described.windows(description.len()).any(|it| it == description), "{described:?}");
+        assert!(has_description(client));
         if is_restarted {
             commit_the_open_transaction(client);
         }
     }
 }
 
-/// Starts a member on the directory, and checks that it registers with this previous broker epoch.
-fn check_member(directory: &Directory, previous_epoch: i64) {
-    let controller = Controller::start();
+pub(crate) fn start_member(directory: &Directory, controller: &Controller) -> Program {
     let arguments = format!(
         "--listen 127.0.0.1:0 --controllers {} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --id 7 \
-         --config transaction.state.log.min.isr=1",
+         --config transaction.state.log.min.isr=1 --config share.coordinator.state.topic.min.isr=1",
         controller.address
     );
     let arguments: Vec<_> = arguments.split_whitespace().collect();
-    let mut broker = Program::start("broker", directory, &arguments);
+    Program::start("broker", directory, &arguments)
+}
+
+/// Starts a member on the directory, and checks that it registers with this previous broker epoch.
+fn check_member(directory: &Directory, previous_epoch: i64) {
+    let controller = Controller::start(include_bytes!("directories/member-metadata.log"));
+    let mut broker = start_member(directory, &controller);
     let client = &mut broker.connect();
     let registration = controller.registration.get().unwrap();
     assert_eq!(registration.previous_broker_epoch, previous_epoch);

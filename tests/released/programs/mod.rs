@@ -6,6 +6,7 @@
 mod appends;
 mod broker;
 mod coordinators;
+mod dispatch;
 mod docs;
 mod fetches;
 pub(crate) mod host;
