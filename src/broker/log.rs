@@ -428,6 +428,9 @@ impl PartitionLog {
     /// needs [transaction verification](Self::admission). O(1), and allocates nothing for a known
     /// producer.
     ///
+    /// With `LogAppendTime` the batch gets the timestamp `now`, at O(bytes) for its checksum. Read
+    /// the clock while the log is locked, so that the times ascend with the offsets.
+    ///
     /// # Errors
     /// [`LogError`].
     pub fn append(
@@ -438,7 +441,7 @@ impl PartitionLog {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
         self.reject_coordinator_topic()?;
-        self.append_records((batch.header, &batch.records), Origin::Client, admitted, now, store)
+        self.append_records(batch.appended_at(now), Origin::Client, admitted, now, store)
     }
 
     /// Appends a transaction marker. Report the result to the transaction coordinator once the high

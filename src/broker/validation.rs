@@ -4,7 +4,7 @@
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 
-use super::batch::{EncodedHeader, LogError, RecordError};
+use super::batch::{EncodedBatch, EncodedHeader, LogError, RecordError};
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, Compression, Record, RecordBatch, Records, TimestampType,
 };
@@ -39,7 +39,7 @@ const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 /// let decompress: Decompress<'_> = &mut |compression, bytes| {
 ///     let decoder = match compression {
 ///         Compression::Gzip => MultiGzDecoder::new(bytes),
-///         // The crates `snap`, `lz4_flex` and `ruzstd` have the others.
+///         // The crates `snap`, `lz4_flex` and `zstd` have the others.
 ///         _ => return None,
 ///     };
 ///     let mut records = Vec::new();
@@ -196,7 +196,8 @@ pub struct ValidBatch<'a> {
 }
 
 impl ValidBatch<'_> {
-    /// The header, with the timestamp and the compression that will be stored.
+    /// The header, with the timestamp and the compression that will be stored. With `LogAppendTime`
+    /// the [append](super::PartitionLog::append) sets the timestamp again.
     pub const fn header(&self) -> &BatchHeader {
         &self.header.fields
     }
@@ -205,6 +206,16 @@ impl ValidBatch<'_> {
     /// from the request.
     pub const fn is_reencoded(&self) -> bool {
         matches!(self.records, Cow::Owned(_))
+    }
+
+    /// The batch as it is appended at `now`. O(bytes) if that changes its append time.
+    pub(super) fn appended_at(&self, now: Timestamp) -> EncodedBatch<'_> {
+        let fields = self.header.fields;
+        if fields.timestamp_type == TimestampType::CreateTime || fields.max_timestamp == now {
+            return (self.header, &self.records);
+        }
+        let fields = BatchHeader { max_timestamp: now, ..fields };
+        (EncodedHeader::new(fields, &self.records), &self.records)
     }
 }
 

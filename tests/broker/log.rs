@@ -89,7 +89,8 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         let mut validator = LogValidator::default();
         validator.timestamp_type = timestamp_type;
         let batch = validator.validate(&bytes, 12, later, &mut reverse).unwrap();
-        assert_eq!(replica.append(&batch, None).unwrap().offsets, 40..41);
+        let appended = replica.log.append(&batch, None, later, |it| replica.disk.store(it));
+        assert_eq!(appended.unwrap().offsets, 40..41);
         let stored = replica.disk.read().next().unwrap();
         stored.check_checksum().unwrap();
         let header = stored.header();
@@ -101,6 +102,27 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         let flagged =
             validator.validate(&with_timestamp_flag(0x08), 12, later, &mut reverse).map(drop);
         assert_eq!(flagged.is_ok(), timestamp_type == TimestampType::CreateTime);
+    }
+}
+
+#[test]
+fn the_append_time_follows_the_order_of_appends_and_not_of_validations() {
+    let mut replica = Replica::new("orders");
+    replica.log.set_leader_epoch(Some(0));
+    let mut validator = LogValidator::default();
+    validator.timestamp_type = TimestampType::LogAppendTime;
+    let bytes = encode_records(BatchHeader::new(NOW), [(&b"key"[..], None)]).unwrap();
+    for (validated_ms, appended_ms) in [(1, 2), (0, 3)] {
+        let [validated, now] = [validated_ms, appended_ms].map(|it| NOW.saturating_add(it));
+        let batch = validator.validate(&bytes, 12, validated, &mut |_, _| None).unwrap();
+        let mut stored = Vec::new();
+        let appended = replica.log.append(&batch, None, now, |batch| {
+            stored = batch.parts().concat();
+            Ok(())
+        });
+        let stored = RecordBatch::read(&stored).unwrap();
+        stored.check_checksum().unwrap();
+        assert_eq!((appended.unwrap().max_timestamp, stored.header().max_timestamp), (now, now));
     }
 }
 

@@ -191,7 +191,8 @@ impl PreparedAppend {
     }
 
     /// Appends the batch with [`PartitionLog::append`], which calls `store` at most once. Returns
-    /// its result, for the host's metrics and to wake fetches. O(1).
+    /// its result, for the host's metrics and to wake fetches. Read `now` while the log is locked:
+    /// it is the batch's `LogAppendTime`, which costs O(bytes). Otherwise O(1).
     ///
     /// Returns `None` if the batch is rejected, or has to wait for its transaction coordinator. The
     /// reply tells the exchange which.
