@@ -3,7 +3,6 @@
 use crate::stored_log::{OwnedRecord, encode_batch, encode_records};
 use kafka_coordination::log::{BatchSummary, Decoder, StreamCodec};
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, TimestampType};
-use ruzstd::encoding::CompressionLevel;
 use std::io::{self, Cursor, Read, Write};
 
 pub(crate) const COMPRESSIONS: [Compression; 5] = [
@@ -51,7 +50,7 @@ pub(crate) fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
             encoder.write_all(bytes).unwrap();
             encoder.finish().unwrap()
         }
-        _ => ruzstd::encoding::compress_to_vec(bytes, CompressionLevel::Fastest),
+        _ => zstd::encode_all(bytes, 1).unwrap(),
     }
 }
 

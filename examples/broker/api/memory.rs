@@ -1,7 +1,7 @@
 //! Memory accounting for a request, from its decoding to its response.
 //!
 //! Reservations are made in a fixed order, so that connections cannot deadlock: the request frame,
-//! working memory, a decompression permit, the response.
+//! working memory, a decompression permit, the codecs' memory, the response.
 
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;

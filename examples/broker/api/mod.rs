@@ -149,11 +149,8 @@ async fn decode_and_respond(
     }
     // A few compressed bytes can expand to any size, so `block_if_large` must treat such a request
     // as large.
-    let (permit, bytes) = if memory::needs_compression_codec(&broker.cache, &request) {
-        (broker.network.decompression_permits.acquire().await.ok(), usize::MAX)
-    } else {
-        (None, bytes)
-    };
+    let needs_codec = memory::needs_compression_codec(&broker.cache, &request);
+    let bytes = if needs_codec { usize::MAX } else { bytes };
     if let RequestKind::Fetch(request) = request {
         let encode = |outcome: &dispatch::FetchOutcome| {
             let errors = error_codes::of_fetch(outcome.without_records());
@@ -172,7 +169,7 @@ async fn decode_and_respond(
     let response = match request {
         RequestKind::Produce(request) => {
             let handler = produce_handler(broker);
-            match handler.handle(peer, requester, &header, request, bytes, permit).await {
+            match handler.handle(peer, requester, &header, request, bytes, needs_codec).await {
                 ProduceOutcome::Respond(response) => Some(response.into()),
                 ProduceOutcome::NoResponse => {
                     peer.client.record_api_call(api_key, version);
@@ -185,6 +182,9 @@ async fn decode_and_respond(
             }
         }
         RequestKind::ListOffsets(request) => {
+            // A search by timestamp holds whole batches that it has read from the disk.
+            let permits = &broker.network.disk_permits;
+            let _permit = if needs_codec { permits.acquire().await.ok() } else { None };
             let handle = || list_offsets::handle(&broker.topics(), requester, &header, request);
             Some(block_if_large(bytes, handle).into())
         }
@@ -241,6 +241,7 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
         stats,
         decompression_permits,
         codec: Codec(limits.decompression),
+        codec_memory: &broker.logs.user_topic_resources.codec_memory,
     }
 }
 

@@ -4,9 +4,10 @@
 use super::ResponseFaults;
 use crate::access::{Requester, mute};
 use crate::coordinator::Coordinators;
+use crate::memory::codec::CodecMemory;
 use crate::net::server::ConnectionState;
 use crate::partition::{AppendResult, Replicas, ReplicationWait};
-use crate::records::Codec;
+use crate::records::{Codec, ReservingCodec};
 use crate::stats::{ClientStats, Stats};
 use crate::tasks::block_if_large;
 use crate::topics::{MetadataCache, Topics};
@@ -26,11 +27,12 @@ pub(super) struct ProduceHandler<'a> {
     pub(super) stats: &'a Stats,
     pub(super) decompression_permits: &'a Semaphore,
     pub(super) codec: Codec,
+    pub(super) codec_memory: &'a CodecMemory,
 }
 
-impl<'a> ProduceHandler<'a> {
-    /// Serves a request. `cost` estimates the work, in bytes. The decompression permit is released
-    /// while the request waits.
+impl ProduceHandler<'_> {
+    /// Serves a request. `cost` estimates the work, in bytes. If the request `needs_codec`, each
+    /// batch holds a decompression permit while it is validated.
     pub(super) async fn handle(
         self,
         peer: &mut ConnectionState,
@@ -38,33 +40,27 @@ impl<'a> ProduceHandler<'a> {
         header: &RequestHeader,
         request: ProduceRequest,
         cost: usize,
-        mut permit: Option<SemaphorePermit<'a>>,
+        needs_codec: bool,
     ) -> ProduceOutcome {
         let (topics, mut waits) = (self.cache.topics(), Vec::new());
         let has_response = request.acks != 0;
         let mut exchange = block_if_large(cost, || {
             ProduceExchange::new(request, &requester.context(&topics, header))
         });
-        loop {
-            let verification = block_if_large(cost, || {
-                loop {
-                    match exchange.next_call()? {
-                        (id, Call::Append(call)) => {
-                            let (reply, wait) = self.append(&topics, &peer.client, call);
-                            exchange.complete(id, reply);
-                            waits.extend(wait.map(|wait| (id, wait)));
-                        }
-                        (id, Call::Admission(call)) => return Some((id, call)),
-                        (id, _) => exchange.complete(id, ErrorCode::UnknownServerError.into()),
-                    }
+        while let Some((id, call)) = exchange.next_call() {
+            let reply = match call {
+                Call::Append(call) => {
+                    let permits = self.decompression_permits;
+                    let permit = if needs_codec { permits.acquire().await.ok() } else { None };
+                    let (reply, wait) =
+                        block_if_large(cost, || self.append(&topics, &peer.client, call, permit));
+                    waits.extend(wait.map(|wait| (id, wait)));
+                    reply
                 }
-            });
-            let needs_permit = permit.take().is_some();
-            let Some((id, call)) = verification else { break };
-            exchange.complete(id, self.coordinators.verify(call).await);
-            if needs_permit {
-                permit = self.decompression_permits.acquire().await.ok();
-            }
+                Call::Admission(call) => self.coordinators.verify(call).await,
+                _ => ErrorCode::UnknownServerError.into(),
+            };
+            exchange.complete(id, reply);
         }
         drop(topics);
         if !waits.is_empty() {
@@ -80,19 +76,22 @@ impl<'a> ProduceHandler<'a> {
     }
 
     fn append(
-        mut self,
+        self,
         topics: &Topics,
         client: &ClientStats,
         call: AppendCall,
+        permit: Option<SemaphorePermit<'_>>,
     ) -> (Reply, Option<ReplicationWait>) {
         let Some((topic, Ok(partition))) =
             topics.by_id(call.topic_id()).map(|it| (it, it.partition(call.partition().partition)))
         else {
             return (ErrorCode::NotLeaderOrFollower.into(), None);
         };
-        let now = self.replicas.timestamp();
-        let AppendResult { reply, appended, replication_wait } =
-            partition.append(call.validate_with(&topic.config.validator, now, &mut self.codec));
+        let mut codec = ReservingCodec::new(self.codec, self.codec_memory);
+        let prepared =
+            call.validate_with(&topic.config.validator, self.replicas.timestamp(), &mut codec);
+        drop(permit);
+        let AppendResult { reply, appended, replication_wait } = partition.append(prepared);
         match appended {
             Some(appended) if appended.is_duplicate => {
                 self.stats.duplicates.add(1);

@@ -21,7 +21,7 @@ use std::fs::File;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::slice;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// How many bytes of a `.log` file are read at least: for a lookup, and to pass over all batches.
 const LOOKUP_BYTES: usize = 8 << 10;
@@ -354,7 +354,9 @@ pub(crate) fn find_timestamp(
     log: &Mutex<Log>,
     timestamp: Option<Timestamp>,
 ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
-    let codec = Streams { limit: lock(log).local.resources.decompression_bytes, batch_bytes: 0 };
+    let resources = Arc::clone(&lock(log).local.resources);
+    let memory = Some(&*resources.codec_memory);
+    let codec = Streams { limit: resources.decompression_bytes, memory, batch_bytes: 0 };
     let found = read_unlocked(log, &(0..i64::MAX), |view, start| {
         let (segments, reader) = (view.list(), &mut view.lookup_reader());
         let found = match timestamp {

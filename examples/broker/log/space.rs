@@ -6,6 +6,7 @@
 use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
+use crate::memory::codec::CodecMemory;
 use crate::memory::{Limits, machine};
 use crate::storage::disk::DISK_BLOCK_BYTES;
 use crate::storage::{DiskReserve, Priority, ReserveShare};
@@ -54,6 +55,7 @@ pub(crate) struct LogResources {
     pub(crate) compaction_bytes: usize,
     /// The memory limit of [`crate::records::compression`].
     pub(crate) decompression_bytes: usize,
+    pub(crate) codec_memory: Arc<CodecMemory>,
     /// The number of active segments whose files stay open.
     pub(crate) open_files: Arc<Budget>,
     pub(crate) wakeups: Arc<Wakeups>,
@@ -84,6 +86,7 @@ impl LogResources {
             producers_max: producers_max.min(MAX_PRODUCERS),
             compaction_bytes: limits.compaction,
             decompression_bytes: limits.decompression,
+            codec_memory: Arc::new(CodecMemory::new(limits.codecs)),
             open_files: Arc::new(Budget::new(machine::max_open_segments())),
             wakeups: Arc::default(),
             is_internal: false,
@@ -110,6 +113,7 @@ impl Default for LogResources {
             producers_max: u32::MAX,
             compaction_bytes: usize::MAX,
             decompression_bytes: usize::MAX,
+            codec_memory: Arc::new(CodecMemory::new(usize::MAX)),
             open_files: Arc::new(Budget::new(usize::MAX)),
             wakeups: Arc::default(),
             is_internal: false,

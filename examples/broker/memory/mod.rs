@@ -23,9 +23,12 @@
 //! in `DescribeConfigs`.
 
 pub(crate) mod budget;
+pub(crate) mod codec;
 pub(crate) mod machine;
 
 use crate::args::Args;
+use std::num::NonZero;
+use std::thread::available_parallelism;
 
 const MIB: usize = 1 << 20;
 /// The memory of an idle connection.
@@ -46,6 +49,8 @@ pub(crate) struct Limits {
     pub(crate) compaction: usize,
     /// The window of one decompressor, and a recompressed batch.
     pub(crate) decompression: usize,
+    /// The codecs of all requests.
+    pub(crate) codecs: usize,
     /// The overhead of topics. Any excess counts against `records`.
     pub(crate) topics: usize,
     /// The state of the group coordinators, of the transaction coordinators, and of fetch sessions.
@@ -76,6 +81,7 @@ impl Limits {
             compaction: share(64, 1),
             // No Java consumer reads a larger window.
             decompression: share(64, 4).min(128 * MIB),
+            codecs: share(16, 8),
             topics: 4 * MIB,
             groups: share(8, 3),
             transactions: share(32, 1),
@@ -88,9 +94,11 @@ impl Limits {
         }
     }
 
-    /// The maximum number of requests that decompress concurrently.
-    pub(crate) const fn decompression_permits(&self) -> usize {
-        1 + self.records / 32 / self.decompression
+    /// The maximum number of produced batches that are in a codec at a time, each on its own
+    /// thread. It exceeds the number of cores, so that a small batch need not wait for large ones.
+    pub(crate) fn decompression_permits(&self) -> usize {
+        let cores = available_parallelism().map_or(1, NonZero::get);
+        (2 * cores).clamp(16, 16 + self.records / (64 * MIB))
     }
 }
 

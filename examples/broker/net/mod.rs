@@ -60,7 +60,7 @@ pub(crate) struct Network {
     /// The working memory of requests that are being handled or wait for records.
     pub(crate) working_memory: Arc<MemoryPool>,
     pub(crate) responses: Arc<MemoryPool>,
-    /// One permit for each request that may decompress concurrently.
+    /// One permit for each produced batch that may be in a codec concurrently.
     pub(crate) decompression_permits: Semaphore,
     /// One permit for each response whose records may be read from the disk concurrently.
     pub(crate) disk_permits: Semaphore,

@@ -3,15 +3,16 @@
 //! Each decoder accepts the same input as Kafka's Java reader. A batch that the Java reader cannot
 //! decode would permanently block every Java consumer of its partition.
 
+use crate::memory::codec::UNRESERVED_BYTES;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use kafka_coordination::producer::Compression;
+use lz4_flex::block::DecompressError;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
-use ruzstd::encoding::CompressionLevel;
-use std::cell::RefCell;
 use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
+use twox_hash::XxHash32;
+use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer};
 
 /// The maximum decompressed size of a batch's records, which bounds the CPU time per batch.
 const MAX_DECOMPRESSED_BYTES: u64 = 1 << 31;
@@ -21,21 +22,24 @@ const CHUNK_BYTES: usize = 32 << 10;
 /// The header of snappy-java's stream format: magic bytes, version, and minimum compatible version.
 const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_MAGIC: &[u8] = XERIAL_HEADER.split_at(8).0;
+/// No snappy block expands by more: 3 bytes copy at most 64.
+const SNAPPY_MAX_RATIO: usize = 22;
 
 const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
 /// Bits of the FLG byte of an LZ4 frame.
+const LZ4_VERSION: u8 = 1 << 6;
 const LZ4_INDEPENDENT_BLOCKS: u8 = 1 << 5;
 const LZ4_BLOCK_CHECKSUMS: u8 = 1 << 4;
 const LZ4_CONTENT_SIZE: u8 = 1 << 3;
 const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
+/// The bit of a block's size that marks it as stored without compression.
+const LZ4_UNCOMPRESSED: u32 = 1 << 31;
 
-/// The magic number of skippable zstd frames. Its lowest four bits may have any value.
-const ZSTD_SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
-/// Bits of the descriptor of a zstd frame. Any of the top three bits implies a content size field.
-const ZSTD_CONTENT_SIZE: u8 = 0b1110_0000;
+const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
+/// The bit of the descriptor of a zstd frame whose window is its whole content.
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
-const ZSTD_RESERVED: u8 = 1 << 3;
-const ZSTD_MAX_BLOCK_BYTES: usize = 128 << 10;
+/// The largest window that Kafka's Java reader accepts.
+const ZSTD_MAX_WINDOW_BYTES: u64 = 128 << 20;
 
 /// Appends the next bytes of a stream, possibly none. Returns `false` at the end of the stream.
 pub(crate) trait FillChunk: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
@@ -99,16 +103,33 @@ pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
 /// Creates a decoder whose zstd window or snappy block is at most `limit` bytes. An LZ4 block has
 /// at most 4 MiB.
 pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -> Decoder<'_> {
+    decompress_within(input, compression, limit, |_| {})
+}
+
+/// Like [`decompress`], but calls `reserve` with the size of a window or block before it uses one.
+pub(crate) fn decompress_within<'a>(
+    input: &'a [u8],
+    compression: Compression,
+    limit: usize,
+    reserve: impl Fn(usize) + 'a,
+) -> Decoder<'a> {
     ChunkReader::new(match compression {
         Compression::Gzip => Box::new(gzip(input)),
-        Compression::Snappy => Box::new(snappy(input, limit)),
-        Compression::Lz4 => match lz4_blocks(input) {
-            Ok(frame) => Box::new(lz4(frame)),
-            Err(reason) => Box::new(move |_: &mut Vec<u8>| Err(invalid(reason))),
-        },
-        Compression::Zstd => Box::new(zstd(input, limit)),
+        Compression::Snappy => Box::new(snappy(input, limit, reserve)),
+        Compression::Lz4 => Box::new(lz4(input, reserve)),
+        Compression::Zstd => Box::new(zstd(input, limit, reserve)),
         _ => Box::new(|_: &mut Vec<u8>| Err(io::ErrorKind::Unsupported.into())),
     })
+}
+
+/// Makes `out` a block of `len` zeros. A smaller buffer is freed before the wait for memory.
+fn allocate_block(out: &mut Vec<u8>, len: usize, reserve: impl Fn(usize)) {
+    if len > out.capacity() {
+        *out = Vec::new();
+        reserve(len);
+        out.reserve_exact(len);
+    }
+    out.resize(len, 0);
 }
 
 /// Decodes concatenated gzip members while a valid header follows. Trailing bytes are ignored.
@@ -118,13 +139,16 @@ fn gzip(input: &[u8]) -> impl FillChunk {
         if (&mut member).take(CHUNK_BYTES as u64).read_to_end(out)? > 0 {
             return Ok(true);
         }
+        if member.get_ref().is_empty() {
+            return Ok(false);
+        }
         member = GzDecoder::new(*member.get_ref());
         Ok(member.header().is_some())
     }
 }
 
 /// Decodes one raw block, or concatenated xerial streams with up to three trailing bytes.
-fn snappy(mut input: &[u8], limit: usize) -> impl FillChunk {
+fn snappy(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillChunk {
     let is_xerial = input.starts_with(XERIAL_MAGIC);
     move |out: &mut Vec<u8>| {
         let block = if !is_xerial {
@@ -143,122 +167,144 @@ fn snappy(mut input: &[u8], limit: usize) -> impl FillChunk {
             return Ok(false);
         };
         let length = snap::raw::decompress_len(block)?;
+        if length / SNAPPY_MAX_RATIO > block.len() {
+            return Err(invalid("a snappy block is shorter than its declared length"));
+        }
         if length > limit {
             return Err(too_large("a snappy block", limit));
         }
-        out.resize(length, 0);
+        allocate_block(out, length, &reserve);
         snap::raw::Decoder::new().decompress(block, out)?;
         Ok(is_xerial)
     }
 }
 
-/// Checks the structure of an LZ4 frame, and returns it up to its end mark. Kafka ignores the
-/// content size, the content checksum, and bytes after the frame.
-fn lz4_blocks(input: &[u8]) -> Result<&[u8], &'static str> {
-    const TRUNCATED: &str = "the LZ4 frame ends before its end mark";
-    let mut rest = input.strip_prefix(LZ4_MAGIC).ok_or("the records are no LZ4 frame")?;
-    let flags = *rest.first().ok_or(TRUNCATED)?;
+/// Reads the header of an LZ4 frame. Returns its FLG byte and the maximum size of a block.
+fn lz4_header(input: &mut &[u8]) -> io::Result<(u8, usize)> {
+    const OPTIONS: u8 = LZ4_BLOCK_CHECKSUMS | LZ4_CONTENT_SIZE | LZ4_CONTENT_CHECKSUM;
+    let descriptor =
+        input.strip_prefix(LZ4_MAGIC).ok_or_else(|| invalid("the records are no LZ4 frame"))?;
+    *input = descriptor;
+    let [flags, block_size] = take(input)?;
     if flags & LZ4_INDEPENDENT_BLOCKS == 0 {
-        return Err("the LZ4 frame has linked blocks, which Kafka's clients cannot read");
+        return Err(invalid("the LZ4 frame has linked blocks, which Kafka's clients cannot read"));
     }
-    let size_if = |flag: u8, size: usize| if flags & flag == 0 { 0 } else { size };
-    rest.split_off(..3 + size_if(LZ4_CONTENT_SIZE, 8)).ok_or(TRUNCATED)?;
-    loop {
-        let (blocks, _) = input.split_at(input.len() - rest.len());
-        // The highest bit marks a block that is stored without compression.
-        let size = u32::from_le_bytes(take(&mut rest).map_err(|_| TRUNCATED)?) & (u32::MAX >> 1);
-        if size == 0 {
-            return rest.get(..size_if(LZ4_CONTENT_CHECKSUM, 4)).map(|_| blocks).ok_or(TRUNCATED);
+    if flags & !OPTIONS != LZ4_VERSION | LZ4_INDEPENDENT_BLOCKS
+        || !matches!(block_size, 0x40 | 0x50 | 0x60 | 0x70)
+    {
+        return Err(invalid("the LZ4 frame has an unknown version, flag or block size"));
+    }
+    if flags & LZ4_CONTENT_SIZE != 0 {
+        take::<8>(input)?;
+    }
+    let checksum = XxHash32::oneshot(0, descriptor.split_at(descriptor.len() - input.len()).0);
+    if take(input)? != [checksum.to_le_bytes()[1]] {
+        return Err(invalid("the LZ4 frame has a wrong header checksum"));
+    }
+    Ok((flags, 1 << (8 + 2 * (block_size >> 4))))
+}
+
+/// Decodes one LZ4 frame. Kafka ignores the content size, the content checksum, and bytes after the
+/// frame.
+///
+/// The library's frame decoder zeroes the declared block size for each batch, which is 4 MiB for
+/// some clients.
+fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
+    let mut header = None;
+    move |out: &mut Vec<u8>| {
+        let (flags, max_bytes) = match header {
+            Some(header) => header,
+            None => *header.insert(lz4_header(&mut input)?),
+        };
+        let size = u32::from_le_bytes(take(&mut input)?);
+        let len = (size & !LZ4_UNCOMPRESSED) as usize;
+        if len == 0 {
+            if flags & LZ4_CONTENT_CHECKSUM != 0 {
+                take::<4>(&mut input)?;
+            }
+            return Ok(false);
         }
-        rest.split_off(..size as usize + size_if(LZ4_BLOCK_CHECKSUMS, 4)).ok_or(TRUNCATED)?;
+        let block = input.split_off(..len).filter(|_| len <= max_bytes);
+        let block = block.ok_or_else(|| invalid("an LZ4 block is truncated or too large"))?;
+        if flags & LZ4_BLOCK_CHECKSUMS != 0
+            && u32::from_le_bytes(take(&mut input)?) != XxHash32::oneshot(0, block)
+        {
+            return Err(invalid("an LZ4 block has a wrong checksum"));
+        }
+        if size & LZ4_UNCOMPRESSED != 0 {
+            allocate_block(out, len, &reserve);
+            out.copy_from_slice(block);
+            return Ok(true);
+        }
+        // A block does not state its decompressed size.
+        let mut room = len;
+        loop {
+            room = max_bytes.min(room * 8);
+            allocate_block(out, room, &reserve);
+            match lz4_flex::block::decompress_into(block, out) {
+                Err(DecompressError::OutputTooSmall { .. }) if room < max_bytes => {}
+                decompressed => {
+                    out.truncate(decompressed.map_err(invalid)?);
+                    return Ok(true);
+                }
+            }
+        }
     }
 }
 
-fn lz4(blocks: &[u8]) -> impl FillChunk {
-    let mut decoder = lz4_flex::frame::FrameDecoder::new(blocks);
-    move |out: &mut Vec<u8>| {
-        let bytes = (&mut decoder).take(CHUNK_BYTES as u64).read_to_end(out)?;
-        // A block may be empty.
-        Ok(bytes > 0 || !decoder.get_ref().is_empty())
+/// The window that a zstd frame declares; 0 for a skippable frame, and for one that libzstd rejects.
+fn zstd_window(frame: &[u8]) -> io::Result<usize> {
+    let window = match frame.strip_prefix(ZSTD_MAGIC) {
+        // An exponent and a mantissa of three bits.
+        Some([descriptor, window, ..]) if descriptor & ZSTD_SINGLE_SEGMENT == 0 => {
+            u64::from(8 + (window & 7)) << (7 + (window >> 3))
+        }
+        Some(_) => zstd_safe::get_frame_content_size(frame).ok().flatten().unwrap_or(0),
+        None => 0,
+    };
+    if window > ZSTD_MAX_WINDOW_BYTES {
+        return Err(invalid("the window of a zstd frame exceeds 128 MiB"));
     }
+    usize::try_from(window).map_err(invalid)
 }
 
 /// Decodes concatenated frames up to the end of the input.
-fn zstd(mut input: &[u8], limit: usize) -> impl FillChunk {
-    let mut current: Option<ZstdFrame> = None;
+///
+/// Streaming encoders declare a large window whatever the content size. libzstd allocates it, and
+/// touches only as much as the frame has content, so the limit applies to that part.
+fn zstd(mut input: &[u8], limit: usize, reserve: impl Fn(usize)) -> impl FillChunk {
+    let mut context = DCtx::create();
+    // The window of the current frame, and the bytes that it has produced.
+    let mut frame = None;
     move |out: &mut Vec<u8>| {
-        match &mut current {
-            Some(frame) => {
-                if !frame.read(&mut input, out, limit)? {
-                    current = None;
-                }
-            }
+        let (window, produced) = match &mut frame {
+            Some(frame) => frame,
             None if input.is_empty() => return Ok(false),
-            None => current = ZstdFrame::begin(&mut input)?,
+            None => frame.insert((zstd_window(input)?, 0_usize)),
+        };
+        out.reserve(CHUNK_BYTES);
+        let mut source = InBuffer::around(input);
+        let remaining = context
+            .decompress_stream(&mut OutBuffer::around(out), &mut source)
+            .map_err(|code| invalid(zstd_safe::get_error_name(code)))?;
+        input = input.split_at(source.pos()).1;
+        *produced = produced.saturating_add(out.len());
+        let used = *window.min(produced);
+        if used > limit {
+            return Err(too_large("the window of a zstd frame", limit));
+        }
+        let is_large = used > UNRESERVED_BYTES;
+        reserve(if is_large { limit.min(*window) } else { used });
+        if remaining == 0 {
+            frame = None;
+            if is_large {
+                // The next frame may wait for memory, and must not hold this window meanwhile.
+                context = DCtx::create();
+            }
+        } else if input.is_empty() && out.is_empty() {
+            return Err(invalid("the zstd stream ends within a frame"));
         }
         Ok(true)
-    }
-}
-
-struct ZstdFrame {
-    decoder: FrameDecoder,
-    window: u64,
-    has_content_size: bool,
-    decompressed_bytes: u64,
-}
-
-impl ZstdFrame {
-    /// Reads the header of a frame, or all of a skippable one.
-    fn begin(input: &mut &[u8]) -> io::Result<Option<Self>> {
-        let mut rest = *input;
-        if u32::from_le_bytes(take(&mut rest)?) & !0xf == ZSTD_SKIPPABLE_MAGIC {
-            let size = u32::from_le_bytes(take(&mut rest)?) as usize;
-            *input = rest.get(size..).ok_or_else(|| invalid("a skippable frame is truncated"))?;
-            return Ok(None);
-        }
-        let [descriptor, window_byte] = take(&mut rest)?;
-        // A new decoder allocates its window only as it fills.
-        let mut decoder = FrameDecoder::new();
-        decoder.init(input).map_err(invalid)?;
-        if descriptor & ZSTD_RESERVED != 0 {
-            return Err(invalid("a zstd frame has its reserved bit set"));
-        }
-        let has_content_size = descriptor & ZSTD_CONTENT_SIZE != 0;
-        let window = match descriptor & ZSTD_SINGLE_SEGMENT {
-            // An exponent and a mantissa of three bits.
-            0 => u64::from(8 + (window_byte & 7)) << (7 + (window_byte >> 3)),
-            _ => decoder.content_size(),
-        };
-        Ok(Some(Self { decoder, window, has_content_size, decompressed_bytes: 0 }))
-    }
-
-    /// Appends the next bytes. Returns `false`, after checking the frame, if there are none.
-    fn read(&mut self, input: &mut &[u8], out: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
-        let decoder = &mut self.decoder;
-        while decoder.can_collect() == 0 && !decoder.is_finished() {
-            // Streaming encoders declare a large window whatever the content size, so the limit
-            // applies to the part of the window that may be in use.
-            if self.window > limit as u64
-                && decoder.blocks_decoded() >= limit / ZSTD_MAX_BLOCK_BYTES
-            {
-                return Err(too_large("the window of a zstd frame", limit));
-            }
-            let step = BlockDecodingStrategy::UptoBlocks(1);
-            decoder.decode_blocks(&mut *input, step).map_err(invalid)?;
-        }
-        let bytes = decoder.take(CHUNK_BYTES as u64).read_to_end(out)?;
-        self.decompressed_bytes += bytes as u64;
-        if bytes > 0 {
-            return Ok(true);
-        }
-        let checksum = decoder.get_checksum_from_data();
-        if checksum.is_some() && checksum != decoder.get_calculated_checksum() {
-            return Err(invalid("a zstd frame has a wrong content checksum"));
-        }
-        if self.has_content_size && decoder.content_size() != self.decompressed_bytes {
-            return Err(invalid("a zstd frame has a wrong content size"));
-        }
-        Ok(false)
     }
 }
 
@@ -269,61 +315,83 @@ fn take<const N: usize>(input: &mut &[u8]) -> io::Result<[u8; N]> {
     Ok(*taken)
 }
 
-/// Compresses what `fill` produces, and appends it to `batch_header`. Fails once the output
-/// exceeds `max_bytes`.
+/// An upper estimate of the memory of an encoder, without its output.
+pub(crate) const fn encoder_bytes(compression: Compression) -> usize {
+    match compression {
+        Compression::None => 0,
+        // A window of 2 MiB, and the tables of level 3.
+        Compression::Zstd => 4 << 20,
+        _ => 512 << 10,
+    }
+}
+
+/// Compresses what `fill` produces, at the codec's default level, and appends it to `batch_header`.
+/// Fails once the output exceeds `max_bytes`.
 pub(crate) fn compress(
     batch_header: Vec<u8>,
     compression: Compression,
     max_bytes: usize,
-    mut fill: impl FillChunk,
+    fill: impl FillChunk,
 ) -> io::Result<Vec<u8>> {
-    let (output, mut failure) = (RefCell::new(batch_header), None);
-    // The zstd encoder panics on I/O errors, so the source stores its error and reports the end of
-    // the stream.
-    let mut source = ChunkReader::new(|out: &mut Vec<u8>| {
-        let fits = output.borrow().len() <= max_bytes;
-        let filled =
-            if fits { fill(out) } else { Err(too_large("the rewritten batch", max_bytes)) };
-        Ok(filled.map_err(|error| failure = Some(error)).unwrap_or(false))
-    });
-    let mut sink = Sink(&output);
+    let mut sink = Sink { bytes: batch_header, max_bytes };
     match compression {
-        Compression::None => drop(io::copy(&mut source, &mut sink)?),
+        Compression::None => for_each_block(fill, |block| sink.write_all(block))?,
         Compression::Gzip => {
-            let mut encoder = GzEncoder::new(sink, flate2::Compression::default());
-            io::copy(&mut source, &mut encoder)?;
+            let mut encoder = GzEncoder::new(&mut sink, flate2::Compression::default());
+            for_each_block(fill, |block| encoder.write_all(block))?;
             encoder.finish()?;
         }
         Compression::Snappy => {
-            let (mut encoder, mut block) = (snap::raw::Encoder::new(), Vec::new());
+            let mut encoder = snap::raw::Encoder::new();
+            let mut buffer = vec![0; snap::raw::max_compress_len(CHUNK_BYTES)];
             sink.write_all(XERIAL_HEADER)?;
-            while (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut block)? > 0 {
-                let compressed = encoder.compress_vec(&block)?;
-                sink.write_all(&u32::try_from(compressed.len()).map_err(invalid)?.to_be_bytes())?;
-                sink.write_all(&compressed)?;
-                block.clear();
-            }
+            for_each_block(fill, |block| {
+                let len = encoder.compress(block, &mut buffer)?;
+                sink.write_all(&u32::try_from(len).map_err(invalid)?.to_be_bytes())?;
+                sink.write_all(buffer.split_at(len).0)
+            })?;
         }
         Compression::Lz4 => {
             let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
-            let mut encoder = FrameEncoder::with_frame_info(frame, sink);
-            io::copy(&mut source, &mut encoder)?;
+            let mut encoder = FrameEncoder::with_frame_info(frame, &mut sink);
+            for_each_block(fill, |block| encoder.write_all(block))?;
             encoder.finish()?;
         }
         Compression::Zstd => {
-            ruzstd::encoding::compress(&mut source, sink, CompressionLevel::Fastest);
+            let mut encoder = zstd::Encoder::new(&mut sink, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+            for_each_block(fill, |block| encoder.write_all(block))?;
+            encoder.finish()?;
         }
         _ => return Err(io::ErrorKind::Unsupported.into()),
     }
-    failure.map_or_else(|| Ok(output.into_inner()), Err)
+    Ok(sink.bytes)
 }
 
-/// The encoder's output buffer, shared with its source, which checks the size limit.
-struct Sink<'a>(&'a RefCell<Vec<u8>>);
+/// Passes what `fill` produces to `write`, in blocks of [`CHUNK_BYTES`] and a shorter last one.
+fn for_each_block(
+    fill: impl FillChunk,
+    mut write: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let (mut source, mut block) = (ChunkReader::new(fill), Vec::new());
+    while (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut block)? > 0 {
+        write(&block)?;
+        block.clear();
+    }
+    Ok(())
+}
 
-impl Write for Sink<'_> {
+/// An encoder's output, with a size limit.
+struct Sink {
+    bytes: Vec<u8>,
+    max_bytes: usize,
+}
+
+impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.borrow_mut().write(bytes)
+        if self.bytes.len() + bytes.len() > self.max_bytes {
+            return Err(too_large("the rewritten batch", self.max_bytes));
+        }
+        self.bytes.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

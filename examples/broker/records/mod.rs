@@ -9,6 +9,7 @@ pub(crate) mod compression;
 pub(crate) mod tests;
 pub(crate) mod varint;
 
+use crate::memory::codec::{CodecMemory, CodecReservation};
 use compression::{Decoder, invalid, too_large};
 use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
 use kafka_coordination::log::{self, StreamCodec};
@@ -29,11 +30,7 @@ impl RecordCodec for Codec {
         batch: &RecordBatch<'_>,
         on_record: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
-        let mut records = Records::of(batch, self.0);
-        while let Some(record) = records.next_summary().map_err(|error| codec_error(&error))? {
-            on_record(record)?;
-        }
-        Ok(())
+        Records::of(batch, self.0).scan(on_record)
     }
 
     fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
@@ -53,17 +50,70 @@ impl RecordCodec for Codec {
     }
 }
 
+/// A [`Codec`] for one produced batch, which waits for the memory that the batch needs. Drop it
+/// after the append: it keeps the memory by which re-encoding has grown the batch.
+#[derive(Debug)]
+pub(crate) struct ReservingCodec<'a> {
+    codec: Codec,
+    memory: CodecReservation<'a>,
+    /// The size of the largest record, and of all records, once a compressed batch is scanned.
+    record_bytes: Option<(usize, usize)>,
+}
+
+impl<'a> ReservingCodec<'a> {
+    pub(crate) const fn new(codec: Codec, memory: &'a CodecMemory) -> Self {
+        Self { codec, memory: memory.reservation(), record_bytes: None }
+    }
+}
+
+impl RecordCodec for ReservingCodec<'_> {
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        on_record: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let (largest, total) = self.record_bytes.insert((0, 0));
+        let reserve = |bytes| self.memory.reserve_for_decoder(bytes);
+        let scanned = Records::within(batch, self.codec.0, reserve).scan(|record| {
+            *largest = record.size_bytes.max(*largest);
+            *total = total.saturating_add(record.size_bytes);
+            on_record(record)
+        });
+        self.memory.shrink_to(0);
+        scanned
+    }
+
+    fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
+        let (size, limit) = (batch.bytes().len(), self.codec.0);
+        // Without a codec this runs on an async worker, within the request's working memory.
+        if to != Compression::None || self.record_bytes.is_some() {
+            let (largest, total) = self.record_bytes.unwrap_or((size, size));
+            // A record is in memory as it is read, and as it is written.
+            let records = 2 * largest.min(limit) + total.min(limit.saturating_add(size));
+            let codecs = self.memory.decoder_bytes() + compression::encoder_bytes(to);
+            self.memory.reserve(records + codecs);
+        }
+        let encoded = self.codec.encode(batch, to);
+        self.memory.shrink_to(encoded.as_ref().map_or(0, |it| it.len().saturating_sub(size)));
+        encoded
+    }
+}
+
 /// The codecs for the cleaner and for timestamp searches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Streams {
+pub(crate) struct Streams<'a> {
     pub(crate) limit: usize,
+    /// Where a search reserves its decoder. The cleaner handles one batch at a time, and has none.
+    pub(crate) memory: Option<&'a CodecMemory>,
     /// The size of the batch that is rewritten. It may grow by `limit` bytes.
     pub(crate) batch_bytes: usize,
 }
 
-impl StreamCodec for Streams {
+impl StreamCodec for Streams<'_> {
     fn decompress<'a>(&'a self, compression: Compression, bytes: &'a [u8]) -> log::Decoder<'a> {
-        let mut decoder = compression::decompress(bytes, compression, self.limit);
+        let memory = self.memory.map(CodecMemory::reservation);
+        let reserve = move |bytes| memory.iter().for_each(|it| it.reserve_for_decoder(bytes));
+        let mut decoder = compression::decompress_within(bytes, compression, self.limit, reserve);
         Box::new(move |out| {
             let chunk = decoder.fill_buf().map_err(|error| error.to_string())?;
             let len = chunk.len();
@@ -114,6 +164,10 @@ pub(crate) struct CompressedRecords<'a> {
 
 impl<'a> Records<'a> {
     pub(crate) fn of(batch: &RecordBatch<'a>, limit: usize) -> Self {
+        Self::within(batch, limit, |_| {})
+    }
+
+    fn within(batch: &RecordBatch<'a>, limit: usize, reserve: impl Fn(usize) + 'a) -> Self {
         let header = *batch.header();
         if header.compression == Compression::None {
             return Self::Uncompressed(batch.records());
@@ -130,7 +184,8 @@ impl<'a> Records<'a> {
             flag,
         );
         batch_fields::RECORD_COUNT.set(&mut current_record, 1_i32.to_be_bytes());
-        let decoder = compression::decompress(compressed, header.compression, limit);
+        let decoder =
+            compression::decompress_within(compressed, header.compression, limit, reserve);
         Self::Compressed(Box::new(CompressedRecords {
             header,
             decoder,
@@ -155,6 +210,16 @@ impl<'a> Records<'a> {
             return stream.next_summary();
         }
         Ok(self.next()?.map(RecordSummary::from))
+    }
+
+    fn scan(
+        mut self,
+        mut on_record: impl FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        while let Some(record) = self.next_summary().map_err(|error| codec_error(&error))? {
+            on_record(record)?;
+        }
+        Ok(())
     }
 }
 

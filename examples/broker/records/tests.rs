@@ -4,20 +4,22 @@
 use crate::args::Args;
 use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
 use crate::memory::Limits;
+use crate::memory::codec::CodecMemory;
 use crate::records::batch_fields;
 use crate::records::compression::{attribute_bits, compress};
 use crate::records::varint::put_signed;
-use crate::records::{Codec, Records};
+use crate::records::{Codec, Records, ReservingCodec};
 use allocation_counter::measure;
-use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::broker::{LogValidator, PartitionLog, RecordCodec};
 use kafka_coordination::producer::Compression::{self, Gzip, Lz4, Snappy, Zstd};
 use kafka_coordination::producer::{
     BatchHeader, ProducerConfig, RecordBatch, TimestampType, encode_records,
 };
 use kafka_coordination::{ErrorCode, Timestamp, TopicPartition};
-use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::prelude::*;
-use std::io::Write;
+use rand_pcg::Pcg32;
+use std::io::{Read, Write};
 
 pub(crate) const NOW: Timestamp = Timestamp::from_millis(1_000_000_000);
 const MIB: usize = 1 << 20;
@@ -91,7 +93,9 @@ pub(crate) fn validate_and_append(
     let overrides: ConfigOverrides =
         configs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
     let validator = TopicConfig::new(&BrokerDefaults::of(&args), overrides).unwrap().validator;
-    let mut record_codec = Codec(Limits::of(&args).decompression);
+    let limits = Limits::of(&args);
+    let memory = CodecMemory::new(limits.codecs);
+    let mut record_codec = ReservingCodec::new(Codec(limits.decompression), &memory);
     let valid = validator.validate_with(batch.as_ref(), 12, NOW, &mut record_codec);
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
     log.set_leader_epoch(Some(0));
@@ -118,13 +122,25 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
     let size = u8::try_from(records.len()).unwrap();
     let wrong_content_size =
         [&zstd[..4], &[0x20, size + 1, size << 3 | 1, 0, 0], &records].concat();
+    let mut checked_zstd = zstd::Encoder::new(Vec::new(), 0).unwrap();
+    checked_zstd.include_checksum(true).unwrap();
+    checked_zstd.write_all(&records).unwrap();
+    // Bits 3 to 7 of the sixth byte are the exponent of the window, from 1 KiB on.
+    let large_window = [&zstd[..4], &[0, 18 << 3, size << 3 | 1, 0, 0], &records].concat();
+    let mut wrong_header_checksum = frame.clone();
+    wrong_header_checksum[6] ^= 1;
+    let mut wrong_block_checksum = lz4(FrameInfo::new().block_checksums(true));
+    *wrong_block_checksum.iter_mut().nth_back(4).unwrap() ^= 1;
     let mut old_snappy = compressed(Snappy, &records);
     old_snappy[11] = 0;
     let mut cases = vec![
         ("linked blocks", Lz4, lz4(FrameInfo::new().block_mode(BlockMode::Linked))),
         ("no end mark", Lz4, frame[..frame.len() - 4].to_vec()),
+        ("a wrong header checksum", Lz4, wrong_header_checksum),
+        ("a wrong block checksum", Lz4, wrong_block_checksum),
         ("a legacy frame", Lz4, [&b"\x02\x21\x4c\x18"[..], &length, &block].concat()),
-        ("a wrong content checksum", Zstd, corrupt_end(zstd.clone())),
+        ("a wrong content checksum", Zstd, corrupt_end(checked_zstd.finish().unwrap())),
+        ("a window of 256 MiB", Zstd, large_window),
         ("a wrong content size", Zstd, wrong_content_size),
         ("trailing bytes", Zstd, [&zstd, &b"12345678"[..]].concat()),
         ("a wrong trailer", Gzip, corrupt_end(gzip.clone())),
@@ -255,6 +271,131 @@ fn batches_over_the_memory_limit_are_rejected() {
         });
         assert!(allocations.bytes_max < 15 * MIB as u64, "{} bytes", allocations.bytes_max);
     }
+}
+
+/// 204 kB in which each of 255 byte values is equally frequent, with two short repeats. Its first
+/// zstd block does not shrink, though its literals have a Huffman table that the next block could
+/// use.
+pub(crate) fn barely_compressible() -> Vec<u8> {
+    let (mut random, mut values) = (Pcg32::new(1, 1), Vec::from_iter(0..=u8::MAX));
+    // The fields around a record's value must not add the missing byte value.
+    values.remove(10);
+    let mut bytes = Vec::new();
+    for _ in 0..800 {
+        values.sort_by_cached_key(|_| random.next_u32());
+        bytes.extend(&values);
+    }
+    bytes.copy_within(100..105, 40_000);
+    bytes.copy_within(200..205, 110_000);
+    bytes
+}
+
+/// Decompresses the records of a batch without the broker's decoders. `ruzstd` shares no code with
+/// the zstd encoder. In `tests/clients`, librdkafka is such a reader for the other codecs.
+pub(crate) fn decompressed(batch: &[u8]) -> Vec<u8> {
+    let (mut payload, mut records) = (&batch[batch_fields::HEADER_BYTES..], Vec::new());
+    let mut decoder: Box<dyn Read> = match header(batch).compression {
+        Gzip => Box::new(flate2::read::GzDecoder::new(payload)),
+        Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(payload)),
+        Zstd => Box::new(ruzstd::decoding::StreamingDecoder::new(payload).unwrap()),
+        Snappy => {
+            payload = &payload[16..];
+            while let Some((length, rest)) = payload.split_first_chunk() {
+                let block;
+                (block, payload) = rest.split_at(u32::from_be_bytes(*length) as usize);
+                records.extend(snap::raw::Decoder::new().decompress_vec(block).unwrap());
+            }
+            return records;
+        }
+        _ => Box::new(payload),
+    };
+    decoder.read_to_end(&mut records).unwrap();
+    records
+}
+
+#[test]
+fn recompressed_batches_of_several_blocks_are_readable() {
+    for value in [barely_compressible(), vec![7; 900_000]] {
+        let sent = one_record(NOW, &value);
+        for name in ["gzip", "snappy", "lz4", "zstd"] {
+            let stored = validate_and_append(&[("compression.type", name)], &sent).unwrap();
+            assert!(decompressed(&stored) == sent[batch_fields::HEADER_BYTES..], "{name}");
+            let restored = validate_and_append(&[("compression.type", "uncompressed")], stored);
+            assert!(restored.unwrap() == sent, "{name}");
+        }
+    }
+}
+
+#[test]
+fn zstd_finds_repeats_beyond_a_block() {
+    let document = barely_compressible();
+    let size = compressed(Zstd, &document.repeat(8)).len();
+    assert!(size < document.len() * 5 / 4, "{size} bytes");
+}
+
+#[test]
+fn decoding_allocates_for_the_content_and_not_for_a_declared_size() {
+    // A snappy block that declares 4 MiB, and has one literal.
+    let snappy = vec![0x80, 0x80, 0x80, 2, 0, 0];
+    let lz4 = lz4(FrameInfo::new().block_size(BlockSize::Max4MB));
+    for (sent, is_valid) in [(batch(Lz4, 2, &lz4), true), (batch(Snappy, 2, &snappy), false)] {
+        let used = measure(|| assert_eq!(validate_and_append(&[], &sent).is_ok(), is_valid));
+        assert!(used.bytes_max < 256 << 10, "{} bytes", used.bytes_max);
+    }
+}
+
+#[test]
+fn an_lz4_block_may_fill_but_not_exceed_its_declared_size() {
+    for (size, expected) in [(65_000, Ok(())), (66_000, Err(ErrorCode::InvalidRecord))] {
+        let block =
+            lz4_flex::block::compress(&[record_prefix(0, size), vec![0; size + 1]].concat());
+        let length = u32::try_from(block.len()).unwrap().to_le_bytes();
+        let frame = [&compressed(Lz4, b"")[..7], &length, &block, &[0; 4]].concat();
+        assert_eq!(validate_and_append(&[], batch(Lz4, 1, &frame)).map(drop), expected);
+    }
+}
+
+#[test]
+fn small_zstd_blocks_count_with_their_size() {
+    let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
+    encoder.window_log(23).unwrap();
+    for offset_delta in 0..100 {
+        encoder.write_all(&[record_prefix(offset_delta, 3_000), vec![0; 3_001]].concat()).unwrap();
+        encoder.flush().unwrap();
+    }
+    let sent = batch(Zstd, 100, &encoder.finish().unwrap());
+    assert_eq!(validate_and_append(&[], sent).map(drop), Ok(()));
+}
+
+#[test]
+fn a_batch_reserves_the_memory_that_it_needs() {
+    let memory = CodecMemory::new(usize::MAX);
+    let reserved_by = |sent: &[u8]| {
+        let (mut codec, mut reserved) = (ReservingCodec::new(Codec(4 * MIB), &memory), 0);
+        let scanned = codec.scan(&RecordBatch::read(sent).unwrap(), &mut |_| {
+            reserved = reserved.max(memory.used());
+            Ok(())
+        });
+        assert_eq!((scanned, memory.used()), (Ok(()), 0));
+        reserved
+    };
+    for codec in CODECS {
+        assert_eq!(reserved_by(&batch(codec, 2, &compressed(codec, &two_records()))), 0);
+    }
+    assert_eq!(reserved_by(&zstd_batch_of_zeros(21, 3, MIB)), 2 * MIB);
+    assert_eq!(reserved_by(&zstd_batch_of_zeros(27, 3, MIB)), 4 * MIB);
+    let large = [record_prefix(0, MIB), vec![0; MIB + 1]].concat();
+    let block = snap::raw::Encoder::new().compress_vec(&large).unwrap();
+    assert_eq!(reserved_by(&batch(Snappy, 1, &block)), large.len());
+
+    // A batch that has grown keeps that memory until it is appended.
+    let (sent, mut validator) = (zstd_batch_of_zeros(21, 1, 500_000), LogValidator::default());
+    validator.compression = Some(Compression::None);
+    let mut codec = ReservingCodec::new(Codec(4 * MIB), &memory);
+    let _valid = validator.validate_with(&sent, 12, NOW, &mut codec).unwrap();
+    assert!((499_000..501_000).contains(&memory.used()), "{}", memory.used());
+    drop(codec);
+    assert_eq!(memory.used(), 0);
 }
 
 proptest! {

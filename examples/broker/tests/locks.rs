@@ -2,6 +2,7 @@
 
 use super::TestBroker;
 use super::client::{Client, batch, produce};
+use super::configs::create_with;
 use crate::args::Args;
 use crate::self_test::member::Member;
 use std::sync::{Arc, mpsc};
@@ -49,4 +50,36 @@ async fn the_replicas_are_not_locked_while_an_append_waits_for_the_fetch_session
     });
     seen.unwrap();
     assert_eq!(response.await.unwrap().unwrap().responses[0].partition_responses[0].error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_that_wait_for_their_log_delay_no_compressed_batch_of_another_log() {
+    let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
+    let mut client = Client::connect(test_broker.address).await.unwrap();
+    let configs = [("compression.type", "gzip")];
+    let stalled = create_with(&mut client, "stalled", &configs).await.unwrap();
+    let other = create_with(&mut client, "other", &configs).await.unwrap();
+    let (broker, (release, released)) = (Arc::clone(&test_broker.broker), mpsc::channel::<()>());
+    let (locked, is_locked) = tokio::sync::oneshot::channel();
+    thread::spawn(move || {
+        let topics = broker.topics();
+        let _log = topics.partition("stalled", 0).unwrap().log();
+        locked.send(()).unwrap();
+        released.recv()
+    });
+    is_locked.await.unwrap();
+
+    let mut waiting = Vec::new();
+    for _ in 0..2 * test_broker.broker.limits.decompression_permits() {
+        let mut writer = Client::connect(test_broker.address).await.unwrap();
+        let request = produce(&stalled, 0, batch(&[1], 1).unwrap());
+        waiting.push(tokio::spawn(async move { writer.call(9, &request).await.map(drop) }));
+        let response = client.produce(&other, 0, batch(&[1], 1).unwrap());
+        let response = tokio::time::timeout(Duration::from_secs(30), response).await;
+        assert_eq!(response.unwrap().unwrap().0, 0);
+    }
+    drop(release);
+    for response in waiting {
+        response.await.unwrap().unwrap();
+    }
 }

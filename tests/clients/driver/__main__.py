@@ -16,6 +16,7 @@ import expected
 import groups
 import hosts
 import killed
+import large_batches
 import own_tests
 import pattern
 import restart
@@ -30,7 +31,7 @@ from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
 from kafka import KafkaNode
-from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, OLD_KINDS, WORK
+from kinds import CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK
 from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
@@ -122,6 +123,8 @@ def in_memory(run_scenario, commands, record, is_example):
     for kind in (JAVA, CONFLUENT, *OLD_KINDS):
         if kind in commands:
             run_scenario(f"compatibility-{kind.name}", compatibility.compatibility, kind, flags=SHORT_INTERVALS)
+    if KCAT in commands and is_example:
+        run_scenario("large-batches", large_batches.large_batches, commands[KCAT], flags=large_batches.FLAGS)
     if len(kinds) > 1:
         run_scenario("together", scenarios.together, kinds)
     for kind in kinds:

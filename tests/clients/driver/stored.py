@@ -22,9 +22,11 @@ class StoredBatch(NamedTuple):
     is_marker: bool
 
 
-def create(address: str, topic: str) -> None:
+def create(address: str, topic: str, configs: dict[str, str] | None = None) -> None:
     """Creates a topic of one partition."""
-    body = pack(">i", 1) + _string(topic) + pack(">ihiii?", 1, 1, 0, 0, 30_000, False)
+    entries = [_string(name) + _string(value) for name, value in (configs or {}).items()]
+    body = pack(">i", 1) + _string(topic) + pack(">ihii", 1, 1, 0, len(entries)) + b"".join(entries)
+    body += pack(">i?", 30_000, False)
     (error,) = unpack_from(">h", _call(address, CREATE_TOPICS, 2, body), 8 + len(_string(topic)))
     if error:
         raise Failed(f"creating {topic}: error {error}")

@@ -111,7 +111,7 @@ impl RoundInput {
         &self,
         log: &Mutex<Log>,
         offsets: Range<i64>,
-        mut each: impl FnMut(&RecordBatch<'_>, &Streams) -> io::Result<ControlFlow<()>>,
+        mut each: impl FnMut(&RecordBatch<'_>, &Streams<'_>) -> io::Result<ControlFlow<()>>,
     ) -> io::Result<()> {
         let view = lock(log).local.readable()?.view(offsets);
         let mut unchecked_bytes = SEQUENTIAL_BYTES;
@@ -121,7 +121,8 @@ impl RoundInput {
                 lock(log).may_compact().then_some(()).ok_or(ErrorKind::Interrupted)?;
             }
             unchecked_bytes += bytes.len();
-            let codec = Streams { limit: self.decompression_bytes, batch_bytes: bytes.len() };
+            let codec =
+                Streams { limit: self.decompression_bytes, memory: None, batch_bytes: bytes.len() };
             each(&RecordBatch::read(bytes).map_err(invalid)?, &codec)
         })
     }

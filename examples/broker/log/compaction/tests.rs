@@ -5,6 +5,7 @@ mod fixture;
 
 use super::compact;
 use crate::log::{Log, LogResources};
+use crate::records::tests::{barely_compressible, decompressed};
 use crate::self_test::client;
 use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
@@ -443,6 +444,36 @@ fn a_batch_that_cannot_be_rewritten_fails_the_round() {
     assert_eq!(lock(&fixture.log).local.cleaner.first_dirty_offset, None);
     fixture.step(Step::Restart);
     compact(&fixture.log, fixture.time()).unwrap_err();
+}
+
+#[test]
+fn a_rewritten_batch_of_several_blocks_is_readable() {
+    let document = barely_compressible();
+    for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+        let mut config = config(false);
+        config.config.topic.segment_bytes = 1;
+        let mut fixture = Fixture::new(config, true, "producer");
+        let (mut validator, now) = (LogValidator::default(), fixture.time());
+        validator.compression = Some(codec);
+        for records in [
+            &[(&b"a"[..], Some(&b"old"[..])), (b"document", Some(&document))][..],
+            &[(b"a", Some(b"new"))],
+            &[(b"b", Some(b"active"))],
+        ] {
+            let batch = encode_records(BatchHeader::new(now), records.iter().copied()).unwrap();
+            lock(&fixture.log).produce_with(&validator, &batch, now).unwrap();
+        }
+        fixture.now += 1;
+        assert!(compact(&fixture.log, fixture.time()).unwrap());
+        let bytes = lock(&fixture.log).bytes();
+        let (batch, _) = RecordBatch::read_first(&bytes).unwrap();
+        assert_eq!((batch.header().compression, batch.header().count), (codec, 1));
+        // The value is followed by the number of headers.
+        assert!(
+            decompressed(batch.bytes()).ends_with(&[&document[..], &[0]].concat()),
+            "{codec:?}"
+        );
+    }
 }
 
 /// A flipped bit turns key 1 into key 0, which must not remove the value of key 0.

@@ -146,7 +146,7 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit(
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit_metadata(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
-    assert_eq!(broker.limits.decompression_permits(), 1);
+    let permits = broker.limits.decompression_permits();
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
     cluster.nodes[1].quorum().producer_ids.handle_allocation_response(block);
     let producer =
@@ -162,7 +162,7 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit(
             partition.with_log(|log| log.end_offset() > log.high_watermark())
         })
         .await;
-        assert_eq!(broker.network.decompression_permits.available_permits(), 1);
+        assert_eq!(broker.network.decompression_permits.available_permits(), permits);
         let mut client = cluster.nodes[1].client().await;
         assert_eq!(send(&mut client, &topic, record(), None).await, (0, 0));
         cluster.nodes[0].start_fetching();
