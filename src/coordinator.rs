@@ -3,9 +3,9 @@
 
 use alloc::collections::BTreeMap;
 use thiserror::Error;
-use tracing::debug;
 
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 
 /// Returns the partition of `__consumer_offsets` or `__transaction_state` that a group id or
 /// transactional id belongs to, by Java's `String.hashCode`. O(length).

@@ -152,6 +152,7 @@ mod base64_id;
 mod codec;
 mod coordinator;
 mod error_code;
+mod events;
 mod heap;
 mod journal;
 mod leader_epoch;

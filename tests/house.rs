@@ -245,6 +245,16 @@ fn no_state_machine_imports_another_or_the_wire_module() {
     }
 }
 
+/// The macros of `events` escape line breaks, and those of `tracing` do not.
+#[test]
+fn only_the_events_module_uses_tracing() {
+    let files = source_files().into_iter().filter(|(path, _)| path != Path::new("events.rs"));
+    for (path, contents) in files {
+        let found = library_lines(&contents).find(|(_, line)| has_word(line, "tracing"));
+        assert_eq!(found, None, "src/{}: use the macros of `crate::events`", path.display());
+    }
+}
+
 /// The compiler checks the examples with their hidden lines, as doc tests.
 #[test]
 fn doc_examples_hide_no_required_lines() {

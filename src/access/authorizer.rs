@@ -9,12 +9,12 @@ use core::net::IpAddr;
 use foldhash::quality::FixedState;
 use rpds::RedBlackTreeMapSync;
 use thiserror::Error;
-use tracing::{debug, info, warn};
 
 use super::acl::{Acl, AclFilter, AclOperation, PatternType, PermissionType, ResourceType};
 use super::config::{AuthorizerConfig, AuthorizerConfigError};
 use super::host::Hosts;
 use super::permissions::{Index, Permissions, Rule};
+use crate::events::{debug, info, warn};
 #[cfg(feature = "cluster")]
 use crate::metadata::record::MetadataRecord;
 

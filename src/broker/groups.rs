@@ -1,7 +1,6 @@
 //! The group coordinator of one `__consumer_offsets` partition, connected to that partition's log.
 
 use alloc::vec::Vec;
-use tracing::error;
 
 use super::admission::Admitted;
 use super::batch::{BatchEncoder, LogBatch, LogError};
@@ -11,6 +10,7 @@ use super::topology::TopologyDriver;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::group::offsets::{CommitOffsets, Producer, TransactionEnd};
 use crate::group::streams::StreamsSettings;
 use crate::group::{

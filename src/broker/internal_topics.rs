@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use tracing::warn;
 
+use crate::events::warn;
 use crate::group::streams::{StatusCode, StreamsHeartbeatResponse};
 use crate::group_record::InternalTopic;
 use crate::time::Monotonic;

@@ -1,9 +1,8 @@
 //! The load of a shard, and the checks that the host has loaded it from a complete log.
 
-use tracing::{error, warn};
-
 use super::log::PartitionLog;
 use crate::codec::BatchHeader;
+use crate::events::{error, warn};
 use crate::time::Monotonic;
 
 /// How long a load may make no progress before a warning. Clients give up after a minute.

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 use thiserror::Error;
-use tracing::{error, warn};
 
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
@@ -14,6 +13,7 @@ use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
+use crate::events::{error, warn};
 pub use crate::log::AbortedTransaction;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;

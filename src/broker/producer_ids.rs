@@ -2,11 +2,11 @@
 //! twice.
 
 use alloc::collections::BTreeSet;
-use tracing::error;
 
 use super::log::PartitionLog;
 use crate::codec::{BatchHeader, TimestampType};
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::producer::{CachedBatch, ProducerIdBlock};
 
 /// Issues the producer ids of a single broker, none of them twice, also across restarts. A member

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use core::ops::Range;
-use tracing::error;
 
 use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::log::BatchSummary;
 use crate::topic::TopicPartition;
 

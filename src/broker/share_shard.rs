@@ -1,7 +1,5 @@
 //! The share coordinator of one `__share_group_state` partition, connected to that partition's log.
 
-use tracing::error;
-
 use super::batch::{BatchEncoder, LogBatch, LogError};
 use super::load::Load;
 use super::log::PartitionLog;
@@ -9,6 +7,7 @@ use super::shard::Shard;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::group::GroupEnv;
 use crate::metadata::ImageChanges;
 use crate::producer::Origin;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::GroupShard;
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::group::streams::{
     DescriptionEpochs, DescriptionEvent, StreamsGroupDescription, StreamsGroupError,
     StreamsHeartbeat, StreamsHeartbeatResponse, TopologyDescription, TopologyEpochs, TopologyNode,
@@ -258,7 +259,7 @@ impl GroupShard {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,
             Err(error) => {
-                tracing::warn!(group_id, error, "topology description not read");
+                warn!(group_id, error, "topology description not read");
                 GetEnding::Failed
             }
         };

@@ -4,7 +4,6 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use tracing::debug;
 
 use super::change_tracking::WatchIndex;
 use super::config::CacheConfig;
@@ -18,6 +17,7 @@ use super::session::{Session, Sessions};
 use super::shards::{RemovalReason, Shards};
 use super::table::{PartitionTable, TableDelta, as_u32};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::metadata::TopicNames;
 use crate::random::Random;
 use crate::time::Monotonic;

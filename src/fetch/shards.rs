@@ -6,8 +6,6 @@ use alloc::vec::Vec;
 use core::num::NonZeroU32;
 use core::ops::Range;
 
-use tracing::debug;
-
 use super::cache::FetchCache;
 use super::config::{CacheConfig, Limits};
 use super::context::{NewSession, PendingFetch};
@@ -18,6 +16,7 @@ use super::request::FetchMetadata;
 use super::session::Session;
 use super::table::PartitionTable;
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::random::Random;
 use crate::time::Monotonic;
 

@@ -8,11 +8,11 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::mem;
 use thiserror::Error;
-use tracing::debug;
 
 use super::counts::DEBUG_CHECK_MAX_LEN;
 use super::name_order::compare_names;
 use super::topic_hash::{BrokerFilter, MetadataHash, TopicHash, TopicHasher};
+use crate::events::debug;
 use crate::metadata::{ChangedTopic, ImageChanges, MetadataImage, TopicView};
 use crate::slab::{Named, NamedSlab, SlabKey};
 use crate::sort::sort;

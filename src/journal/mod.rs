@@ -15,9 +15,9 @@ use alloc::vec::Vec;
 use core::hash::BuildHasher;
 use core::mem;
 use foldhash::fast::FixedState;
-use tracing::warn;
 
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::heap::{self, HeapSize};
 use crate::time::{Monotonic, Timestamp};
 

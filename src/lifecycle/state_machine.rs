@@ -3,6 +3,7 @@
 use super::config::{LifecycleConfig, LifecycleConfigError, Registration};
 use super::effect::{BrokerState, Heartbeat, HeartbeatResponse, LifecycleEffect, LifecycleStats};
 use crate::error_code::ErrorCode;
+use crate::events::{error, info, warn};
 use crate::log_directory::LogDirectoryId;
 use crate::metadata::ImageUpdate;
 use crate::metadata::features::{MV_CORDONING, MV_DIRECTORIES};
@@ -12,7 +13,6 @@ use crate::time::Monotonic;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
-use tracing::{error, info, warn};
 
 /// The heartbeat interval while the broker catches up.
 const CATCH_UP_INTERVAL_MS: u32 = 10;

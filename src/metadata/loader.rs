@@ -6,9 +6,9 @@ use super::error::{Fault, LoadError, ReplayError};
 use super::record::MetadataRecord;
 use super::snapshot::{self, collect_fault};
 use super::update::{DirtyKeys, ImageUpdate, LogPosition};
+use crate::events::{error, info};
 use alloc::vec::Vec;
 use core::{fmt, mem};
-use tracing::{error, info};
 
 /// Builds [`ClusterImage`]s from the committed batches and the snapshots of the metadata log.
 /// Kafka: `MetadataLoader`, `MetadataBatchLoader`.

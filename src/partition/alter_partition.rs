@@ -7,6 +7,7 @@ use super::manager::{Context, ReplicaManager};
 use super::replica::RemoteReplica;
 use super::state::{Partition, Role};
 use crate::error_code::ErrorCode;
+use crate::events::{debug, info};
 use crate::request_id::RequestId;
 use crate::sort::{sort, sort_by_key};
 use crate::time::Monotonic;
@@ -171,9 +172,9 @@ impl Partition {
         for follower in self.followers() {
             let replica_id = follower.id;
             if follower.is_joining_isr {
-                tracing::info!(%topic, partition, ?isr, replica_id, "expanding the ISR");
+                info!(%topic, partition, ?isr, replica_id, "expanding the ISR");
             } else if follower.is_in_isr && !isr.contains(&replica_id) {
-                tracing::info!(
+                info!(
                     %topic,
                     partition,
                     ?isr,
@@ -208,9 +209,9 @@ impl Partition {
         let (topic, partition) = (&self.topic, self.id.partition);
         if error == ErrorCode::NewLeaderElected {
             // The change has completed a reassignment that removes this leader.
-            tracing::debug!(%topic, partition, "the ISR change has elected another leader");
+            debug!(%topic, partition, "the ISR change has elected another leader");
         } else {
-            tracing::info!(%topic, partition, ?error, "ISR change failed");
+            info!(%topic, partition, ?error, "ISR change failed");
         }
         cx.stats.failed_isr_updates += 1;
         match error {
@@ -242,7 +243,7 @@ impl Partition {
         let is_replica = |id: &i32| *id == cx.broker_id || leader.follower_index(*id).is_some();
         if !(is_current && isr.contains(&cx.broker_id) && isr.iter().all(is_replica)) {
             let (topic, partition) = (&self.topic, self.id.partition);
-            tracing::info!(%topic, partition, leader_epoch, partition_epoch, ?isr, "ISR ignored");
+            info!(%topic, partition, leader_epoch, partition_epoch, ?isr, "ISR ignored");
             cx.stats.failed_isr_updates += 1;
             return;
         }
@@ -268,7 +269,7 @@ impl Partition {
             }
         }
         if has_expanded || has_shrunk {
-            tracing::info!(topic = %self.topic, partition = self.id.partition, ?isr, "ISR updated");
+            info!(topic = %self.topic, partition = self.id.partition, ?isr, "ISR updated");
             self.track_changes(&mut cx.effects, |_, changes| changes.isr = true);
         }
         (has_expanded, has_shrunk)

@@ -5,6 +5,7 @@ use super::effect::{EffectQueue, QueuedEffect};
 use super::manager::{Context, ReplicaManager};
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -377,7 +378,7 @@ impl ReplicaManager {
         if !self.has_begun(&fetch) {
             return;
         }
-        tracing::warn!(leader = fetch.leader_id, "fetch request failed");
+        warn!(leader = fetch.leader_id, "fetch request failed");
         self.expire_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);
         let partition_keys: Vec<_> =

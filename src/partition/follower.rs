@@ -10,6 +10,7 @@ use super::manager::{Context, ReplicaManager};
 use super::state::{Partition, PartitionKey, Role};
 use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, info, one_line, warn};
 use crate::leader_epoch::{EpochEntry, OffsetAndEpoch};
 use crate::time::Monotonic;
 use alloc::vec::Vec;
@@ -314,7 +315,7 @@ impl ReplicaManager {
         let partition = self.partitions.get_mut(key).filter(|it| it.leader_epoch == leader_epoch);
         let partition = partition.ok_or(LogWriteError::Superseded)?;
         if !matches!(operation, LogOperation::Append { .. }) {
-            tracing::info!(
+            info!(
                 topic = %partition.topic,
                 partition = partition.id.partition,
                 log_end_offset = partition.log.end_offset(),
@@ -440,12 +441,12 @@ impl Partition {
             Ok(None) => self.update_offsets_from_leader(response, cx),
             Err(BatchError::Corrupt { offset }) => {
                 if self.should_warn() {
-                    tracing::warn!(
+                    warn!(
                         topic = %self.topic,
                         partition = self.id.partition,
                         leader_id = self.leader_id,
                         offset,
-                        error = corruption.map(tracing::field::display),
+                        error = corruption.map(one_line),
                         "cannot replicate a batch"
                     );
                 }
@@ -493,9 +494,9 @@ impl Partition {
         }
         if error == ErrorCode::OffsetMovedToTieredStorage && self.should_warn() {
             let (topic, partition) = (&self.topic, self.id.partition);
-            tracing::warn!(%topic, partition, "cannot fetch records that are in tiered storage");
+            warn!(%topic, partition, "cannot fetch records that are in tiered storage");
         }
-        tracing::debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
+        debug!(topic = %self.topic, partition = self.id.partition, ?error, "backing off");
         self.back_off(cx, now);
     }
 
@@ -508,7 +509,7 @@ impl Partition {
     }
 
     fn mark_failed(&mut self, reason: &'static str, cx: &mut Context) {
-        tracing::warn!(
+        warn!(
             topic = %self.topic,
             partition = self.id.partition,
             leader_epoch = self.leader_epoch,

@@ -11,6 +11,7 @@ use super::log::LogState;
 use super::purgatory::Purgatory;
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -191,7 +192,7 @@ impl ReplicaManager {
     /// fetch session cache now. O(log partitions + delayed operations of the partition).
     pub fn remove(&mut self, key: PartitionKey, reason: RemovalReason) {
         let Some(partition) = self.close_partition(key, reason) else { return };
-        tracing::info!(
+        info!(
             topic = %partition.topic,
             partition = partition.id.partition,
             ?reason,

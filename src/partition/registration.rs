@@ -8,6 +8,7 @@ use super::manager::{Context, RemovalReason, ReplicaManager};
 use super::replica::RemoteReplica;
 use super::state::{Partition, PartitionKey, Role};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::leader_epoch::EpochEntry;
 use crate::sort::sort;
 use crate::time::Monotonic;
@@ -137,7 +138,7 @@ impl ReplicaManager {
 
         let is_new_epoch = registration.leader_epoch > partition.leader_epoch;
         if is_new_epoch {
-            tracing::info!(
+            info!(
                 topic = %partition.topic,
                 partition = partition.id.partition,
                 leader = registration.leader_id,

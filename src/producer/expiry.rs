@@ -3,10 +3,9 @@
 use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
 
-use tracing::debug;
-
 use super::states::ProducerStates;
 use super::table::{NEVER_EXPIRES, ProducerTable};
+use crate::events::debug;
 use crate::time::Timestamp;
 
 /// The number of producers evicted at once is the limit divided by this value.

@@ -1,5 +1,6 @@
 //! Snapshots, truncation, and rebuilding the state from a snapshot and the log after it.
 
+use crate::events::info;
 use crate::sort::{sort, sort_by_key};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -155,7 +156,7 @@ impl ProducerStates {
         let deleted = self.snapshots.remove_all(|offset| offset > log_end || offset <= log_start);
         let must_load = log_end != self.map_end_offset();
         if must_load {
-            tracing::info!(log_start, log_end, "producer state must be reloaded after truncation");
+            info!(log_start, log_end, "producer state must be reloaded after truncation");
             self.clear(log_start);
             self.snapshots.set_last_taken(log_start);
         } else {

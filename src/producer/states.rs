@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use core::mem;
 
 use thiserror::Error;
-use tracing::info;
 
 use super::append::{Append, HeldAppend, MultiBatchBuffer, PackedBatch, PendingChanges};
 use super::batch::{Origin, ProducerBatch};
@@ -20,6 +19,7 @@ use super::validation::{
     Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path,
 };
 use super::verification::{Verification, Verifications};
+use crate::events::info;
 use crate::time::Timestamp;
 
 /// The producer state of a partition's log: Kafka's `ProducerStateManager`.

@@ -3,7 +3,6 @@
 use core::cmp::Ordering;
 
 use thiserror::Error;
-use tracing::debug;
 
 use super::batch::{
     Content, EndMarker, NO_SEQUENCE, Origin, ProducerBatch, compare, follows, last_sequence,
@@ -11,6 +10,7 @@ use super::batch::{
 use super::entry::{CachedBatch, NO_EPOCH, ProducerEntry};
 use super::verification::{Guard, Verification};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::transaction_version::TransactionVersion;
 
 /// What to do with a batch that passed validation.

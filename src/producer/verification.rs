@@ -7,12 +7,12 @@ use core::num::NonZeroU64;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use thiserror::Error;
-use tracing::debug;
 
 use super::batch::{ProducerBatch, compare};
 use super::entry::ProducerEntry;
 use super::states::ProducerStates;
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::time::Timestamp;
 
 /// A verification guard, which ties an append to one verification. Each verification of a partition

@@ -5,6 +5,7 @@ use super::config::{QuotaConfig, QuotaConfigError};
 use super::limits::{Client, Limits, QuotaEntity, QuotaType};
 use super::rates::Rates;
 use super::samples::{Usage, Window};
+use crate::events::{debug, info};
 #[cfg(feature = "cluster")]
 use crate::metadata::record::MetadataRecord;
 use crate::time::Monotonic;
@@ -134,7 +135,7 @@ impl ClientQuotas {
         let for_bytes = self.record(QuotaType::Fetch, client, bytes, is_sent);
         if for_bytes > 0 && bytes > self.max_fetch_bytes(client).unsigned_abs().into() {
             let Client { user, client_id } = client;
-            tracing::info!(user, client_id, bytes, "a single fetch response exceeds the quota");
+            info!(user, client_id, bytes, "a single fetch response exceeds the quota");
         }
         self.finish_request(client, for_time.max(for_bytes))
     }
@@ -248,7 +249,7 @@ impl ClientQuotas {
         }
         if throttle_ms > 0 {
             self.throttled_requests += 1;
-            tracing::debug!(client.user, client.client_id, throttle_ms, "request throttled");
+            debug!(client.user, client.client_id, throttle_ms, "request throttled");
         }
         throttle_ms
     }

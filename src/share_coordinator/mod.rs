@@ -20,10 +20,10 @@ pub use persister::{Persister, PersisterOutput};
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use tracing::{debug, warn};
 
 use crate::coordinator::Status;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
 use crate::journal::{
     Deadline, GroupWrite, GroupWriteId, GroupWriteKind, Journal, Operation, WriteFailure,
 };

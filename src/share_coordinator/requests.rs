@@ -3,12 +3,12 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
-use tracing::{debug, warn};
 
 use super::record::{Key, Record, Value};
 use super::table::{Entry, entry_bytes, updated};
 use super::{Env, Event, ShareCoordinator, ShareOutput, batches};
 use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
 use crate::request_id::RequestId;
 use crate::share_state::{ShareState, ShareStateOperation, ShareStateRequest, ShareStateResponse};
 use crate::topic::TopicIdPartition;

@@ -1,13 +1,13 @@
 //! The way of rejected records to the dead-letter queue of their group (KIP-1191).
 
 use alloc::vec::Vec;
-use tracing::warn;
 
 use super::config::ShareEnv;
 use super::manager::Output;
 use super::partition::{DeadLetter, DeadLetterCause};
 use super::table::{EntryId, Table};
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::share_state::SharePartitionKey;
 use crate::topic::{TopicIdPartition, TopicName};
 

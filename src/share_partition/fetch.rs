@@ -7,13 +7,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
-use tracing::error;
 
 use super::config::ShareEnv;
 use super::manager::{FetchParams, Manager, Output, PartitionResult, Pending, Ticket};
 use super::partition::{Acquire, AcquireMode, AcquiredRecords, LogBatch};
 use super::table::EntryId;
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicPartition};
 

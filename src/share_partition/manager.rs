@@ -4,7 +4,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use tracing::{debug, info};
 
 use super::config::{ShareEnv, ShareManagerConfig, ShareOffsetReset};
 use super::dead_letter::DeadLetterTask;
@@ -14,6 +13,7 @@ use super::sessions::{FINAL_EPOCH, INITIAL_EPOCH, PartitionChanges, SessionKey, 
 use super::table::{Completion, Table};
 use crate::authorization::Resource;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, info};
 use crate::metadata::MetadataImage;
 use crate::request_id::RequestId;
 use crate::share_state::{SharePartitionKey, ShareStateCall, ShareStateResult};

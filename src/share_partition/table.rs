@@ -8,13 +8,13 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use tracing::{debug, error, info};
 
 use super::config::{ShareEnv, ShareManagerConfig};
 use super::fetch::Waiters;
 use super::manager::{Output, Ticket};
 use super::partition::{PartitionConfig, PendingWrite, SharePartition, StartOffset, StateWrite};
 use crate::error_code::ErrorCode;
+use crate::events::{debug, error, info};
 use crate::request_id::RequestId;
 use crate::share_state::{
     SharePartitionKey, ShareState, ShareStateCall, ShareStateOperation, ShareStateRequest,
@@ -250,12 +250,22 @@ impl Table {
         let ShareStateResult { id, operation, group_id, mut partitions } = result;
         let (_, call) = self.calls.get(&id)?;
         if call.operation() != operation || matches!(call, PendingCall::Reset { .. }) {
-            error!(%group_id, ?operation, "share partitions were given the result of another's call");
+            error!(
+                ?group_id,
+                ?operation,
+                "share partitions were given the result of another's call"
+            );
             return None;
         }
         let ((partition, result), (entry, call)) = (partitions.pop()?, self.calls.remove(&id)?);
         let result = result.map_err(|error| {
-            info!(%group_id, ?partition, ?operation, ?error, "a call to a share coordinator failed");
+            info!(
+                ?group_id,
+                ?partition,
+                ?operation,
+                ?error,
+                "a call to a share coordinator failed"
+            );
             client_error(error)
         });
         match (call, result) {

@@ -5,12 +5,11 @@
 //! Each plugin delete is preceded by a *barrier*: a committed record that marks the group's stored
 //! topology epoch as uncertain.
 
+use crate::events::debug;
 use crate::sort::sort;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
-
-use tracing::debug;
 
 use super::manager::TopologyManager;
 use super::operation::{

@@ -2,8 +2,6 @@
 
 use alloc::vec::Vec;
 
-use tracing::debug;
-
 use super::manager::TopologyManager;
 use super::operation::{
     DeleteProgress, Deletion, DeletionStep, Operation, OperationId, OperationKind, PushStep,
@@ -12,6 +10,7 @@ use super::operation::{
 use super::plugin::{Ending, Token};
 use super::stored_epoch::Groups;
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::random::Random;
 use crate::time::Monotonic;
 

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use thiserror::Error;
-use tracing::trace;
 
 use super::backoff::Backoff;
 use super::config::TopologyConfig;
@@ -19,6 +18,7 @@ use super::operation::{
 use super::plugin::{PendingCall, PendingCalls, Token};
 use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
+use crate::events::trace;
 use crate::time::Monotonic;
 
 /// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:

@@ -14,6 +14,7 @@ use super::plugin::{Barrier, DeleteCall, Ending, SetCall, SetOutcome, Token};
 use super::push::PushError;
 use super::stored_epoch::{Belief, Groups, TopologyEpoch};
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::random::Random;
 use crate::time::Monotonic;
 
@@ -520,7 +521,7 @@ impl TopologyManager {
                 let outcome = ending.of_set();
                 if outcome != SetOutcome::Stored {
                     let group = &*push.group_id;
-                    tracing::warn!(group, ?outcome, "topology description not stored");
+                    warn!(group, ?outcome, "topology description not stored");
                 }
                 self.counters.record_set(&outcome);
                 if is_shard_unloaded {

@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use tracing::{debug, warn};
 
 use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
@@ -12,6 +11,7 @@ use super::generational_slab::Key;
 use super::request::TransactionEnv;
 use super::write::DeferredEvent;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 

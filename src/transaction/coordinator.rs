@@ -7,7 +7,6 @@ use core::cmp::Reverse;
 use core::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
-use tracing::{debug, info, warn};
 
 use super::completion::PendingCompletion;
 use super::config::TransactionConfig;
@@ -27,6 +26,7 @@ use super::stats::{TransactionCounters, UsageTotals, id_bytes, list_bytes};
 use super::time::{Deadlines, ExpirationOrder, NO_DEADLINE, Timer};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
+use crate::events::{debug, info, warn};
 use crate::request_id::RequestId;
 use crate::slab::{Named, NamedSlab};
 use crate::time::Monotonic;

@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 use hashbrown::HashSet;
-use tracing::{debug, warn};
 
 use super::coordinator::TransactionCoordinator;
 use super::entry::TransactionState;
 use super::record::{TransactionRecordError, decode_transaction_key, decode_value};
 use super::request::TransactionEnv;
 use crate::coordinator::Status;
+use crate::events::{debug, warn};
 use crate::topic::TopicName;
 
 impl TransactionCoordinator {

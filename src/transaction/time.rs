@@ -3,7 +3,6 @@
 use alloc::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use alloc::vec::{self, Vec};
 use core::cmp::Reverse;
-use tracing::info;
 
 use super::coordinator::{TransactionCoordinator, TransactionMetadata};
 use super::decision::decide_abort;
@@ -12,6 +11,7 @@ use super::generational_slab::Key;
 use super::request::{TransactionEnv, TransactionError};
 use super::write::DeferredEvent;
 use crate::codec::BATCH_HEADER_SIZE;
+use crate::events::info;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 

@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use tracing::{debug, warn};
 
 use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
@@ -14,6 +13,7 @@ use super::request::{TransactionEnv, TransactionError};
 use super::stats::list_bytes;
 use super::time::NO_DEADLINE;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
 use crate::request_id::RequestId;
 use crate::transaction_version::TransactionVersion;
 

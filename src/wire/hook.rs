@@ -2,10 +2,10 @@
 
 use core::fmt;
 use core::panic::{RefUnwindSafe, UnwindSafe};
-use tracing::info;
 
 use crate::authorization::{Operation, Resource};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 
 type Allows<'a> = &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync);
 

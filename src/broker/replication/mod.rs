@@ -51,6 +51,7 @@ pub use storage::{FollowerUpdate, LogStorage, UpdatedLog};
 
 use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
+use crate::events::warn;
 use crate::fetch::FetcherSession;
 use crate::partition::{
     AcceptedIsr, Acks, ConfigError, Partition, PartitionError, PartitionKey, ReplicaManager,
@@ -193,7 +194,7 @@ impl Replication {
         match response {
             Ok(results) => self.manager.handle_alter_partition_response(request, results, now),
             Err(error) => {
-                tracing::warn!(?error, "AlterPartition failed");
+                warn!(?error, "AlterPartition failed");
                 self.manager.handle_alter_partition_error(request, now);
             }
         }

@@ -6,12 +6,12 @@ use crate::broker::batch::LogError;
 use crate::broker::log::{Checkpoint, PartitionLog};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
 use crate::leader_epoch::EpochEntry;
 use crate::partition::{LogOperation, LogUpdate, RemovalReason, ReplicaManager};
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicIdPartition, TopicName};
 use core::mem;
-use tracing::{debug, warn};
 
 /// The stored batches and checkpoints of one partition (feature `cluster`). Nothing has to be
 /// flushed before a method returns.

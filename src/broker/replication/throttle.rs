@@ -2,6 +2,7 @@
 //! while their quota is exceeded.
 
 use super::Replication;
+use crate::events::info;
 use crate::metadata::{
     ClusterImage, ConfigResourceType, ImageUpdate, LocalChanges, MetadataImage as _,
 };
@@ -40,7 +41,7 @@ impl Throttle {
         let rate = image.broker_config(broker_id, self.rate_config);
         let limit = rate.and_then(|rate| rate.trim().parse().ok()).filter(|limit| *limit >= 0);
         if self.quota.limit != limit {
-            tracing::info!(config = self.rate_config, ?limit, "replication throttle changed");
+            info!(config = self.rate_config, ?limit, "replication throttle changed");
             self.quota.limit = limit;
         }
     }

@@ -4,6 +4,7 @@
 use super::FetcherSession;
 use super::entries::PendingChange;
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::fetch::request::{FIRST_VERSION_WITH_TOPIC_IDS, FetchMetadata};
 use crate::topic::TopicId;
 use core::fmt;
@@ -136,7 +137,7 @@ impl FetcherSession {
             (ResponseVerdict::Failed(head.error), next)
         };
         if !verdict.is_processable() {
-            tracing::debug!(
+            debug!(
                 session_id = self.next_metadata.session_id,
                 epoch = self.next_metadata.epoch,
                 ?verdict,

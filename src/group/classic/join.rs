@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::info;
 use uuid::fmt::Hyphenated;
 
 use super::group::{ClassicConfig, ClassicGroupMut, ClassicGroupState, Joiner, accepts};
@@ -15,6 +14,7 @@ use super::request::{ClassicGroupError, JoinAnswer, JoinGroup};
 use super::sync::ClassicEvent;
 use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::member_id::random_uuid;
 use crate::group::runtime::MemberKey;
 use crate::random::Random;

@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::info;
 
 use super::group::{
     ClassicGroup, ClassicGroupMut, ClassicGroupState, ClassicResponse, InitialDelay,
@@ -15,6 +14,7 @@ use super::request::{
     ClassicGroupError, Heartbeat, JoinAnswer, JoinGroup, JoinedMember, LeaveAnswer, LeaveGroup,
     LeavingMember,
 };
+use crate::events::info;
 use crate::group::runtime::MemberKey;
 use crate::request_id::RequestId;
 

@@ -4,7 +4,6 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use tracing::{debug, warn};
 
 use super::group::{
     ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
@@ -13,6 +12,7 @@ use super::group::{
 use super::reconcile::{MemberTarget, OwnedReport, find_owned, may_still_own, reconcile};
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 use crate::codec::MAX_STRING_LEN;
+use crate::events::{debug, warn};
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };

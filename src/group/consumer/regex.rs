@@ -3,10 +3,10 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use tracing::warn;
 
 use super::group::{ConsumerContext, ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
 use super::request::ConsumerGroupError;
+use crate::events::warn;
 use crate::group::modern::Change;
 use crate::group::modern::sorted_topics;
 use crate::group::regex::{GroupRegexes, NewTopics};

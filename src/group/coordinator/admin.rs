@@ -4,13 +4,13 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use thiserror::Error;
-use tracing::info;
 
 use super::output::GroupResponse;
 use super::rollback::CommittedGroup;
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::consumer::Consumer;
 use crate::group::heap;
 use crate::group::modern::GroupType;

@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::debug;
 
 use super::modern::SupportedType;
 use super::output::{GroupOutput, GroupResponse};
@@ -10,6 +9,7 @@ use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator, GroupRuntime};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::group::classic::{
     Awaiting, Cause, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut,
     ClassicGroupView, ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup,

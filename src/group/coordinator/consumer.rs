@@ -3,12 +3,12 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use tracing::{info, warn};
 
 use super::GroupCoordinator;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
+use crate::events::{info, one_line, warn};
 use crate::group::classic::{Cause, ClassicGroupError};
 use crate::group::consumer::{
     Consumer, ConsumerGroupDescription, ConsumerGroupError, ConsumerHeartbeat,
@@ -223,7 +223,7 @@ impl GroupCoordinator {
         let Some(mut group) = self.find_modern::<Consumer>(group_id, env) else { return };
         let result = resolved.map(|resolved| group.write_resolution(resolved));
         if result != Some(Ok(())) || resolved.is_some_and(|it| it.topics.is_empty()) {
-            let error = result.and_then(Result::err).map(tracing::field::display);
+            let error = result.and_then(Result::err).map(one_line);
             warn!(group = group_id, error, "regular expressions were not resolved");
             group.backoff.resolution_failed(group.now);
         }

@@ -2,11 +2,11 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use tracing::warn;
 
 use super::GroupCoordinator;
 use super::table::{Kind, RecordScope, UnsupportedGroup, UnsupportedType};
 use crate::codec::Reader;
+use crate::events::warn;
 use crate::group::classic::load_classic_group;
 use crate::group::consumer::Consumer;
 use crate::group::heap;

@@ -2,12 +2,12 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use tracing::info;
 
 use super::output::GroupResponse;
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
 use super::{DeferredEvent, GroupCoordinator};
+use crate::events::info;
 use crate::group::classic::{ClassicGroup, ClassicGroupState};
 use crate::group::consumer::assignment_epoch;
 use crate::group::modern::{AssignmentRecord, GroupType, MetadataRecord, ModernGroup};
@@ -474,7 +474,7 @@ impl GroupCoordinator {
         if with_view(group, "", None, |view| {
             journal.expire_offsets(id, view, may_delete_group, env.time)
         }) {
-            info!(group = %id, "deleted a group that is empty and has no offsets");
+            info!(group = &*id.to_str_lossy(), "deleted a group that is empty and has no offsets");
             if let Some(key) = key {
                 self.delete_group(key);
             }

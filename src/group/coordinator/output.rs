@@ -4,11 +4,11 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use tracing::error;
 
 use super::GroupCoordinator;
 use super::admin::DeleteGroupError;
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::group::classic::{
     ClassicGroupError, ClassicResponse, JoinAnswer, LeaveAnswer, SyncAnswer,
 };

@@ -4,11 +4,11 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use tracing::warn;
 
 use super::GroupCoordinator;
 use super::modern::SupportedType;
 use super::table::{Group, Kind};
+use crate::events::warn;
 use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{DroppedTimers, GroupType, ModernGroup, ModernUndo, UndoEntry};

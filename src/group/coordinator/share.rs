@@ -2,7 +2,6 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use tracing::info;
 
 use super::GroupCoordinator;
 use super::modern::SupportedType as _;
@@ -11,6 +10,7 @@ use super::rollback::CommittedGroup;
 use super::share_calls::Purpose;
 use super::table::{Group, Kind};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::modern::JOIN_EPOCH;
 use crate::group::runtime::{GroupEnv, GroupKey, GroupLimit, Usage};
 use crate::group::share::{

@@ -6,13 +6,13 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
-use tracing::info;
 
 use super::admin::DeleteGroupError;
 use super::modern::SupportedType as _;
 use super::output::{GroupOutput, GroupResponse};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::counts::Counts;
 use crate::group::member_id::random_uuid;
 use crate::group::runtime::{GroupEnv, WriteFailure};

@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use tracing::info;
 
 use super::config::GroupConfig;
 use super::modern::SupportedType;
@@ -13,6 +12,7 @@ use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
 use super::{DeferredEvent, GroupCoordinator};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::modern::{GroupType, JOIN_EPOCH, ModernUndo};
 use crate::group::runtime::{GroupEnv, GroupKey, Usage};
 use crate::group::streams::{

@@ -5,11 +5,11 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use tracing::info;
 
 use super::consumer_protocol::{assignment_bytes, member_metadata, resolve_partitions};
 use crate::codec::check_string_len;
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupState, Downgrade, Member, rebalance_timeout,
 };

@@ -3,11 +3,11 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use thiserror::Error;
-use tracing::info;
 
 use super::group::{Change, Member, ModernGroup};
 use super::handle::ModernGroupMut;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
+use crate::events::info;
 use crate::group::runtime::{MemberKey, TimeoutKind, Usage};
 use crate::sort::sort;
 use crate::time::Timestamp;

@@ -1,7 +1,5 @@
 //! `OffsetCommit` and `TxnOffsetCommit`: member validation, limits, and the records.
 
-use tracing::debug;
-
 use super::pages::{OffsetMetadata, PAGE_BYTES, Slot};
 use super::request::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
@@ -10,6 +8,7 @@ use super::store::{GroupKey, Key, OffsetStore, PENDING_OFFSET_BYTES, log_bytes};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
 use crate::codec::{Text, check_string_len};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::group::heap;
 use crate::group::runtime::{GroupWriteKind, Quota, Records, Usage, WriteFailure};
 use crate::group_record::{OffsetCommitKey, OffsetCommitValue};

@@ -2,12 +2,12 @@
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use tracing::info;
 
 use super::request::{OffsetsError, RefusedPartitions};
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, ExpiryBase, GroupView};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::group::heap::HeapSize;
 use crate::group::protocol::CONSUMER;
 use crate::group::runtime::Journal;
@@ -189,7 +189,7 @@ impl OffsetStore {
             all_expired &= is_expired;
         }
         if !keys.is_empty() {
-            info!(group = %group_id, offsets = keys.len(), "offsets have expired");
+            info!(group = &*group_id.to_str_lossy(), offsets = keys.len(), "offsets have expired");
         }
         (keys, all_expired)
     }

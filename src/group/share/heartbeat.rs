@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use tracing::warn;
 
 use super::assignor::assign;
 use super::group::{
@@ -10,6 +9,7 @@ use super::group::{
 };
 use super::request::{ShareGroupError, ShareHeartbeat, ShareHeartbeatResponse};
 use super::state::{StartOffsets, StatePartitions, partitions_of};
+use crate::events::warn;
 use crate::group::heap::HeapSize as _;
 use crate::group::modern::{
     Change, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberState, ModernError, Removal, Requester,

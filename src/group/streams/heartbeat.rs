@@ -7,7 +7,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::LazyCell;
 use core::mem;
-use tracing::{debug, info};
 
 use super::barrier::DescriptionEpochs;
 use super::configure::{ConfiguredTopology, Topology, TopologyError, check_unique_ids, configure};
@@ -19,6 +18,7 @@ use super::request::{
     Status, StatusCode, StreamsGroupError, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
 use super::tasks::{CurrentTasks, TaskReport, Tasks};
+use crate::events::{debug, info};
 use crate::group::heap::HeapSize;
 use crate::group::modern::{Change, GroupType, LEAVE_EPOCH, ModernError, Removal, Requester};
 use crate::group::runtime::MemberKey;

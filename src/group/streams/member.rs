@@ -4,13 +4,13 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::debug;
 
 use super::configure::pairs_bytes;
 use super::group::{Streams, StreamsGroupMut};
 use super::request::{StreamsGroupError, StreamsHeartbeat, TaskOffset};
 use super::tasks::Task;
 use crate::codec::MAX_STRING_LEN;
+use crate::events::debug;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, Member, MetadataRecord, Requester};
 use crate::group::runtime::{MemberKey, Usage};

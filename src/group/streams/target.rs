@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use tracing::warn;
 
 use super::assignor::{SubtopologySpec, TaskAssignment, TaskGroupSpec, TaskId, TaskMemberSpec};
 use super::config::{RACK_AWARE_TAGS, STANDBY_REPLICAS};
@@ -11,6 +10,7 @@ use super::configure::{ConfiguredSubtopology, ConfiguredTopology};
 use super::group::{Streams, StreamsGroup, StreamsGroupMut, TASK_BYTES};
 use super::request::StreamsGroupError;
 use super::tasks::{Task, TaskRole, Tasks};
+use crate::events::warn;
 use crate::group::heap;
 use crate::group::modern::{Change, Member};
 use crate::group::runtime::TimerKey;

@@ -1,5 +1,6 @@
 //! Values indexed by log offset: Kafka's `LogHistory`.
 
+use crate::events::warn;
 use crate::kraft::voters::VoterSet;
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -139,7 +140,7 @@ impl VoterHistory {
         self.history.add_at(offset, voters)?;
         if !overlaps {
             let voters = self.last_value();
-            tracing::warn!(offset, %voters, "majorities of these and the voters before do not overlap");
+            warn!(offset, %voters, "majorities of these and the voters before do not overlap");
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::kraft::effect::Reply;
 use crate::kraft::epoch::{EpochState, ReplicaRole, VoterAnswer};
 use crate::kraft::log::LogVoters;
@@ -107,7 +108,7 @@ impl Replica {
             self.persist(persist);
         }
         let state = self.quorum.state();
-        tracing::debug!(state = ?state.kind(), epoch = state.epoch(), leader = ?state.leader_id(), "transition");
+        debug!(state = ?state.kind(), epoch = state.epoch(), leader = ?state.leader_id(), "transition");
         self.record_transition(&entered.left);
         if let EpochState::Leader(leader) = &entered.left {
             self.end_leadership(leader, context.now);

@@ -5,6 +5,7 @@
 //! how fast the epoch rises, so that the remaining epochs last for years.
 
 use super::Replica;
+use crate::events::warn;
 use crate::time::Monotonic;
 
 /// The capacity of the bucket, in epochs.
@@ -80,7 +81,7 @@ impl Replica {
         let limited_epochs = (epoch - current.max(source.unlimited_up_to())).max(0);
         let is_admitted = self.epoch_limit.take(limited_epochs.into(), source, now);
         if !is_admitted && self.epoch_limit.first_rejected_at.is_none() {
-            tracing::warn!(epoch, current, ?source, "a peer's epoch is too far ahead");
+            warn!(epoch, current, ?source, "a peer's epoch is too far ahead");
             self.epoch_limit.first_rejected_at = Some(now);
         }
         is_admitted

@@ -3,6 +3,7 @@
 use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
+use crate::events::debug;
 use crate::kraft::effect::{ReplicaEffect, Reply};
 use crate::kraft::epoch::{EpochState, Follower};
 use crate::kraft::leader::end_quorum_backoff_ms;
@@ -439,7 +440,7 @@ impl Replica {
             // A batch that is not contiguous with the log is ignored, along with the remaining
             // batches.
             if !is_contiguous || batch.epoch > epoch || !self.record_appended_batch(&batch) {
-                tracing::debug!(
+                debug!(
                     base_offset = batch.base_offset,
                     epoch = batch.epoch,
                     end_offset,

@@ -4,6 +4,7 @@
 use super::epoch_limit::EpochSource;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
+use crate::events::{error, warn};
 use crate::kraft::effect::{Correlation, Persist, ReplicaEffect, Reply};
 use crate::kraft::epoch::ReplicaRole;
 use crate::kraft::message::{Answer, Node, PartitionAnswer, Request, RequestHeader, Response};
@@ -358,7 +359,7 @@ impl Replica {
         {
             // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
             if self.contradicts_known_leader(leader_id, epoch) {
-                tracing::warn!(epoch, ?leader_id, "a response names another leader of the epoch");
+                warn!(epoch, ?leader_id, "a response names another leader of the epoch");
                 return Err(EarlyExit::Handled(Connection::BackOff));
             }
             let transition_count = self.quorum.generation();
@@ -537,7 +538,7 @@ impl Replica {
         }
         let mut context = Context { now, random };
         if let Err(fatal) = handler(self, &mut context) {
-            tracing::error!(%fatal, "the replica stops");
+            error!(%fatal, "the replica stops");
             self.fatal = Some(fatal);
         }
     }

@@ -2,6 +2,7 @@
 
 use super::{Fatal, Replica};
 use crate::error_code::ErrorCode;
+use crate::events::{debug, info};
 use crate::kraft::effect::{ReadSnapshot, ReplicaEffect, Reply};
 use crate::kraft::epoch::ReplicaRole;
 use crate::kraft::log::{ControlRecord, LogPosition, OffsetAndEpoch};
@@ -159,7 +160,7 @@ impl Replica {
         now: Monotonic,
     ) {
         if self.pending_log_change != Some(ReplicaEffect::InstallSnapshot(snapshot)) {
-            return tracing::debug!(?snapshot, "unexpected snapshot installation ignored");
+            return debug!(?snapshot, "unexpected snapshot installation ignored");
         }
         self.run_handler(now, random, |replica, context| {
             replica.log.add_snapshot(snapshot);
@@ -173,7 +174,7 @@ impl Replica {
             if replica.control_log.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
-            tracing::info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
+            info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
             replica.log_if_voters_changed(&previous_voters);
             replica.finish_log_change(context);
             replica.commit_as_follower(end_offset)

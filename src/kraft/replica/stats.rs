@@ -1,9 +1,9 @@
 //! A replica's metrics, and the log events of elections and voter changes.
 
 use super::Replica;
+use crate::events::info;
 use crate::kraft::epoch::{EpochState, ReplicaRole};
 use crate::kraft::voters::VoterSet;
-use tracing::info;
 
 /// The metrics of a [`Replica`]. A field's doc names the equivalent metric of Kafka's
 /// `raft-metrics` group, if there is one. Counters start at 0 when the replica starts.

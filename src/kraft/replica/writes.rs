@@ -4,6 +4,7 @@
 use super::voter_changes::LeaderOnlyState;
 use super::{Context, Fatal, Replica};
 use crate::codec::BATCH_HEADER_SIZE;
+use crate::events::debug;
 use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::log::{ControlRecord, LogVoters};
@@ -361,7 +362,7 @@ impl Replica {
     /// offset. Ignored unless the replica [waits for](Self::waits_for) a truncation.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         if !matches!(self.pending_log_change, Some(ReplicaEffect::Truncate { .. })) {
-            return tracing::debug!(end_offset, "unexpected truncation ignored");
+            return debug!(end_offset, "unexpected truncation ignored");
         }
         self.run_handler(now, random, |replica, context| {
             let (old_end_offset, previous_voters) =

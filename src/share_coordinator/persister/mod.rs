@@ -6,10 +6,10 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
-use tracing::{debug, info};
 
 use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
+use crate::events::{debug, info};
 use crate::request_id::RequestId;
 use crate::share_state::{
     SharePartitionKey, ShareState, ShareStateCall, ShareStateOperation, ShareStateRequest,

@@ -3,7 +3,6 @@
 
 use alloc::boxed::Box;
 use bytes::Bytes;
-use tracing::error;
 
 use super::call::{LogEpoch, ReplyKind, check_log};
 use super::{CallId, Reply};
@@ -13,6 +12,7 @@ use crate::broker::{
 };
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]

@@ -6,7 +6,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
-use tracing::error;
 
 use super::append::AppendResult;
 use super::{AdmissionCall, AppendCall, CallId, CommitCall, ListOffsetsCall};
@@ -14,6 +13,7 @@ use crate::broker::{
     Admission, AdmissionOutcome, GroupShard, PartitionLog, Shard, TransactionShard,
 };
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::group::GroupResponse;
 use crate::group::offsets::OffsetsAnswer;
 use crate::request_id::RequestId;

@@ -11,6 +11,7 @@ use kafka_protocol::messages::RequestHeader;
 use crate::authorization::{Operation, Resource};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
+use crate::events::error;
 #[cfg(feature = "cluster")]
 use crate::metadata::{ClusterImage, ListenerView};
 use crate::metadata::{MetadataImage, TopicView};
@@ -71,6 +72,11 @@ impl<'a> Context<'a> {
     }
 
     /// Sets the authorizer, which returns whether the client's principal may perform an operation.
+    ///
+    /// Each later context of the request needs it too. If one for
+    /// [`Exchange::into_response`](super::Exchange::into_response) or
+    /// [`FetchExchange::read_again`](super::FetchExchange::read_again) lacks it, that call denies
+    /// every operation and emits an `ERROR` event.
     #[must_use]
     pub fn with_authorizer(
         self,
@@ -147,6 +153,17 @@ impl<'a> Context<'a> {
 
     pub(super) const fn has_authorizer(&self) -> bool {
         self.authorizer.is_some()
+    }
+
+    /// This context, for a later step of a request. It fails closed if it lacks the authorizer that
+    /// the request began with.
+    pub(super) fn for_later_step(&self, began_with_authorizer: bool) -> Self {
+        if self.has_authorizer() || !began_with_authorizer {
+            return *self;
+        }
+        let api_key = self.header.request_api_key;
+        error!(api_key, "a later context of a request lacks the authorizer: all is denied");
+        self.with_authorizer(&|_, _| false)
     }
 
     /// The name of a topic. It allocates, unless a `ClusterImage` can share its own.

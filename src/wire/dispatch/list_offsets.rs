@@ -13,6 +13,7 @@ use super::repeats::Repeats;
 use super::{Call, Context, Exchange, Operation, Reply, Resource};
 use crate::broker::{IsolationLevel, PartitionLog};
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::leader_epoch::OffsetAndEpoch;
 #[cfg(feature = "share")]
 use crate::share_partition::ShareOffsetReset;
@@ -202,7 +203,7 @@ impl Reply {
     pub(super) fn into_offset(self, expected: &TopicPartition) -> Result<i64, ErrorCode> {
         let Listed { partition, offset, .. } = self.into_value()?;
         if partition != *expected {
-            tracing::error!(?partition, "a call was completed with the reply to another");
+            error!(?partition, "a call was completed with the reply to another");
             return Err(ErrorCode::UnknownServerError);
         }
         offset.map(|it| it.offset).ok_or(ErrorCode::OffsetNotAvailable)
@@ -312,7 +313,7 @@ fn set_result(
             if (partition.topic.as_str(), partition.partition)
                 != (topic, response.partition_index) =>
         {
-            tracing::error!(?partition, "a call was completed with the reply to another");
+            error!(?partition, "a call was completed with the reply to another");
             ErrorCode::UnknownServerError
         }
         Ok(Listed { timestamp, offset: Some(found), .. }) => {

@@ -94,9 +94,9 @@
 //! | the five APIs of share coordinators | `CLUSTER_ACTION` |
 //!
 //! The feature `access` has an authorizer for Kafka's ACLs. Give the same authorizer to the context
-//! of [`Exchange::into_response`], which omits what the client may not describe. Each denial that
-//! becomes an error code is an `INFO` event with the operation and the resource. The host adds the
-//! principal in a span, and limits the rate.
+//! of [`Exchange::into_response`], which omits what the client may not describe, and everything if
+//! the authorizer is missing there. Each denial that becomes an error code is an `INFO` event with
+//! the operation and the resource. The host adds the principal in a span, and limits the rate.
 //!
 //! The host resolves regular expressions, so it must leave out the topics that the client of
 //! [`ResolveRegexes`](crate::group::GroupOutput::ResolveRegexes) may not describe.
@@ -186,6 +186,7 @@ type ResponseFn<R> = Box<dyn FnOnce(Vec<Reply>, &Context<'_>) -> R + Send + Sync
 #[must_use = "the client waits for the response"]
 pub struct Exchange<R = ResponseKind> {
     request_fingerprint: u64,
+    began_with_authorizer: bool,
     /// The calls to run, each with the index of its reply.
     calls: VecDeque<(usize, Call)>,
     replies: Vec<Option<Reply>>,
@@ -204,7 +205,7 @@ impl Exchange {
         if let Err(code) = authorize_group(&request, context)
             && let Some(response) = error_response(&request, context.version(), code)
         {
-            return Ok(Self::from_response(response));
+            return Ok(Self::from_response(response).of_request(context));
         }
         let exchange = match request {
             RequestKind::JoinGroup(it) => members::join_group(it, context),
@@ -258,6 +259,7 @@ impl<R> Exchange<R> {
         let calls: VecDeque<_> = calls.into_iter().map(Into::into).enumerate().collect();
         Self {
             request_fingerprint: 0,
+            began_with_authorizer: false,
             replies: calls.iter().map(|_| None).collect(),
             pending_replies: calls.len(),
             calls,
@@ -278,9 +280,13 @@ impl<R> Exchange<R> {
         Self::from_calls(None::<Call>, |_, _| response)
     }
 
-    /// Ties the ids of the calls to the request of `context`.
+    /// Ties the ids of the calls and the response to the request of `context`.
     fn of_request(self, context: &Context<'_>) -> Self {
-        Self { request_fingerprint: context.request_fingerprint(), ..self }
+        Self {
+            request_fingerprint: context.request_fingerprint(),
+            began_with_authorizer: context.has_authorizer(),
+            ..self
+        }
     }
 
     /// Returns the next call to run. [Completing](Self::complete) a call may queue another. O(1).
@@ -312,9 +318,11 @@ impl<R> Exchange<R> {
 
     /// Builds the response. A call without a reply counts as failed with a retriable error, so a
     /// host may call this after a timeout. O(size of the response).
+    ///
+    /// `context` needs the [authorizer](Context::with_authorizer) that the exchange began with.
     pub fn into_response(self, context: &Context<'_>) -> R {
         let replies = self.replies.into_iter().map(|it| it.unwrap_or_else(Reply::missing));
-        (self.respond)(replies.collect(), context)
+        (self.respond)(replies.collect(), &context.for_later_step(self.began_with_authorizer))
     }
 }
 

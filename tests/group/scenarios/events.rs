@@ -52,8 +52,8 @@ fn rejected_commits_and_deleted_offsets_are_logged_but_successful_commits_are_no
     let expected = [
         r#"DEBUG refused a commit group="other" *limit of 1 groups"#,
         "INFO deleting offsets of deleted topics topics=1 offsets=1",
-        "INFO offsets have expired group=g offsets=2",
-        "INFO deleted a group that is empty and has no offsets group=g",
+        r#"INFO offsets have expired group="g" offsets=2"#,
+        r#"INFO deleted a group that is empty and has no offsets group="g""#,
     ];
     assert_events(&events, &expected);
 }

@@ -5,6 +5,7 @@ use super::host::{
     partitions, request, tracking, waiting,
 };
 use super::{NO_BATCHES, SESSION_VERSIONS, VERSIONS};
+use crate::events::events;
 
 #[test]
 fn a_denied_topic_reveals_neither_its_records_nor_its_leader_nor_that_it_exists() {
@@ -103,5 +104,18 @@ fn a_denied_follower_evicts_no_session_and_is_throttled() {
         let response = host.throttle(fetch, 250);
         let expected = if is_follower { (0, 1) } else { (250, 0) };
         assert_eq!((response.throttle_time_ms, response.responses.len()), expected);
+    }
+}
+
+#[test]
+fn a_later_pass_that_lacks_the_authorizer_denies() {
+    for mut host in hosts() {
+        let mut fetch = host.begin_waiting(18, waiting(request(18, &[from(SECRET, 0, 0)]), 1));
+        host.fill(SECRET, 0, 1, 200);
+        let events = events(|| host.read_again_without_authorizer(&mut fetch));
+        assert_eq!(events.iter().filter(|it| it.starts_with("ERROR")).count(), 1, "{events:?}");
+        host.pass(&mut fetch);
+        let response = host.finish(fetch);
+        assert_eq!((errors(&response), offsets(&response)), (vec![29], vec![NO_BATCHES]));
     }
 }

@@ -291,6 +291,11 @@ impl Host {
         self.with_context(|context, sessions, _| fetch.read_again(context, sessions));
     }
 
+    pub(super) fn read_again_without_authorizer(&mut self, fetch: &mut FetchExchange) {
+        let context = Context::new(&self.header, [127, 0, 0, 1].into(), &self.image, 1, 1);
+        fetch.read_again(&context, &mut self.sessions);
+    }
+
     /// Runs another pass. Returns whether the fetch is ready.
     pub(super) fn is_ready_after_pass(&mut self, fetch: &mut FetchExchange) -> bool {
         self.read_again(fetch);

@@ -210,3 +210,13 @@ fn a_rewound_read_starts_again() {
     finish(leader, read);
     assert_eq!(acquired(&response(leader, 1)), [(0, 0, 2, 1)]);
 }
+
+#[test]
+fn a_group_id_starts_no_line_in_an_event() {
+    let group = "g\nWARN a\r\u{85}\u{2028}\u{1b}é";
+    let request = fetch("m", 0, &[0]).with_group_id(Some(super::GroupId(group.into())));
+    let events = events(|| drop(serve(&mut leader(), request)));
+    let escaped = r"loaded a share partition key=g\nWARN a\r\u{85}\u{2028}\u{1b}é:";
+    assert!(events.iter().any(|it| it.contains(escaped)), "{events:?}");
+    assert!(!events.concat().contains(char::is_control), "{events:?}");
+}

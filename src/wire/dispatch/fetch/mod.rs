@@ -112,6 +112,7 @@ pub struct FetchExchange {
     request: Preamble,
     session: FetchContext,
     sender: Sender,
+    began_with_authorizer: bool,
     isolation: IsolationLevel,
     #[cfg(feature = "cluster")]
     origin: FetchOrigin,
@@ -226,6 +227,7 @@ impl FetchExchange {
             },
             session,
             sender,
+            began_with_authorizer: context.has_authorizer(),
             isolation: IsolationLevel::from_id(request.isolation_level),
             #[cfg(feature = "cluster")]
             origin,
@@ -293,9 +295,12 @@ impl FetchExchange {
 
     /// Begins the next pass, after a change or at the deadline. It replaces the results of the last
     /// pass, whose calls are ignored from now on. O(partitions to read).
+    ///
+    /// `context` needs the [authorizer](Context::with_authorizer) that the fetch began with.
     pub fn read_again(&mut self, context: &Context<'_>, sessions: &mut FetchSessions) {
         #[cfg(feature = "cluster")]
         self.origin.delay();
+        let context = &context.for_later_step(self.began_with_authorizer);
         let rejected = self.begin_pass(context, sessions);
         self.is_satisfied |=
             rejected > self.first_rejected || sessions.cache.is_stale(&self.session);

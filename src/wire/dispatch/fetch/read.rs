@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 use core::ops::Range;
-use tracing::error;
 
 use super::FetchExchange;
 #[cfg(feature = "cluster")]
 use crate::broker::Replication;
 use crate::broker::{AbortedTransaction, IsolationLevel, PartitionLog, ReadLimits, Selection};
 use crate::error_code::ErrorCode;
+use crate::events::error;
 use crate::fetch::{FetchParams, FetchPartition, PartitionRead, Slot};
 use crate::leader_epoch::OffsetAndEpoch;
 #[cfg(feature = "cluster")]

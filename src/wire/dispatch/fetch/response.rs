@@ -6,11 +6,11 @@ use bytes::Bytes;
 use core::ops::Range;
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData};
-use tracing::info;
 
 use super::read::PartitionState;
 use super::{Context, FetchExchange, FetchSessions};
 use crate::error_code::ErrorCode;
+use crate::events::info;
 use crate::fetch::{ContextKind, PartitionRead};
 use crate::random::Random;
 use crate::time::Monotonic;

@@ -4,6 +4,7 @@
 mod acls;
 mod debug_json;
 mod image;
+mod later_context;
 mod ordering;
 
 use super::host::{Host, PARTITIONS};

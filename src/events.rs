@@ -1,0 +1,84 @@
+//! The crate's `tracing` events.
+//!
+//! Ids, names and errors hold strings from clients and from metadata. Subscribers quote a `&str`,
+//! but print the message and a `%` or `?` field as they are, so a line break in those would let a
+//! client forge a line of the host's log. These macros take the fields of `tracing`'s, and escape
+//! what they format. The message is a plain literal: a placeholder in it does not compile.
+
+use core::fmt::{self, Display, Write};
+use tracing::field::DisplayValue;
+
+/// Rewrites the fields one by one into the brackets, and then emits the event.
+macro_rules! event {
+    ($level:ident [$($done:tt)*] $message:literal $(,)?) => {
+        tracing::$level!($($done)* concat!($message))
+    };
+    ($level:ident $done:tt %$name:ident, $($rest:tt)+) => {
+        $crate::events::event!($level $done $name = %$name, $($rest)+)
+    };
+    ($level:ident $done:tt ?$name:ident, $($rest:tt)+) => {
+        $crate::events::event!($level $done $name = ?$name, $($rest)+)
+    };
+    ($level:ident $done:tt $name:ident = ?$value:expr, $($rest:tt)+) => {
+        $crate::events::event!($level $done $name = %format_args!("{:?}", $value), $($rest)+)
+    };
+    ($level:ident $done:tt $name:ident = %$value:expr, $($rest:tt)+) => {
+        $crate::events::event!($level $done $name = $crate::events::one_line(&$value), $($rest)+)
+    };
+    ($level:ident [$($done:tt)*] $($name:ident).+ $(= $value:expr)?, $($rest:tt)+) => {
+        $crate::events::event!($level [$($done)* $($name).+ $(= $value)?,] $($rest)+)
+    };
+}
+
+macro_rules! error_event {
+    ($($input:tt)+) => { $crate::events::event!(error [] $($input)+) };
+}
+
+macro_rules! warn_event {
+    ($($input:tt)+) => { $crate::events::event!(warn [] $($input)+) };
+}
+
+macro_rules! info_event {
+    ($($input:tt)+) => { $crate::events::event!(info [] $($input)+) };
+}
+
+macro_rules! debug_event {
+    ($($input:tt)+) => { $crate::events::event!(debug [] $($input)+) };
+}
+
+macro_rules! trace_event {
+    ($($input:tt)+) => { $crate::events::event!(trace [] $($input)+) };
+}
+
+pub(crate) use {
+    debug_event as debug, error_event as error, event, info_event as info, trace_event as trace,
+    warn_event as warn,
+};
+
+/// The value of a `%` field. Call it directly for a value in an `Option`.
+pub(crate) fn one_line<T: Display>(value: T) -> DisplayValue<OneLine<T>> {
+    tracing::field::display(OneLine(value))
+}
+
+/// Displays a value with its control characters and line separators escaped.
+pub(crate) struct OneLine<T>(T);
+
+impl<T: Display> Display for OneLine<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(Escaper(f), "{}", self.0)
+    }
+}
+
+struct Escaper<W>(W);
+
+impl<W: Write> Write for Escaper<W> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.chars().try_for_each(|char| {
+            if char.is_control() || matches!(char, '\u{2028}' | '\u{2029}') {
+                write!(self.0, "{}", char.escape_default())
+            } else {
+                self.0.write_char(char)
+            }
+        })
+    }
+}
