@@ -9,14 +9,25 @@
 //!
 //! # Where to start
 //!
-//! A broker starts at [`broker`] and [`wire::dispatch`]: copy `examples/exactly_once.rs`, a complete
-//! broker in one file. [`broker`] joins partition logs and the coordinators of groups and
-//! transactions. [`wire::dispatch`] serves their requests, `Produce` and `Fetch` included, from raw
-//! frames, beside any codec.
+//! **One part.** Each of these works alone, needs no feature, and its page opens with an example:
+//!
+//! - [`fetch`]: which partitions an incremental fetch reads and returns (KIP-227).
+//! - [`producer`]: whether a batch of an idempotent producer is new, a duplicate or an error.
+//! - [`kraft`]: the leader and the voters of the metadata quorum (KIP-853).
+//! - [`group`]: by topic hashes, when a change of the metadata rebalances a group (KIP-1101).
+//! - [`topology`]: which topology description of a streams group is stored, despite crashes
+//!   (KIP-1331).
+//!
+//! **A whole broker.** Copy `examples/exactly_once.rs`, a complete broker in one file. [`broker`]
+//! joins partition logs and the coordinators of groups and transactions. [`wire::dispatch`], with
+//! the feature `wire`, serves their requests, `Produce` and `Fetch` included, from raw frames,
+//! beside any codec.
+//!
+//! The crate is not in a registry. Give the URL of its repository, and pin a commit:
 //!
 //! ```toml
 //! [dependencies]
-//! kafka-coordination = { version = "0.1", features = ["wire"] }
+//! kafka-coordination = { git = "URL", rev = "COMMIT" }
 //! ```
 //!
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: #features")]
@@ -188,6 +199,6 @@ pub use topic::{
 pub use transaction_version::TransactionVersion;
 
 /// The examples in the README compile and run.
-#[cfg(all(doctest, feature = "wire"))]
+#[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -11,6 +11,44 @@
 //! the conversions in the module `wire::fetch`. For a host with its own wire types,
 //! [`FetchRequest::with_lists`] has an example.
 //!
+//! # A fetch
+//!
+//! A fetch takes three steps: begin, visit, finish. The host reads its logs between the second and
+//! the third step, and the cache is not borrowed meanwhile.
+//!
+//! ```
+//! use kafka_coordination::fetch::{
+//!     CacheConfig, FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead,
+//!     PartitionRequest, RequestTopic,
+//! };
+//! use kafka_coordination::{Monotonic, SeededRandom, TopicId, TopicName};
+//!
+//! let (orders, now) = (TopicId::from_u128(7), Monotonic::from_millis(0));
+//! let metadata = |id: TopicId| (id == orders).then(|| TopicName::from("orders"));
+//! // A real broker generates session ids that clients cannot predict.
+//! let (mut cache, mut random) = (FetchCache::new(CacheConfig::default()), SeededRandom::new(1));
+//! let mut serve = |request: &FetchRequest<'_>, high_watermark: i64| {
+//!     let context = cache.begin(request, &metadata, now);
+//!     let read_log = |slot| PartitionRead::new(slot, high_watermark, 0);
+//!     let mut reads: Vec<_> = cache.visit(&context).map(|it| read_log(it.slot)).collect();
+//!     let response = cache.finish(context, &mut reads, &mut random, now);
+//!     (response.session_id, reads.iter().filter(|read| read.is_included()).count())
+//! };
+//!
+//! // A consumer starts a session with one partition.
+//! let partitions = [PartitionRequest { partition: 0, params: FetchParams::new(100, 1 << 20) }];
+//! let topics = [RequestTopic { id: orders, name: "", partitions: &partitions }];
+//! let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
+//! request.topics = &topics;
+//! let (session_id, included) = serve(&request, 100);
+//! assert_eq!(included, 1);
+//!
+//! // Its next requests list nothing. A response includes the partition only if it has changed.
+//! let next = FetchMetadata::new_incremental(session_id);
+//! assert_eq!(serve(&FetchRequest::new(18, next), 100), (session_id, 0));
+//! assert_eq!(serve(&FetchRequest::new(18, next.next_incremental()), 101), (session_id, 1));
+//! ```
+//!
 //! # Vocabulary
 //!
 //! | term | meaning |
@@ -25,61 +63,11 @@
 //! | report | the values that a response contains for a partition; the session stores the high watermark and log start offset |
 //! | mark | a call by which the host reports that a partition has changed, which makes the partition dirty: the next fetch reads it |
 //!
-//! # A fetch
+//! # Reading the logs
 //!
-//! A fetch takes three steps. The host reads its logs between the second and the third step, and
-//! the cache is not borrowed meanwhile.
-//!
-//! ```
-//! use kafka_coordination::fetch::{
-//!     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetchParams, FetchRequest,
-//!     PartitionRead, PartitionRequest, RequestTopic,
-//! };
-//! use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicId, TopicName};
-//!
-//! // The host's metadata knows one topic.
-//! let orders = TopicId::from_u128(7);
-//! let names = |id: TopicId| (id == orders).then(|| TopicName::from("orders"));
-//! let mut cache = FetchCache::new(CacheConfig::default());
-//! // Generates the session ids. A real broker uses a generator that clients cannot predict.
-//! let mut random = SeededRandom::new(1);
-//! let now = Monotonic::from_millis(0);
-//!
-//! // A consumer asks for a new session and fetches partition 0 from offset 0 on.
-//! let partitions = [PartitionRequest { partition: 0, params: FetchParams::new(0, 1 << 20) }];
-//! let topics = [RequestTopic { id: orders, name: "", partitions: &partitions }];
-//! let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
-//! request.topics = &topics;
-//!
-//! // 1. Begin: the cache classifies the request and applies its partition lists.
-//! let context = cache.begin(&request, &names, now);
-//! assert_eq!(context.kind(), ContextKind::Full);
-//!
-//! // 2. Visit: the cache returns the partitions, and the host reads them. This log starts at 0,
-//! //    has a high watermark of 100, and returns 512 bytes of records.
-//! let mut reads: Vec<PartitionRead> = cache
-//!     .visit(&context)
-//!     .map(|partition| match partition.topic {
-//!         Some(_name) => PartitionRead::new(partition.slot, 100, 0).with_records(512),
-//!         None => PartitionRead::failed(partition.slot, ErrorCode::UnknownTopicId),
-//!     })
-//!     .collect();
-//!
-//! // 3. Finish: the cache decides which reads the response includes.
-//! let response = cache.finish(context, &mut reads, &mut random, now);
-//! assert!(reads[0].is_included());
-//!
-//! // The next request of the session lists nothing. The log is unchanged, so the response is
-//! // empty.
-//! request.metadata = FetchMetadata::new_incremental(response.session_id);
-//! request.topics = &[];
-//! let context = cache.begin(&request, &names, now);
-//! let visited = cache.visit(&context);
-//! let mut reads: Vec<_> =
-//!     visited.map(|partition| PartitionRead::new(partition.slot, 100, 0)).collect();
-//! cache.finish(context, &mut reads, &mut random, now);
-//! assert!(!reads[0].is_included());
-//! ```
+//! A read that returns records has their size: [`PartitionRead::with_records`]. A partition whose
+//! [topic](FetchPartition::topic) is `None` is unresolved, and the host [fails](PartitionRead::failed)
+//! it with `UNKNOWN_TOPIC_ID`.
 //!
 //! Reads may be passed to the third step in any order, such as the order in which concurrent reads
 //! complete. Partitions that returned records move to the end of the session, in that order.

@@ -1,6 +1,44 @@
 //! Groups: their members, assignments and committed offsets, and when a change of the cluster must
 //! rebalance a group.
 //!
+//! A group is rebalanced when the [hash of its topics](#topics-of-groups) changes (KIP-1101):
+//!
+//! ```
+//! use kafka_coordination::group::{GroupChange, GroupMetadata, MetadataHash, Subscriptions};
+//! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+//! use kafka_coordination::{Monotonic, TopicId};
+//!
+//! let (orders, now) = (TopicId::from_u128(1), Monotonic::from_millis(0));
+//! let mut image = ClusterImage::new();
+//! image.apply(ImageDelta::new(1).create_topic(orders, "orders").add_partition(orders, 0, &[1]))?;
+//! // The argument seeds a hash table whose keys clients choose: a broker uses a random seed.
+//! let mut subscriptions = Subscriptions::new(7);
+//! let mut group = GroupMetadata::new(1, MetadataHash::NONE);
+//!
+//! // A member joins. The host writes the epoch and hash of the update, and then commits it.
+//! subscriptions.subscribe("billing", ["orders"]);
+//! let hash = subscriptions.metadata_hash("billing", &image);
+//! group.commit(group.decide_refresh(hash, GroupChange::Changed, now)?)?;
+//! // Until the metadata changes, a heartbeat only checks the refresh deadline.
+//! assert_eq!((group.epoch(), group.has_expired(now)), (2, false));
+//!
+//! // The topic gets a partition. The affected groups refresh with their next heartbeat.
+//! let changes = image.apply(ImageDelta::new(2).add_partition(orders, 1, &[1]))?;
+//! assert!(subscriptions.on_image_changes(&changes, &image).eq(["billing"]));
+//! group.request_refresh();
+//!
+//! // That heartbeat computes a different hash, which bumps the epoch: the group rebalances.
+//! assert!(group.has_expired(now));
+//! let hash = subscriptions.metadata_hash("billing", &image);
+//! group.commit(group.decide_refresh(hash, GroupChange::Unchanged, now)?)?;
+//! assert_eq!(group.epoch(), 3);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # The coordinator
+//!
+//! The coordinator makes these calls itself, and also handles members, assignments and offsets.
+//!
 //! A [`GroupCoordinator`] manages one partition of `__consumer_offsets`, under one leader epoch of
 //! that partition. [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The host
 //! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
@@ -224,7 +262,8 @@
 //! streams groups (KIP-1071) all work this way.
 //!
 //! [`Subscriptions`] indexes the topics of all groups, and returns the groups that a change
-//! affects. In addition, the host keeps a [`GroupMetadata`] for each group.
+//! affects. In addition, the host keeps a [`GroupMetadata`] for each group. The example at the top
+//! of this page shows both through a join and a heartbeat.
 //!
 //! ## Vocabulary
 //!
@@ -236,51 +275,6 @@
 //! | [group epoch](GroupMetadata::epoch) | a counter; when it is raised (a *bump*), the group gets a new assignment |
 //! | refresh | to compute the metadata hash and compare it with the one in the record |
 //! | [deadline](RefreshDeadline) | the time until which heartbeats need not refresh |
-//!
-//! ## A heartbeat
-//!
-//! ```
-//! use kafka_coordination::group::{GroupChange, GroupMetadata, MetadataHash, Subscriptions};
-//! use kafka_coordination::metadata::{ClusterImage, ImageDelta};
-//! use kafka_coordination::{Monotonic, TopicId};
-//!
-//! // The cluster's metadata, and the subscriptions of all groups. The argument seeds a hash table
-//! // whose keys clients choose: a broker uses a random seed.
-//! let mut image = ClusterImage::new();
-//! let mut subscriptions = Subscriptions::new(7);
-//! // The host keeps a `GroupMetadata` for each group. This group is new.
-//! let mut group = GroupMetadata::new(1, MetadataHash::NONE);
-//! let now = Monotonic::from_millis(1_000);
-//!
-//! // A member joins, which bumps the group's epoch in any case.
-//! subscriptions.subscribe("billing", ["orders"]);
-//! let hash = subscriptions.metadata_hash("billing", &image);
-//! let update = group.decide_refresh(hash, GroupChange::Changed, now)?;
-//! assert!(update.is_bump());
-//! // The host writes the group's record with `update.epoch()` and `update.metadata_hash()` here.
-//! group.commit(update)?;
-//!
-//! // Until the metadata changes, a heartbeat only checks the refresh deadline.
-//! assert!(!group.has_expired(now));
-//!
-//! // The topic is created. The affected groups refresh with their next heartbeat.
-//! let orders = TopicId::from_u128(1);
-//! let mut delta = ImageDelta::new(1);
-//! delta.create_topic(orders, "orders").add_partition(orders, 0, &[1]);
-//! let changes = image.apply(&delta)?;
-//! let affected: Vec<_> = subscriptions.on_image_changes(&changes, &image).collect();
-//! assert_eq!(affected, ["billing"]);
-//! group.request_refresh();
-//!
-//! // The next heartbeat computes a different hash, which bumps the epoch.
-//! assert!(group.has_expired(now));
-//! let hash = subscriptions.metadata_hash("billing", &image);
-//! let update = group.decide_refresh(hash, GroupChange::Unchanged, now)?;
-//! assert!(update.is_bump());
-//! group.commit(update)?;
-//! assert_eq!(group.epoch(), 3);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
 //!
 //! ## Other events
 //!

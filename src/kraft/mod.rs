@@ -1,7 +1,44 @@
 //! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
-//! Start at [`Replica`], one member of the quorum; the other types are its components. The
-//! repository's `examples/kraft.rs` has a quorum of three in one process.
+//! Start at [`Replica`], one member of the quorum; the other types are its components. This example
+//! has two of them, the voter set and the leader's state. The repository's `examples/kraft.rs` has
+//! whole replicas, which elect a leader and add a voter.
+//!
+//! ```
+//! use kafka_coordination::Monotonic;
+//! use kafka_coordination::kraft::voter_changes::{Election, Leader};
+//! use kafka_coordination::kraft::voters::{
+//!     Endpoint, Endpoints, KRaftVersion, ReplicaKey, SupportedVersions, VoterNode, VoterSet,
+//! };
+//!
+//! let node = |id| VoterNode {
+//!     key: ReplicaKey::from_wire(id, 7),
+//!     endpoints: Endpoints::new([Endpoint::new("CONTROLLER", format!("node{id}"), 9093)]),
+//!     supported_versions: SupportedVersions::ALL,
+//! };
+//! let (one, now) = (VoterSet::new([node(1)]), Monotonic::from_millis(0));
+//! let election = Election {
+//!     local: node(1), epoch: 1, epoch_start_offset: 0, voters: one.clone(),
+//!     kraft_version: KRaftVersion::V1, granting_voters: vec![1], fetch_timeout_ms: 2_000,
+//! };
+//! let mut leader = Leader::new(election, now)?;
+//!
+//! // The only voter commits records as soon as it has flushed them.
+//! leader.appended(3, &one)?;
+//! leader.flushed(3)?;
+//! assert_eq!(leader.high_watermark(), Some(3));
+//!
+//! // The next record adds a voter. It takes effect at once, so its commit needs both voters.
+//! leader.appended(4, &one.add_voter(node(2))?)?;
+//! leader.flushed(4)?;
+//! assert_eq!(leader.high_watermark(), Some(3));
+//! leader.fetched(node(2).key, 4, now)?;
+//! assert_eq!(leader.high_watermark(), Some(4));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! A [`Replica`] makes these calls itself, and first checks that the new voter has caught up. For a
+//! host with its own log and elections, [`voter_changes::VoterChanges`] has those checks.
 //!
 //! | module | |
 //! | --- | --- |

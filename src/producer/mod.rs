@@ -7,6 +7,38 @@
 //! After a restart it is rebuilt from a snapshot, in Kafka's file format, and from the log after
 //! the snapshot.
 //!
+//! ```
+//! use kafka_coordination::producer::{
+//!     Content, Origin, ProducerBatch, ProducerStates, ProducerVerdict,
+//! };
+//! use kafka_coordination::{ErrorCode, Timestamp};
+//!
+//! let (mut states, now) = (ProducerStates::default(), Timestamp::from_millis(1_000));
+//! // The header of a batch of ten records, with the offsets that the log would assign to them.
+//! let batch = |base_sequence, base_offset| ProducerBatch {
+//!     producer_id: 7,
+//!     producer_epoch: 0,
+//!     base_offset,
+//!     last_offset: base_offset + 9,
+//!     content: Content::Data { base_sequence, max_timestamp: now, is_transactional: false },
+//!     position: None,
+//! };
+//!
+//! // A new batch: validate it, write it to the log, commit the append.
+//! let mut append = states.append(Origin::Client);
+//! assert_eq!(append.push(&batch(0, 100))?, ProducerVerdict::New);
+//! append.commit(now);
+//!
+//! // A retry is not written again. Its response has the offset of the original.
+//! let retry = states.append(Origin::Client).push(&batch(0, 110))?;
+//! assert!(matches!(retry, ProducerVerdict::Duplicate(first) if first.first_offset() == 100));
+//!
+//! // The batch with the sequences 10 to 19 is missing.
+//! let gap = states.append(Origin::Client).push(&batch(20, 110));
+//! assert_eq!(gap.map_err(|error| error.code()), Err(ErrorCode::OutOfOrderSequenceNumber));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! # Vocabulary
 //!
 //! | term | meaning |

@@ -7,6 +7,32 @@
 //! the operation after the barrier, a heartbeat response requests the description again, or the
 //! plugin deletes the description before the group is removed.
 //!
+//! ```
+//! use kafka_coordination::topology::{
+//!     Belief, Caller, Life, Mark, StoredEpoch, StreamsGroup, TopologyEpoch, after_set, mark,
+//! };
+//!
+//! // The record of a group with topology epoch 3. The plugin has no description of it.
+//! let epoch = TopologyEpoch::new(3).ok_or("a negative epoch")?;
+//! let mut group = StreamsGroup { current: Some(epoch), belief: Belief::NEW, life: Life::Live };
+//!
+//! // A member pushes the description. The log commits the barrier before the plugin is called.
+//! let Mark::Write(barrier) = mark(Some(&group), Caller::Push) else { unreachable!() };
+//! group.belief = barrier;
+//!
+//! // The broker crashes. The next coordinator cannot know what the plugin has. So it serves no
+//! // description, requests it again, and would delete it before it removed the group.
+//! let stored = group.belief.stored;
+//! assert_eq!((stored, stored.served(group.current)), (StoredEpoch::Uncertain, None));
+//! assert!(stored.wants_push(epoch) && stored.wants_delete());
+//!
+//! // The second push needs no new barrier. The plugin stores it, and then the record says so.
+//! assert_eq!(mark(Some(&group), Caller::Push), Mark::Covered);
+//! group.belief = after_set(group.belief, epoch);
+//! assert_eq!(group.belief.stored.served(group.current), Some(epoch));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 #![doc = include_str!("../../docs/diagrams/stored_epoch.svg")]
 //!
 //! [`TopologyManager`] runs this protocol for the groups of one shard. It handles pushes, the
