@@ -1,10 +1,11 @@
-//! Three voters of a metadata quorum in one process: they elect a leader and commit records, the
-//! leader is partitioned and replaced, and when it reconnects it truncates its uncommitted records.
+//! A metadata quorum in one process: two voters elect a leader, and add a third voter (KIP-853).
+//! The leader is partitioned and replaced, and when it reconnects it truncates its uncommitted
+//! records.
 //!
 //! The clock and the network are simulated. `examples/controller` does the same with sockets and
 //! files.
 //!
-//! `cargo run --example kraft`
+//! `cargo run -p kafka-coordination-tour --bin kraft`
 
 #![allow(
     clippy::std_instead_of_alloc,
@@ -13,13 +14,17 @@
 )]
 
 use kafka_coordination::RequestId;
-use kafka_coordination::kraft::format::StaticVoters;
-use kafka_coordination::kraft::log::{ControlLog, LogIndex, NextRead};
-use kafka_coordination::kraft::message::{
-    Answer, BatchContent, FetchedRecords, LogBatch, PartitionAnswer, Request, RequestHeader,
-    Response,
+use kafka_coordination::kraft::log::{
+    ControlLog, ControlRecord, LogIndex, NextRead, OffsetAndEpoch,
 };
-use kafka_coordination::kraft::voters::{DirectoryId, ListenerName, SupportedVersions};
+use kafka_coordination::kraft::message::{
+    self, Acknowledge, AddVoter, Answer, BatchContent, FetchedRecords, LogBatch, PartitionAnswer,
+    Request, RequestHeader, Response,
+};
+use kafka_coordination::kraft::voters::{
+    Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterNode,
+    VoterSet,
+};
 use kafka_coordination::kraft::{
     Correlation, QuorumConfig, ReadRecords, Replica, ReplicaConfig, ReplicaEffect, ReplicaRole,
     Reply, Storage,
@@ -29,7 +34,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 
 const LISTENER: &str = "CONTROLLER";
-const VOTERS: &str = "1@one:9093,2@two:9093,3@three:9093";
+/// Node 1 listens on port 9091, and so on.
+const BASE_PORT: u16 = 9090;
+/// The voters that the quorum is formatted with.
+const INITIAL_VOTERS: [i32; 2] = [1, 2];
 
 /// A replica, with the log and the state machine that its host program keeps for it.
 struct Node {
@@ -66,15 +74,18 @@ struct Quorum {
 fn main() -> Result<(), Box<dyn Error>> {
     let mut quorum = Quorum::new()?;
     println!(
-        "Of each node: its role and epoch, the end of its log, and the records that are committed.\n"
+        "The leader's voters. Of each node: its role and epoch, the end of its log, and the records that are committed.\n"
     );
-    println!("{:<30} {:<25} {:<25} node 3", "what happens", "node 1", "node 2");
-    println!("{}", "-".repeat(107));
-    quorum.run(3_000, "an election");
+    println!("{:<30} {:<10} {:<25} {:<25} node 3", "what happens", "voters", "node 1", "node 2");
+    println!("{}", "-".repeat(118));
+    quorum.run(5_000, "an election; node 3 observes");
     let first_leader = quorum.leader().ok_or("there is no leader")?;
     quorum.append(first_leader, "a")?;
     quorum.run(1_000, "a record: a");
+    quorum.add_voter(first_leader, 3)?;
+    quorum.run(1_000, "node 3 is added as a voter");
 
+    // Only with the third voter does a majority remain without the leader.
     quorum.set_partitioned(first_leader, true);
     quorum.append(first_leader, "b")?;
     quorum.run(5_000, "the leader is cut off, takes b");
@@ -84,30 +95,47 @@ fn main() -> Result<(), Box<dyn Error>> {
     quorum.set_partitioned(first_leader, false);
     quorum.run(2_000, "the first one is back");
     let is_equal = quorum.nodes.values().all(|node| node.applied_records == ["a", "c"]);
-    println!("{}\nall have a and c: {is_equal}", "-".repeat(107));
+    println!("{}\nall have a and c: {is_equal}", "-".repeat(118));
+    assert!(is_equal, "all nodes have the committed records, and no others");
     Ok(())
+}
+
+/// A node as a voter: its id, the id of its metadata directory, and its address.
+fn voter(id: i32) -> VoterNode {
+    let port = BASE_PORT + u16::try_from(id).unwrap_or_default();
+    VoterNode {
+        key: ReplicaKey::from_wire(id, id.unsigned_abs().into()),
+        endpoints: Endpoints::new([Endpoint::new(LISTENER, "localhost", port)]),
+        supported_versions: SupportedVersions::ALL,
+    }
 }
 
 impl Node {
     fn start(id: i32, now: Monotonic) -> Result<Self, Box<dyn Error>> {
-        let listener = ListenerName::new(LISTENER);
-        let voters = VOTERS.parse::<StaticVoters>()?.to_voter_set(&listener)?;
+        let local = voter(id);
         let quorum = QuorumConfig {
             local_id: Some(id),
-            local_directory_id: DirectoryId::from_u128(id.unsigned_abs().into())
-                .ok_or("no id is 0")?,
-            local_endpoints: voters.get(id).ok_or("not a voter")?.endpoints.clone(),
-            supported_versions: SupportedVersions::ALL,
+            local_directory_id: local.key.directory_id.ok_or("no id is 0")?,
+            local_endpoints: local.endpoints,
+            supported_versions: local.supported_versions,
             election_timeout_ms: 1_000,
             fetch_timeout_ms: 2_000,
         };
-        let config = ReplicaConfig::new(quorum, "cluster", listener);
-        // The disk is empty, so there are no control records to read.
-        let mut control = ControlLog::new(voters);
-        if control.next_read(None, 0, 0) != NextRead::Nothing {
-            return Err("a log that is empty".into());
+        let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
+        // A node that knows no voters finds the leader through a bootstrap server.
+        config.bootstrap =
+            vec![message::Node { id: -2, host: "localhost".into(), port: BASE_PORT + 1 }];
+        let (mut log, mut control) = (LogIndex::new(), ControlLog::new(VoterSet::empty()));
+        if INITIAL_VOTERS.contains(&id) {
+            // Formatting has written the bootstrap checkpoint, with these records.
+            let voters = ControlRecord::Voters(VoterSet::new(INITIAL_VOTERS.map(voter)));
+            log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
+            control.load_snapshot(0, [ControlRecord::KRaftVersion(KRaftVersion::V1), voters])?;
         }
-        let storage = Storage { election: None, log: LogIndex::new(), control };
+        if control.next_read(log.latest_snapshot(), 0, 0) != NextRead::Nothing {
+            return Err("the log is empty, so there are no more control records to read".into());
+        }
+        let storage = Storage { election: None, log, control };
         let mut random = SeededRandom::new(id.unsigned_abs().into());
         let replica = Replica::start(config, storage, &mut random, now)?;
         Ok(Self {
@@ -140,12 +168,14 @@ impl Node {
                 }
                 replica.applied(to, random, now);
             }
+            // The bootstrap checkpoint has nothing for this state machine.
+            ReplicaEffect::LoadSnapshot(snapshot) => replica.applied(snapshot.offset, random, now),
             // A real host persists the election state and the epochs. These nodes never restart.
             ReplicaEffect::Persist(_)
             | ReplicaEffect::StartEpoch { .. }
             | ReplicaEffect::HighWatermark(_)
             | ReplicaEffect::LeaderChanged { .. } => {}
-            // Snapshot effects, which do not occur in this example.
+            // The other snapshot effects, which do not occur in this example.
             other => println!("not carried out: {other:?}"),
         }
     }
@@ -184,6 +214,17 @@ impl Quorum {
         Ok(())
     }
 
+    /// Sends `AddRaftVoter` to the leader, as `kafka-metadata-quorum add-controller` does.
+    fn add_voter(&mut self, leader: i32, id: i32) -> Result<(), Box<dyn Error>> {
+        let Node { replica, random, .. } = self.nodes.get_mut(&leader).ok_or("no such node")?;
+        let VoterNode { key: voter, endpoints, .. } = voter(id);
+        let add =
+            AddVoter { cluster_id: None, voter, endpoints, acknowledge: Acknowledge::Committed };
+        replica.handle_add_voter(RequestId(self.request_count), &add, random, self.now);
+        self.request_count += 1;
+        Ok(())
+    }
+
     /// Advances the clock, and prints the state of each node.
     fn run(&mut self, ms: i64, event: &str) {
         let end = self.now.saturating_add(ms);
@@ -196,7 +237,9 @@ impl Quorum {
                 self.deliver(message);
             }
         }
-        print!("{event:<30}");
+        let leader = self.leader().and_then(|id| self.nodes.get(&id));
+        let voters = leader.iter().flat_map(|node| node.replica.control_log().voters().ids());
+        print!("{event:<30} {:<10}", format!("{:?}", Vec::from_iter(voters)));
         for Node { replica, applied_records, .. } in self.nodes.values() {
             let (role, epoch) = (replica.role(), replica.epoch());
             let end = replica.log().end_offset();
@@ -216,8 +259,12 @@ impl Quorum {
                 match effect {
                     ReplicaEffect::Send { correlation, to, request } => {
                         let content = Content::Request(request);
-                        let message = Message { from: id, to: to.id, correlation, content };
-                        self.messages.push_back(message);
+                        // Connect by address: the node id of a bootstrap server is not known.
+                        let to = i32::from(to.port - BASE_PORT);
+                        self.messages.push_back(Message { from: id, to, correlation, content });
+                    }
+                    ReplicaEffect::Reply { reply: Reply::VoterChange { result, .. }, .. } => {
+                        assert_eq!(result, Ok(()), "the response to `add_voter`");
                     }
                     ReplicaEffect::Reply { request, reply } => {
                         if let Some((to, correlation)) = self.pending_requests.remove(&request.0) {
@@ -284,10 +331,16 @@ impl Quorum {
                 let batch_base = batch.map_or(offset, |batch| batch.base_offset);
                 replica.handle_fetch(id, &header(18), fetch, batch_base, random, now);
             }
-            // This example sends no `FetchSnapshot` and no voter changes.
-            _ => {
+            // The host responds to the others itself. The leader sends `ApiVersions` to a new voter.
+            other => {
                 self.pending_requests.remove(&id.0);
-                let response = Response::Failed(ErrorCode::UnsupportedVersion);
+                let supported_versions = Some(SupportedVersions::ALL);
+                let response = match other {
+                    Request::ApiVersions => {
+                        Response::ApiVersions { error: ErrorCode::None, supported_versions }
+                    }
+                    _ => Response::Failed(ErrorCode::UnsupportedVersion),
+                };
                 return self.respond(from, correlation, response);
             }
         }

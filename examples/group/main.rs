@@ -1,8 +1,9 @@
 //! Two consumers of one group, with a vector as the log. The host (the broker that embeds the
 //! coordinator) restarts, and then the consumers migrate one by one from the classic protocol to
-//! the consumer protocol (KIP-848). Each record is read once.
+//! the consumer protocol (KIP-848). Then the topic gets a partition, which changes its hash and so
+//! rebalances the group (KIP-1101). Each record is read once.
 //!
-//! `cargo run --example group`
+//! `cargo run -p kafka-coordination-tour --bin group`
 
 #![allow(
     clippy::cast_possible_wrap,
@@ -17,7 +18,7 @@ mod consumer;
 
 use consumer::Consumer;
 use kafka_coordination::group::{
-    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, TopicHash,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
@@ -73,6 +74,13 @@ impl Host {
         }
     }
 
+    /// Changes the metadata. The groups whose topics it affects compare their hashes at their next
+    /// heartbeat.
+    fn apply(&mut self, delta: &ImageDelta) {
+        let changes = self.image.apply(delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+    }
+
     /// Simulates a crash: a new coordinator replays the log.
     fn crash(&mut self) {
         self.groups = GroupCoordinator::new(GroupConfig::default());
@@ -101,9 +109,8 @@ fn main() {
         now: 1_000_000,
         responses: Vec::new(),
     };
-    let changes = host.image.apply(&delta).unwrap();
     host.call(|it, env| it.loaded_at(0, 0, env));
-    host.call(|it, env| it.image_changed(&changes, env));
+    host.apply(&delta);
     let mut consumers = [0, 1].map(Consumer::new);
     let mut consumed_records = BTreeMap::new();
     let steps = [
@@ -111,6 +118,7 @@ fn main() {
         ("a crash", "classic"),
         ("one changes", "consumer"),
         ("both changed", "consumer"),
+        ("a new partition", "consumer"),
     ];
     for (step, (step_name, group_type)) in steps.into_iter().enumerate() {
         let consumed_before = consumed_records.len();
@@ -120,6 +128,7 @@ fn main() {
                 host.log.push((b"damaged".into(), None));
                 host.crash();
             }
+            4 => host.apply(ImageDelta::new(2).add_partition(ORDERS, PARTITIONS, &[1])),
             next => {
                 let consumer: &mut Consumer = &mut consumers[next - 2];
                 consumer.leave(&mut host);
@@ -150,8 +159,13 @@ fn main() {
             }
         }
         let [one, other] = consumers.each_ref().map(|it| &it.partitions);
-        println!("{step_name:<24} {one:?} {other:?}, {} records read", consumed_records.len());
-        assert_eq!((one.len(), other.len()), (2, 2));
+        let hash = TopicHash::of(&host.image, TOPIC).unwrap().as_i64();
+        let read = consumed_records.len();
+        println!("{step_name:<24} topic hash {hash:016x}, {one:?} {other:?}, {read} records read");
+        let mut assigned = [&one[..], &other[..]].concat();
+        assigned.sort_unstable();
+        assert_eq!(assigned, Vec::from_iter(0..PARTITIONS + i32::from(step == 4)));
+        assert!(one.len().abs_diff(other.len()) <= 1, "the assignment is balanced");
         assert!(consumed_records.len() > consumed_before, "the consumers continue");
         let all = GroupFilter::default();
         let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));
