@@ -3,7 +3,7 @@
 //!
 //! The broker marks changed partitions in its session cache, so it reads no others.
 //!
-//! `cargo run --example fetch`
+//! `cargo run -p kafka-coordination-tour --bin fetch`
 
 #![allow(clippy::std_instead_of_alloc, reason = "a program, which has the standard library")]
 

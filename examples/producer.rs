@@ -1,7 +1,7 @@
 //! A partition log across a crash: which of a producer's batches are appended, which are
 //! duplicates, and how the producer state is rebuilt from a snapshot and the batches after it.
 //!
-//! `cargo run --example producer`
+//! `cargo run -p kafka-coordination-tour --bin producer`
 
 #![allow(
     clippy::std_instead_of_alloc,

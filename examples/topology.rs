@@ -2,7 +2,7 @@
 //! deletion. Each step prints the stored topology epoch, the plugin's content, and the broker's
 //! next action.
 //!
-//! `cargo run --example topology`
+//! `cargo run -p kafka-coordination-tour --bin topology`
 
 #![allow(clippy::panic, reason = "a program that panics on an unexpected effect")]
 

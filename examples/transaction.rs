@@ -3,7 +3,7 @@
 //!
 //! Each run crashes the coordinator before a different effect. The next coordinator loads the log,
 //! the producer retries, and a `read_committed` consumer finds all three records:
-//! `cargo run --example transaction`.
+//! `cargo run -p kafka-coordination-tour --bin transaction`.
 //!
 //! No group coordinator takes part. `examples/exactly_once.rs` commits offsets in transactions.
 

@@ -19,6 +19,9 @@ mod group_imports;
 mod state_diagrams;
 #[path = "house/svg.rs"]
 mod svg;
+#[expect(dead_code, reason = "the test calls `story` in place of `main`")]
+#[path = "../examples/tour.rs"]
+mod tour;
 
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, FetchAnswer, FetchCache, FetchContext, FetchPartition, FetchRequest,
@@ -269,6 +272,14 @@ fn doc_examples_hide_no_required_lines() {
         Vec::<usize>::new(),
         "README.md"
     );
+}
+
+#[test]
+fn the_readme_shows_the_output_of_the_tour() {
+    let readme = include_str!("../README.md").lines();
+    let shown = readme.skip_while(|&line| line != "```text").skip(1);
+    let shown: Vec<&str> = shown.take_while(|&line| line != "```").collect();
+    assert_eq!(tour::story().unwrap(), shown);
 }
 
 #[test]

@@ -1,0 +1,198 @@
+//! A tour of the five modules. This program is the host: it has the logs, the clock and the
+//! metadata, and the crate makes each decision in the last column of the output.
+//!
+//! `cargo run -p kafka-coordination-tour`
+
+#![allow(clippy::wildcard_imports, reason = "each function shows one module")]
+
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
+
+type Result<T> = core::result::Result<T, Box<dyn core::error::Error>>;
+/// What happens, and the outcome.
+type Rows = Vec<(&'static str, String)>;
+
+const ORDERS: TopicId = TopicId::from_u128(7);
+const NOW: Monotonic = Monotonic::from_millis(0);
+const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+
+fn main() -> Result<()> {
+    story().map(|lines| println!("{}", lines.join("\n")))
+}
+
+pub(crate) fn story() -> Result<Vec<String>> {
+    let image = &mut ClusterImage::new();
+    let rows = [fetch(image)?, producer(), kraft()?, group(image)?, topology()?];
+    let modules = ["fetch", "producer", "kraft", "group", "topology"].into_iter().zip(rows);
+    let line = |module, (event, outcome)| format!("{module:<9} {event:<54} {outcome}");
+    Ok(modules.flat_map(|(name, rows)| rows.into_iter().map(move |row| line(name, row))).collect())
+}
+
+fn fetch(image: &mut ClusterImage) -> Result<Rows> {
+    use kafka_coordination::fetch::*;
+    let (mut cache, mut random) = (FetchCache::new(CacheConfig::default()), SeededRandom::new(1));
+    let mut serve = |request: &FetchRequest<'_>, image: &ClusterImage| {
+        let context = cache.begin(request, image, NOW);
+        let read_log = |it: FetchPartition<'_>| match it.topic {
+            Some(_) => PartitionRead::new(it.slot, 0, 0),
+            None => PartitionRead::failed(it.slot, ErrorCode::UnknownTopicId),
+        };
+        let mut reads: Vec<_> = cache.visit(&context).map(read_log).collect();
+        let session_id = cache.finish(context, &mut reads, &mut random, NOW).session_id;
+        let response = match reads.iter().find(|read| read.is_included()) {
+            Some(read) if read.error().is_none() => {
+                format!("high watermark {}", read.high_watermark())
+            }
+            Some(read) => read.error().to_string(),
+            None => "an empty response".into(),
+        };
+        (FetchMetadata::new_incremental(session_id), response)
+    };
+    let partitions = &[PartitionRequest { partition: 0, params: FetchParams::new(0, 1 << 20) }];
+    let topics = [RequestTopic { id: ORDERS, name: "", partitions }];
+    let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
+    request.topics = &topics;
+    let (session, first) = serve(&request, image);
+    image.apply(ImageDelta::new(1).create_topic(ORDERS, "orders").add_partition(
+        ORDERS,
+        0,
+        &[1],
+    ))?;
+    let (_, second) = serve(&FetchRequest::new(18, session), image);
+    Ok(vec![
+        ("a session starts before its topic id is known", first),
+        ("the topic arrives; the next request lists nothing", second),
+        ("nothing changes", serve(&FetchRequest::new(18, session.next_incremental()), image).1),
+    ])
+}
+
+fn producer() -> Rows {
+    use kafka_coordination::producer::*;
+    let (mut states, mut end_offset) = (ProducerStates::default(), 0);
+    let mut produce = |base_sequence| {
+        let batch = ProducerBatch {
+            producer_id: 1,
+            producer_epoch: 0,
+            base_offset: end_offset,
+            last_offset: end_offset + 9,
+            content: Content::Data { base_sequence, max_timestamp: TIME, is_transactional: false },
+            position: None,
+        };
+        let mut append = states.append(Origin::Client);
+        match append.push(&batch) {
+            Err(error) => error.code().to_string(),
+            Ok(ProducerVerdict::Duplicate(it)) => {
+                format!("already at offset {}", it.first_offset())
+            }
+            Ok(_) => {
+                end_offset += 10; // The log writes the batch.
+                append.commit(TIME);
+                format!("written at offset {}", batch.base_offset)
+            }
+        }
+    };
+    let [.., sixth] = [0, 10, 20, 30, 40, 50].map(&mut produce);
+    vec![
+        ("the sixth batch of ten records", sixth),
+        ("a retry of the second", produce(10)),
+        ("a retry of the first, which has left the window of 5", produce(0)),
+    ]
+}
+
+fn kraft() -> Result<Rows> {
+    use kafka_coordination::kraft::{log::*, message::*, voter_changes::*, voters::*};
+    let node = |id| VoterNode {
+        key: ReplicaKey::from_wire(id, 7),
+        endpoints: Endpoints::new([Endpoint::new("CONTROLLER", format!("node{id}"), 9093)]),
+        supported_versions: SupportedVersions::ALL,
+    };
+    let (voters, kraft_version) = (&VoterSet::new([node(1)]), KRaftVersion::V1);
+    let election = Election {
+        local: node(1),
+        epoch: 1,
+        epoch_start_offset: 0,
+        voters: voters.clone(),
+        kraft_version,
+        granting_voters: vec![1],
+        fetch_timeout_ms: 2_000,
+    };
+    // Node 1 leads. Its log has three records, and node 2 has fetched them.
+    let (leader, log) =
+        (&mut Leader::new(election, NOW)?, LogVoters { voters, offset: Some(2), kraft_version });
+    let VoterNode { key: voter, endpoints, .. } = node(2);
+    leader.appended(3, voters).and_then(|_| leader.flushed(3))?;
+    leader.fetched(voter, 3, NOW)?;
+    let mut changes = VoterChanges::new(ChangeConfig::new("c", ListenerName::new("CONTROLLER")));
+    let add = AddVoter { cluster_id: None, voter, endpoints, acknowledge: Acknowledge::Committed };
+    changes.add_voter(RequestId(1), &add, leader, log, NOW);
+    let Some(ChangeEffect::Probe { id, .. }) = changes.poll_effect() else { unreachable!() };
+    let _ =
+        changes.probed(id, ProbeOutcome::Supports(Some(SupportedVersions::ALL)), leader, log, NOW);
+    let Some(ChangeEffect::Append { id, records }) = changes.poll_effect() else { unreachable!() };
+    let [ControlRecord::Voters(voters)] = records.as_slice() else { unreachable!() };
+    changes.appended(id, 3, leader);
+    leader.appended(4, voters).and_then(|_| leader.flushed(4))?;
+    let state = |changes: &VoterChanges| {
+        let is_pending = changes.pending() == PendingChange::Yes;
+        let state = if is_pending { "not committed" } else { "committed" };
+        format!("voters {:?}, {state}", Vec::from_iter(voters.ids()))
+    };
+    let appended = state(&changes);
+    leader.fetched(voter, 4, NOW)?;
+    changes.high_watermark_moved(leader, LogVoters { voters, offset: Some(3), kraft_version });
+    Ok(vec![
+        ("controller 1 adds controller 2 as a voter", appended),
+        ("controller 2 has fetched that record", state(&changes)),
+    ])
+}
+
+fn group(image: &mut ClusterImage) -> Result<Rows> {
+    use kafka_coordination::group::*;
+    let (mut index, mut group) = (Subscriptions::new(1), GroupMetadata::new(1, MetadataHash::NONE));
+    index.subscribe("billing", ["orders"]);
+    let mut heartbeat_after = |delta: &ImageDelta| -> Result<String> {
+        if index.on_image_changes(&image.apply(delta)?, image).any(|id| id == "billing") {
+            group.request_refresh();
+        }
+        if group.has_expired(NOW) {
+            let hash = index.metadata_hash("billing", image);
+            // A host writes the group's record between the decision and the commit.
+            group.commit(group.decide_refresh(hash, GroupChange::Unchanged, NOW)?)?;
+        }
+        Ok(format!("hash {:016x}, epoch {}", group.metadata_hash().as_i64(), group.epoch()))
+    };
+    let mut brokers = ImageDelta::new(2);
+    brokers.register_broker(1, Some("a")).register_broker(2, Some("a"));
+    let subscribed = heartbeat_after(&brokers)?;
+    let moved = heartbeat_after(ImageDelta::new(3).set_replicas(ORDERS, 0, &[2]))?;
+    let grown = heartbeat_after(ImageDelta::new(4).add_partition(ORDERS, 1, &[1]))?;
+    Ok(vec![
+        ("a consumer group subscribes to the topic", subscribed),
+        ("a replica moves within its rack: no rebalance", moved),
+        ("the topic gets a partition: a rebalance", grown),
+    ])
+}
+
+/// This host orders the steps itself. In `examples/topology.rs` a `TopologyManager` does.
+fn topology() -> Result<Rows> {
+    use kafka_coordination::topology::*;
+    let epoch = TopologyEpoch::new(3).ok_or("a negative epoch")?;
+    // The group's record in the log, which survives a crash.
+    let mut record = StreamsGroup { current: Some(epoch), belief: Belief::NEW, life: Life::Live };
+    let mut push = |reaches_plugin: bool| {
+        if let Mark::Write(barrier) = mark(Some(&record), Caller::Push) {
+            record.belief = barrier; // committed before the plugin is called
+        }
+        if reaches_plugin {
+            record.belief = after_set(record.belief, epoch); // the plugin has stored it
+        }
+        match record.belief.stored {
+            stored if stored.wants_push(epoch) => format!("{stored:?}: request it again"),
+            stored => format!("epoch {} is stored", stored.to_record()),
+        }
+    };
+    Ok(vec![
+        ("a crash between the barrier and the plugin", push(false)),
+        ("a member pushes the description again", push(true)),
+    ])
+}
