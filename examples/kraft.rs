@@ -239,7 +239,7 @@ impl Quorum {
         }
         let leader = self.leader().and_then(|id| self.nodes.get(&id));
         let voters = leader.iter().flat_map(|node| node.replica.control_log().voters().ids());
-        print!("{event:<30} {:<10}", format!("{:?}", Vec::from_iter(voters)));
+        print!("{event:<30} {:<10}", format!("{:?}", voters.collect::<Vec<_>>()));
         for Node { replica, applied_records, .. } in self.nodes.values() {
             let (role, epoch) = (replica.role(), replica.epoch());
             let end = replica.log().end_offset();

@@ -135,7 +135,7 @@ fn kraft() -> Result<Rows> {
     let state = |changes: &VoterChanges| {
         let is_pending = changes.pending() == PendingChange::Yes;
         let state = if is_pending { "not committed" } else { "committed" };
-        format!("voters {:?}, {state}", Vec::from_iter(voters.ids()))
+        format!("voters {:?}, {state}", voters.ids().collect::<Vec<_>>())
     };
     let appended = state(&changes);
     leader.fetched(voter, 4, NOW)?;

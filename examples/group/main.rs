@@ -164,7 +164,7 @@ fn main() {
         println!("{step_name:<24} topic hash {hash:016x}, {one:?} {other:?}, {read} records read");
         let mut assigned = [&one[..], &other[..]].concat();
         assigned.sort_unstable();
-        assert_eq!(assigned, Vec::from_iter(0..PARTITIONS + i32::from(step == 4)));
+        assert_eq!(assigned, (0..PARTITIONS + i32::from(step == 4)).collect::<Vec<_>>());
         assert!(one.len().abs_diff(other.len()) <= 1, "the assignment is balanced");
         assert!(consumed_records.len() > consumed_before, "the consumers continue");
         let all = GroupFilter::default();

@@ -66,8 +66,8 @@
 //! # Reading the logs
 //!
 //! A read that returns records has their size: [`PartitionRead::with_records`]. A partition whose
-//! [topic](FetchPartition::topic) is `None` is unresolved, and the host [fails](PartitionRead::failed)
-//! it with `UNKNOWN_TOPIC_ID`.
+//! [topic](FetchPartition::topic) is `None` is unresolved, and the host
+//! [fails](PartitionRead::failed) it with `UNKNOWN_TOPIC_ID`.
 //!
 //! Reads may be passed to the third step in any order, such as the order in which concurrent reads
 //! complete. Partitions that returned records move to the end of the session, in that order.
