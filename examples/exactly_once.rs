@@ -16,9 +16,7 @@ use kafka_coordination::broker::{
 };
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::log::{CleaningPlan, LogConfig};
-use kafka_coordination::metadata::{
-    ClusterImage, ImageChanges, ImageDelta, MetadataImage, TopicView,
-};
+use kafka_coordination::metadata::{ClusterImage, ImageChanges, ImageDelta, MetadataImage};
 use kafka_coordination::producer::{ProducerConfig, RecordBatch, RecordBatchError};
 use kafka_coordination::transaction::{
     MarkId, ProducerIdSlot, TransactionConfig, TransactionEnv, TransactionOutput,
@@ -26,7 +24,7 @@ use kafka_coordination::transaction::{
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::{
     APIS, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange, FetchSessions,
-    ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator,
+    ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator, metadata,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_coordination::{
@@ -34,19 +32,16 @@ use kafka_coordination::{
     TopicPartition, TransactionVersion,
 };
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::metadata_response::{
-    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
 use kafka_protocol::messages::{
     ApiKey, CreateTopicsRequest, CreateTopicsResponse, FetchRequest, FetchResponse,
-    MetadataRequest, MetadataResponse, RequestKind, ResponseKind,
+    MetadataRequest, MetadataResponse, RequestHeader, RequestKind, ResponseKind,
 };
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -55,6 +50,7 @@ use std::time::Duration;
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 const HOST: &str = "127.0.0.1";
+const CLUSTER_ID: &str = "exactly-once";
 const NODE_ID: i32 = 1;
 const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_PARTITIONS: i32 = 1000;
@@ -339,9 +335,9 @@ impl Broker {
                 Some(call.finish(&log.state))
             }),
             Call::Marker { marker, partition } => self.log(&partition).and_then(|log| {
-                log.state.append_marker(&marker, now, log.storage.store())?;
+                let appended = log.state.append_marker(&marker, now, log.storage.store())?;
                 log.commit();
-                Ok(Some(ErrorCode::None.into()))
+                Ok(appended.poll(&log.state).map(Reply::from))
             }),
             Call::ListOffsets(call) if call.search().is_none() => {
                 self.log(call.partition()).map(|log| Some(call.finish(&log.state, None)))
@@ -440,45 +436,6 @@ impl Broker {
         });
         CreateTopicsResponse::default().with_topics(topics.collect())
     }
-
-    fn metadata(&mut self, request: MetadataRequest, port: u16) -> MetadataResponse {
-        let mut topics = Vec::new();
-        if request.topics.is_none() {
-            topics.extend(self.topics.image.topics().map(describe));
-        }
-        for requested in request.topics.into_iter().flatten() {
-            let name = requested.name.clone().unwrap_or_default();
-            if request.allow_auto_topic_creation {
-                self.create_topic(&name, DEFAULT_PARTITIONS);
-            }
-            let image = &self.topics.image;
-            let by_id = image.topic_by_id(requested.topic_id.into());
-            let unknown = MetadataResponseTopic::default()
-                .with_name(requested.name)
-                .with_topic_id(requested.topic_id)
-                .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
-            topics.push(image.topic_by_name(&name).or(by_id).map_or(unknown, describe));
-        }
-        let broker = MetadataResponseBroker::default().with_node_id(NODE_ID.into());
-        MetadataResponse::default()
-            .with_topics(topics)
-            .with_brokers(vec![broker.with_host(HOST.into()).with_port(port.into())])
-            .with_controller_id(NODE_ID.into())
-    }
-}
-
-fn describe(topic: TopicView<'_>) -> MetadataResponseTopic {
-    let partitions = (0..topic.partition_count()).map(|partition| {
-        MetadataResponsePartition::default()
-            .with_partition_index(partition)
-            .with_leader_id(NODE_ID.into())
-            .with_replica_nodes(vec![NODE_ID.into()])
-            .with_isr_nodes(vec![NODE_ID.into()])
-    });
-    MetadataResponseTopic::default()
-        .with_name(Some(kafka_protocol::messages::TopicName(topic.name().to_owned().into())))
-        .with_topic_id(topic.id().into())
-        .with_partitions(partitions.collect())
 }
 
 /// The broker behind its lock, and a condition variable that signals new records or replies.
@@ -549,11 +506,25 @@ impl Server {
         }
     }
 
+    /// Creates the missing topics before it responds, so the client need not ask again.
+    fn metadata(&self, request: &MetadataRequest, header: &RequestHeader) -> MetadataResponse {
+        let brokers = [(NODE_ID, HOST, self.advertised_port)];
+        let respond = |image: &ClusterImage| {
+            let context = Context::new(header, Ipv4Addr::UNSPECIFIED.into(), image, 1, 1);
+            metadata(request, &context, CLUSTER_ID, &brokers, image.topics(), |_, _| Some(NODE_ID))
+        };
+        let mut broker = self.lock();
+        for name in respond(&broker.topics.image).1 {
+            broker.create_topic(&name, DEFAULT_PARTITIONS);
+        }
+        respond(&broker.topics.image).0
+    }
+
     /// Returns `None` for a `Produce` with `acks=0`.
     fn respond(
         &self,
         request: RequestKind,
-        version: i16,
+        header: &RequestHeader,
         context: &Context<'_>,
     ) -> Result<Option<ResponseKind>> {
         let port = self.advertised_port;
@@ -573,11 +544,11 @@ impl Server {
             RequestKind::ListOffsets(it) => {
                 self.exchange(Exchange::list_offsets(it, context), context).into()
             }
-            RequestKind::Metadata(it) => self.lock().metadata(it, port).into(),
+            RequestKind::Metadata(it) => self.metadata(&it, header).into(),
             RequestKind::CreateTopics(it) => self.lock().create_topics(it).into(),
             RequestKind::ApiVersions(_) => {
                 let apis = OWN_APIS.into_iter().chain(DATA_APIS).chain(APIS);
-                api_versions_response(version, apis, &FEATURES).into()
+                api_versions_response(header.request_api_version, apis, &FEATURES).into()
             }
             RequestKind::FindCoordinator(it) => {
                 find_coordinator(it, context, |_, _| Ok((NODE_ID, HOST, port))).into()
@@ -601,7 +572,7 @@ impl Server {
             let (header, request) = decode_request(frame.into())?;
             let image = self.lock().topics.image.clone();
             let context = Context::new(&header, client.peer_addr()?.ip(), &image, 1, 1);
-            if let Some(response) = self.respond(request, header.request_api_version, &context)? {
+            if let Some(response) = self.respond(request, &header, &context)? {
                 let mut bytes = BytesMut::new();
                 encode_response(header_prefix, &response, &mut bytes)?;
                 let length = u32::try_from(bytes.len())?.to_be_bytes();

@@ -3,6 +3,7 @@
 //! adds it. This ensures that the partition later receives the transaction's marker.
 
 use super::batch::LogError;
+use super::identity::LogEpoch;
 use super::log::PartitionLog;
 use super::transactions::TransactionShard;
 use super::validation::ValidBatch;
@@ -50,12 +51,11 @@ pub struct Admission {
 #[must_use = "the append has to present it"]
 pub struct Admitted {
     partition: TopicPartition,
-    leader_epoch: i32,
+    /// A log that is rebuilt, or belongs to a re-created topic, repeats the guards and possibly the
+    /// leader epoch of the earlier log.
+    epoch: LogEpoch,
     producer: ProducerKey,
     guard: Guard,
-    /// When the verification began. A log that is rebuilt, or belongs to a re-created topic, repeats
-    /// the guards and possibly the leader epoch of the earlier log.
-    created: Timestamp,
 }
 
 /// The outcome of an [`Admission`]: what the transaction coordinator has responded, or why it has
@@ -157,7 +157,6 @@ impl Admission {
 
 impl PartitionLog {
     /// Whether the log is open in a `Replication`.
-    #[cfg(feature = "wire")]
     #[cfg_attr(not(feature = "cluster"), allow(clippy::unused_self, reason = "as with `cluster`"))]
     pub(crate) const fn is_replicated(&self) -> bool {
         #[cfg(feature = "cluster")]
@@ -214,17 +213,15 @@ impl PartitionLog {
         support: TransactionSupport,
         now: Timestamp,
     ) -> Result<Option<Admission>, LogError> {
-        let leader_epoch = self.leader_epoch().ok_or(LogError::NotLeader)?;
+        self.leader_epoch().ok_or(LogError::NotLeader)?;
         let (ProducerKey { id, epoch }, epoch_bump) = (producer, support.epoch_bump());
         let guard = self.producers.start_verification(id, sequence, epoch, epoch_bump, now)?;
-        let verification = guard.and_then(|_| self.producers.verification(id));
-        Ok(verification.map(|verification| Admission {
+        Ok(guard.map(|guard| Admission {
             unconfirmed: Admitted {
                 partition: self.partition().clone(),
-                leader_epoch,
+                epoch: LogEpoch::of(self),
                 producer,
-                guard: verification.guard(),
-                created: verification.created(),
+                guard,
             },
             support,
             is_offset_commit: false,
@@ -270,17 +267,14 @@ impl PartitionLog {
         Err(LogError::NotAdmitted { code })
     }
 
-    /// Returns the verification guard, if `admitted` is for this producer's pending verification in
-    /// this partition and leader epoch.
+    /// Returns the verification guard, if `admitted` is for this producer's verification in this log
+    /// and leader epoch.
     pub(super) fn verification_guard(
         &self,
         admitted: &Admitted,
         producer: ProducerKey,
     ) -> Option<Guard> {
-        let is_match = admitted.producer == producer
-            && admitted.created == self.producers.verification(producer.id)?.created()
-            && admitted.partition == *self.partition()
-            && Some(admitted.leader_epoch) == self.leader_epoch();
+        let is_match = admitted.producer == producer && admitted.epoch.is_current(self);
         is_match.then_some(admitted.guard)
     }
 }

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::ops::Range;
 use thiserror::Error;
 
@@ -11,7 +12,8 @@ use crate::codec::{
     set_header_length_and_crc,
 };
 use crate::error_code::ErrorCode;
-use crate::producer::{ProducerAppendError, VerificationError};
+use crate::producer::{Content, ProducerAppendError, VerificationError};
+use crate::topic::TopicPartition;
 
 /// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -20,7 +22,8 @@ pub enum LogError {
     /// The bytes are not one valid record batch.
     #[error(transparent)]
     Batch(#[from] RecordBatchError),
-    /// A batch-level check failed: the batch violates the protocol or the topic config.
+    /// A batch-level check failed: the batch violates the protocol or the topic config. With
+    /// `UNKNOWN_SERVER_ERROR`, the host has made a call that the log's state does not allow.
     #[error("{reason}")]
     Invalid {
         /// The error for the client.
@@ -101,6 +104,10 @@ impl LogError {
     pub(super) const fn invalid(reason: &'static str) -> Self {
         Self::Invalid { code: ErrorCode::InvalidRecord, reason }
     }
+
+    pub(super) const fn misuse(reason: &'static str) -> Self {
+        Self::Invalid { code: ErrorCode::UnknownServerError, reason }
+    }
 }
 
 impl From<LogError> for ErrorCode {
@@ -133,6 +140,10 @@ impl EncodedHeader {
         }
     }
 
+    const fn offsets(&self) -> Range<i64> {
+        self.fields.base_offset..self.fields.last_offset().saturating_add(1)
+    }
+
     /// Sets the base offset and the partition leader epoch, which the checksum does not cover.
     pub(super) fn set_offset_and_epoch(&mut self, base_offset: i64, leader_epoch: i32) {
         (self.fields.base_offset, self.fields.partition_leader_epoch) = (base_offset, leader_epoch);
@@ -149,6 +160,11 @@ pub(super) type EncodedBatch<'a> = (EncodedHeader, &'a [u8]);
 pub struct LogBatch<'a> {
     pub(super) header: &'a EncodedHeader,
     pub(super) records: &'a [u8],
+    /// A buffer that may contain `records`.
+    pub(super) buffer: Option<&'a Bytes>,
+    pub(super) content: Content,
+    /// Whether a client has written the batch, and not a coordinator.
+    pub(super) is_produced: bool,
     pub(super) log: &'a PartitionLog,
 }
 
@@ -160,7 +176,7 @@ impl<'a> LogBatch<'a> {
 
     /// The offsets of the records.
     pub const fn offsets(&self) -> Range<i64> {
-        self.header().base_offset..self.header().last_offset().saturating_add(1)
+        self.header.offsets()
     }
 
     /// The bytes to store, in two parts for a vectored write: `concat()` joins them.
@@ -172,6 +188,55 @@ impl<'a> LogBatch<'a> {
     /// segment's producer snapshot from this state.
     pub const fn log(&self) -> &'a PartitionLog {
         self.log
+    }
+}
+
+/// A [`LogBatch`] that the host can keep while it awaits its storage.
+#[derive(Clone, Debug)]
+pub struct OwnedBatch {
+    partition: TopicPartition,
+    header: EncodedHeader,
+    records: Bytes,
+    pub(super) is_produced: bool,
+}
+
+impl OwnedBatch {
+    /// Copies the records, unless the batch has their buffer.
+    pub(super) fn new(batch: &LogBatch<'_>) -> Self {
+        let &LogBatch { header, records, buffer, is_produced, log, .. } = batch;
+        let Range { start, end } = records.as_ptr_range();
+        let records = match buffer.map(|it| (it, it.as_ptr_range())) {
+            Some((buffer, range)) if range.start <= start && end <= range.end => {
+                buffer.slice_ref(records)
+            }
+            _ => Bytes::copy_from_slice(records),
+        };
+        Self { partition: log.partition().clone(), header: *header, records, is_produced }
+    }
+
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The header.
+    pub const fn header(&self) -> &BatchHeader {
+        &self.header.fields
+    }
+
+    /// The offsets of the records.
+    pub const fn offsets(&self) -> Range<i64> {
+        self.header.offsets()
+    }
+
+    /// The size of the [parts](Self::parts) together.
+    pub const fn size_bytes(&self) -> usize {
+        BATCH_HEADER_SIZE + self.records.len()
+    }
+
+    /// The bytes to store, in two parts. Only the header is copied.
+    pub fn parts(&self) -> [Bytes; 2] {
+        [Bytes::copy_from_slice(&self.header.bytes), self.records.clone()]
     }
 }
 

@@ -41,7 +41,7 @@ pub struct GroupShard {
     pub(super) topology_driver: TopologyDriver,
     /// `None` once the coordinator is closed.
     pub(super) leader_epoch: Option<i32>,
-    load: Load,
+    pub(super) load: Load,
     /// The records and markers that this shard has passed to the coordinator's replay.
     replayed_records: u64,
     encoder: BatchEncoder,
@@ -198,7 +198,8 @@ impl GroupShard {
     /// whenever the log's high watermark or leader epoch has changed.
     ///
     /// Appends the coordinator's writes to `log`, which calls `store`, and completes the writes
-    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed.
+    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed, or
+    /// another log has replaced it.
     pub fn poll(
         &mut self,
         log: &mut PartitionLog,
@@ -206,8 +207,10 @@ impl GroupShard {
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<GroupOutput> {
         let is_bypassed = self.coordinator.replayed_records() > self.replayed_records;
-        if self.leader_epoch.take_if(|it| is_bypassed || log.leader_epoch() != Some(*it)).is_some()
-        {
+        let must_close = |epoch: &mut i32| {
+            is_bypassed || log.leader_epoch() != Some(*epoch) || !self.load.accepts(log)
+        };
+        if self.leader_epoch.take_if(must_close).is_some() {
             if is_bypassed {
                 let partition = log.partition().partition;
                 error!(partition, "group coordinator closed: load it with GroupShard::replay");

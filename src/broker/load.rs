@@ -1,7 +1,10 @@
 //! The load of a shard, and the checks that the host has loaded it from a complete log.
 
+use super::batch::LogError;
+use super::identity::LogId;
 use super::log::PartitionLog;
-use crate::codec::BatchHeader;
+use super::shard::Shard;
+use crate::codec::{BatchHeader, RecordBatch};
 use crate::events::{error, warn};
 use crate::time::Monotonic;
 
@@ -12,7 +15,12 @@ const STALL_MS: i64 = 30_000;
 #[derive(Debug, Default)]
 pub(super) struct Load {
     replayed_end_offset: i64,
-    has_batches: bool,
+    /// How many offsets the replayed batches span together.
+    replayed_offsets: i64,
+    /// Whether the shard was loaded from the live records of its log, which are complete.
+    has_live_records: bool,
+    /// The log that the shard was loaded for.
+    log: Option<LogId>,
     /// The log's offsets when the replay reached its end.
     replayed: Option<ReplayedLog>,
     stall: Stall,
@@ -22,7 +30,7 @@ pub(super) struct Load {
 
 #[derive(Debug)]
 struct ReplayedLog {
-    /// `None` once a rise of the log start offset has been logged, and for a pruned log.
+    /// `None` once a loss has been logged, and if the log start offset may rise.
     start_offset: Option<i64>,
     end_offset: i64,
 }
@@ -45,56 +53,75 @@ impl Load {
         Self { is_pruned: true, ..Self::default() }
     }
 
-    pub(super) const fn on_batch(&mut self, header: &BatchHeader) {
+    pub(super) fn on_batch(&mut self, header: &BatchHeader) {
         self.replayed_end_offset = header.last_offset() + 1;
-        self.has_batches = true;
+        let count = i64::from(header.last_offset_delta) + 1;
+        self.replayed_offsets = self.replayed_offsets.saturating_add(count);
     }
 
     pub(super) fn end_replay(&mut self, log_end_offset: i64) {
         self.replayed_end_offset = self.replayed_end_offset.max(log_end_offset);
     }
 
-    /// Returns whether `log` is replayed to its end, and logs each mistake of the host once. O(1).
-    pub(super) fn poll(&mut self, log: &PartitionLog, now: Monotonic) -> bool {
-        let (start_offset, end_offset) = (log.start_offset(), log.end_offset());
-        let is_replayed = self.replayed_end_offset.max(start_offset) >= end_offset;
-        if is_replayed && self.replayed.is_none() {
-            self.check_replay(log);
-            self.replayed = Some(ReplayedLog {
-                start_offset: (!self.is_pruned).then_some(start_offset),
-                end_offset,
-            });
+    fn is_replayed(&self, log: &PartitionLog) -> bool {
+        self.replayed_end_offset.max(log.start_offset()) >= log.end_offset()
+    }
+
+    /// Returns whether the shard may go on with `log`, and logs an error if not. O(1).
+    pub(super) fn accepts(&mut self, log: &PartitionLog) -> bool {
+        if self.log.as_ref().is_some_and(|id| *id != log.id) {
+            let partition = log.partition();
+            error!(%partition, "coordinator closed: its log was replaced, so load a new shard");
+            return false;
         }
-        // A log start offset above 0 is no loss in itself, since compaction may have emptied the
-        // first segments. But compaction never raises it on a leader.
+        if self.replayed.is_some() || !self.is_replayed(log) {
+            return true;
+        }
+        let is_complete = self.has_live_records || self.check_replay(log);
+        let is_deletable = self.is_pruned || log.live_records.is_some();
+        self.log = Some(log.id.clone());
+        self.replayed = Some(ReplayedLog {
+            start_offset: (is_complete && !is_deletable).then_some(log.start_offset()),
+            end_offset: log.end_offset(),
+        });
+        // Without a queue the shard serves, since a host's own compaction can look the same.
+        is_complete || !log.is_queued()
+    }
+
+    /// Returns whether an [accepted](Self::accepts) log is replayed to its end, and logs each
+    /// mistake of the host once. O(1).
+    pub(super) fn poll(&mut self, log: &PartitionLog, now: Monotonic) -> bool {
         if let Some(replayed) = &mut self.replayed
-            && replayed.start_offset.take_if(|loaded| *loaded < start_offset).is_some()
+            && replayed.start_offset.take_if(|loaded| *loaded < log.start_offset()).is_some()
         {
             log_deletion(log);
         }
         if self.replayed.as_ref().is_none_or(|it| log.high_watermark() < it.end_offset) {
             self.check_progress(log, now);
         }
-        is_replayed
+        self.is_replayed(log)
     }
 
-    /// The shard serves in both cases, since a host's own compaction may leave no batch at all.
-    fn check_replay(&self, log: &PartitionLog) {
-        if self.has_batches
-            || log.end_offset() == 0
-            || self.is_pruned && log.start_offset() == log.end_offset()
-        {
-            return;
+    /// Returns whether the shard has replayed all records, as far as the log can tell.
+    fn check_replay(&self, log: &PartitionLog) -> bool {
+        let (start_offset, end_offset) = (log.start_offset(), log.end_offset());
+        // A replica takes its start offset from the leader, whose compaction may have raised it.
+        let is_deleted = start_offset > 0 && (start_offset == end_offset || !log.is_replicated());
+        if is_deleted && !self.is_pruned {
+            log_deletion(log);
+            return false;
         }
-        if log.start_offset() == log.end_offset() {
-            return log_deletion(log);
+        let expected = log.stored_offsets.unwrap_or_else(|| (start_offset < end_offset).into());
+        if self.replayed_offsets >= expected && self.replayed_end_offset <= end_offset {
+            return true;
         }
         error!(
             topic = %log.partition().topic,
             partition = log.partition().partition,
-            log_end_offset = log.end_offset(),
+            log_end_offset = end_offset,
             "a coordinator starts without its records: pass each batch to the shard's replay"
         );
+        false
     }
 
     fn check_progress(&mut self, log: &PartitionLog, now: Monotonic) {
@@ -121,7 +148,26 @@ impl Load {
     }
 }
 
-fn log_deletion(log: &PartitionLog) {
+/// Replays the live records of `log` into a new shard, whose load `load` returns.
+pub(super) fn load_from<S: Shard>(
+    shard: &mut S,
+    load: fn(&mut S) -> &mut Load,
+    log: &PartitionLog,
+) -> Result<(), LogError> {
+    let is_new = load(shard).log.is_none() && load(shard).replayed_offsets == 0;
+    if !is_new || log.partition().topic.as_str() != S::TOPIC {
+        return Err(LogError::misuse("only a new shard of the log's topic can be loaded"));
+    }
+    for (offset, record) in log.live_records()?.iter() {
+        shard.replay(&RecordBatch::read(&record.to_batch(offset)?)?, &mut |_, _| None)?;
+    }
+    let load = load(shard);
+    load.end_replay(log.end_offset());
+    (load.log, load.has_live_records) = (Some(log.id.clone()), true);
+    Ok(())
+}
+
+pub(super) fn log_deletion(log: &PartitionLog) {
     error!(
         topic = %log.partition().topic,
         partition = log.partition().partition,

@@ -1,25 +1,28 @@
 //! The state of a partition's log: its offsets, producers and aborted transactions.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::sync::Weak;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
-use thiserror::Error;
 
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
+use super::identity::{LogEpoch, LogId};
+use super::live_records::LiveRecords;
 use super::read::ReadLimits;
 use super::validation::ValidBatch;
-use super::{GroupShard, Shard as _};
-use crate::codec::RecordBatch;
+use super::{GroupShard, Shard as _, TransactionShard};
+use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
 pub use crate::log::AbortedTransaction;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;
 use crate::producer::{
-    Append, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig,
-    ProducerLoadError, ProducerStates, ProducerVerdict, SnapshotEntry, Verify, encode_marker,
+    Append, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig, ProducerStates,
+    ProducerVerdict, Verify, encode_marker,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
@@ -33,10 +36,10 @@ const COORDINATOR_TOPICS: &[&str] = &[
     "__share_group_state",
 ];
 
-/// The result of an append: Kafka's `LogAppendInfo`. Respond once the high watermark has reached
-/// the end of `offsets`, or immediately for `acks=1`.
+/// The result of an append: Kafka's `LogAppendInfo`. Respond once [`poll`](Self::poll) has a
+/// result. With `acks=1`, a host whose `store` has written the batch may respond at once.
 #[doc(alias = "LogAppendInfo")]
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Appended {
     /// The offsets of the batch's records.
@@ -45,7 +48,30 @@ pub struct Appended {
     pub max_timestamp: Timestamp,
     /// Whether the log had the batch already, so that nothing was stored.
     pub is_duplicate: bool,
+    pub(crate) epoch: LogEpoch,
 }
+
+impl Appended {
+    /// Returns `Ok` once the batch is committed. If the leader epoch has ended, or another log has
+    /// replaced the batch's, the result is `NOT_LEADER_OR_FOLLOWER`: another batch may then have
+    /// these offsets, so the high watermark alone does not tell. O(1).
+    ///
+    /// Poll at once, and whenever the log's high watermark or leader epoch has changed, or the log
+    /// has been recovered.
+    pub fn poll(&self, log: &PartitionLog) -> Option<Result<(), ErrorCode>> {
+        self.epoch.poll(log, self.offsets.end)
+    }
+}
+
+/// Compares the public fields.
+impl PartialEq for Appended {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.offsets, self.max_timestamp, self.is_duplicate)
+            == (&other.offsets, other.max_timestamp, other.is_duplicate)
+    }
+}
+
+impl Eq for Appended {}
 
 /// A consumer's `isolation.level`: which records it may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,45 +108,17 @@ pub struct Fetched<R> {
     pub log_start_offset: i64,
 }
 
-/// The producer snapshot and the transaction index of a log at an offset. With it, recovery need
-/// not replay the batches below that offset.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "Kafka's producer snapshot and transaction index")]
-pub struct Checkpoint {
-    /// The log end offset when the checkpoint was taken.
-    pub offset: i64,
-    /// The producer snapshot.
-    pub producers: Vec<SnapshotEntry>,
-    /// The transaction index, in the order of the markers.
-    pub aborted_transactions: Vec<AbortedTransaction>,
-}
-
-/// Why a [`Checkpoint`] cannot be restored. Use an older checkpoint, or replay the whole log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum CheckpointError {
-    /// The checkpoint is above the high watermark, so its markers would be treated as replicated
-    /// too early.
-    #[error("the checkpoint at {offset} is above the high watermark {high_watermark}")]
-    AboveHighWatermark {
-        /// The offset of the checkpoint.
-        offset: i64,
-        /// The high watermark.
-        high_watermark: i64,
-    },
-    /// The producer snapshot is corrupt.
-    #[error(transparent)]
-    Producers(#[from] ProducerLoadError),
-}
-
 /// The state of a partition's log without the stored batches, on a leader or a follower: Kafka's
 /// `UnifiedLog`.
 ///
 /// Each append calls the host's `store` at most once. `Ok` means that the batch is *appended*: it
-/// is in the leader's log, or in a write queue that preserves the order of batches. `Err` means
-/// that the batch will never be in the log. If a queued batch is lost, [recover](Self::replay) the
-/// log. The batch is *committed* when the host [advances the high
-/// watermark](Self::advance_high_watermark) past it.
+/// is in the leader's log. `Err` means that the batch will never be in the log. The batch is
+/// *committed* when the host [advances the high watermark](Self::advance_high_watermark) past it.
+///
+/// A host that awaits its storage [opens](super::WriteQueue::open) the log in a
+/// [`WriteQueue`](super::WriteQueue), or [writes in two steps](Self::begin_write) if the storage
+/// assigns the offsets. With a queue of its own, it would acknowledge `acks=1` for batches that are
+/// not stored.
 ///
 /// While the log is open in a `Replication`, a leader's append of a batch that is larger than the
 /// topic's `segment.bytes` fails with `RECORD_LIST_TOO_LARGE`, also a coordinator's.
@@ -141,12 +139,30 @@ pub struct PartitionLog {
     /// Changes when compaction removes aborted transactions. Batches that were read in an earlier
     /// generation may not match the transaction index.
     pub(crate) generation: u64,
-    /// Its address tells this log from one that replaces it.
-    #[cfg(feature = "wire")]
-    pub(crate) identity: alloc::sync::Arc<()>,
+    pub(super) id: LogId,
+    pub(super) writes: Writes,
+    /// Whether a batch has started above the log end offset.
+    has_gap: bool,
+    /// How many offsets the stored batches span together, if this log has seen just those batches.
+    pub(super) stored_offsets: Option<i64>,
+    /// `Some` for a coordinator's log that takes checkpoints.
+    pub(super) live_records: Option<Box<LiveRecords>>,
     /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
+}
+
+/// How the batches of a log reach the storage.
+#[derive(Debug)]
+pub(super) enum Writes {
+    /// The host's `store` writes them.
+    Direct,
+    /// The log was opened in a `WriteQueue`.
+    Queued,
+    /// A `PendingWrite` has this token, unless it was dropped.
+    Pending(Weak<()>),
+    /// It is not known which batches the storage has.
+    Unknown,
 }
 
 /// The mistakes of the host that a log has reported. Each is logged once.
@@ -154,6 +170,7 @@ pub struct PartitionLog {
 pub(super) struct LoggedMistakes {
     pub(super) reused_producer_id: bool,
     misrouted_marker: bool,
+    queued_commit: bool,
 }
 
 impl PartitionLog {
@@ -171,47 +188,13 @@ impl PartitionLog {
             replayed_end_offset: 0,
             logged: LoggedMistakes::default(),
             generation: 0,
-            #[cfg(feature = "wire")]
-            identity: alloc::sync::Arc::new(()),
+            id: LogId::default(),
+            writes: Writes::Direct,
+            has_gap: false,
+            stored_offsets: Some(0),
+            live_records: None,
             #[cfg(feature = "cluster")]
             replica: None,
-        }
-    }
-
-    /// Restores a follower log from a checkpoint, which must not be above the partition's high
-    /// watermark. O(producers and aborted transactions).
-    ///
-    /// After a restart or a truncation, replace the log with a restored or a [new](Self::new) log,
-    /// and [replay](Self::replay) the stored batches from its [end offset](Self::end_offset). Then
-    /// advance the log start offset and the high watermark.
-    ///
-    /// # Errors
-    /// [`CheckpointError`].
-    pub fn restore(
-        partition: TopicPartition,
-        config: ProducerConfig,
-        checkpoint: Checkpoint,
-        high_watermark: i64,
-        now: Timestamp,
-    ) -> Result<Self, CheckpointError> {
-        let Checkpoint { offset, producers, aborted_transactions } = checkpoint;
-        if offset > high_watermark {
-            return Err(CheckpointError::AboveHighWatermark { offset, high_watermark });
-        }
-        let mut log = Self::new(partition, config);
-        log.producers.load_snapshot(offset, producers, now)?;
-        log.aborted.extend(aborted_transactions.into_iter().filter(|it| it.last_offset < offset));
-        (log.end_offset, log.high_watermark, log.replayed_end_offset) = (offset, offset, offset);
-        Ok(log)
-    }
-
-    /// Takes a checkpoint at the log end offset. O(producers and aborted transactions).
-    pub fn checkpoint(&self) -> Checkpoint {
-        let producers = self.producers.producers().map(|(id, entry)| SnapshotEntry::new(id, entry));
-        Checkpoint {
-            offset: self.end_offset,
-            producers: producers.collect(),
-            aborted_transactions: self.aborted.iter().copied().collect(),
         }
     }
 
@@ -242,13 +225,55 @@ impl PartitionLog {
 
     /// Makes this replica the leader in this epoch, or a follower (`None`). Transaction
     /// verifications of another epoch become invalid, and a coordinator shard of another epoch
-    /// closes when it is polled.
+    /// closes when it is polled. A log that [needs recovery](Self::needs_recovery) logs an error,
+    /// and stays a follower.
     pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
-        if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
+        if leader_epoch.is_some() && matches!(self.writes, Writes::Unknown) {
+            error!(partition = %self.partition, "a log cannot lead until it is recovered");
+        } else if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
             self.producers.clear_verifications();
         }
+    }
+
+    /// Whether a write has [failed](super::WriteQueue::failed), or [was
+    /// dropped](super::PendingWrite), so that the storage may differ from this log. The log then
+    /// refuses all appends. Replace it with one that is recovered from the storage, and load a new
+    /// shard. O(1).
+    pub fn needs_recovery(&self) -> bool {
+        match &self.writes {
+            Writes::Direct | Writes::Queued => false,
+            Writes::Pending(token) => token.strong_count() == 0,
+            Writes::Unknown => true,
+        }
+    }
+
+    pub(super) fn require_recovery(&mut self) {
+        self.set_leader_epoch(None);
+        self.writes = Writes::Unknown;
+    }
+
+    /// Whether the batches above the high watermark may be missing from the storage.
+    pub(crate) const fn is_queued(&self) -> bool {
+        matches!(self.writes, Writes::Queued | Writes::Unknown)
+    }
+
+    pub(super) const fn check_no_gap(&self) -> Result<(), LogError> {
+        if self.has_gap {
+            return Err(LogError::misuse("the log lacks batches: its replay has skipped offsets"));
+        }
+        Ok(())
+    }
+
+    /// Whether only a coordinator writes to the log.
+    pub(super) fn is_coordinators(&self) -> bool {
+        COORDINATOR_TOPICS.contains(&self.partition.topic.as_str())
+    }
+
+    /// Whether the log is a coordinator's, in which a record stays live until its key has another.
+    pub(super) fn is_compacted_coordinators(&self) -> bool {
+        [GroupShard::TOPIC, TransactionShard::TOPIC].contains(&self.partition.topic.as_str())
     }
 
     /// The log start offset.
@@ -277,10 +302,32 @@ impl PartitionLog {
     }
 
     /// Raises the high watermark, at most to the log end offset, and updates the last stable
-    /// offset. If the partition has no followers, pass the log end offset after each append.
+    /// offset. If the partition has no followers, pass the end of the last batch that the storage has
+    /// confirmed. That is the log end offset only if `store` has written each batch.
+    ///
+    /// A [`WriteQueue`](super::WriteQueue) moves the high watermark of its logs itself. For these
+    /// the call changes nothing, and logs an error if it would commit a queued batch.
     pub fn advance_high_watermark(&mut self, offset: i64) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
+        let offset = self.limit_to_stored(offset);
+        self.raise_high_watermark(offset);
+    }
+
+    /// Lowers an offset that the host takes for committed, if it passes a queued batch.
+    fn limit_to_stored(&mut self, offset: i64) -> i64 {
+        if !self.is_queued() {
+            return offset;
+        }
+        if offset.min(self.end_offset) > self.high_watermark
+            && !core::mem::replace(&mut self.logged.queued_commit, true)
+        {
+            error!(partition = %self.partition, offset, "only the write queue commits its batches");
+        }
+        offset.min(self.high_watermark)
+    }
+
+    pub(super) fn raise_high_watermark(&mut self, offset: i64) {
         self.high_watermark = self.high_watermark.max(offset.min(self.end_offset));
         self.producers.on_high_watermark(self.high_watermark);
     }
@@ -289,8 +336,15 @@ impl PartitionLog {
     /// the log end offset leaves an empty log at that offset. O(aborted transactions that are
     /// dropped).
     ///
-    /// Retention must not call this for the two internal topics: their shards log an error.
+    /// Retention must not call this for the internal topics: their shards log an error. The
+    /// exception is a log whose records are in a stored [checkpoint](super::PendingCheckpoint). In
+    /// a [`WriteQueue`](super::WriteQueue) the offset stops at the high watermark.
     pub fn advance_start_offset(&mut self, offset: i64) {
+        let offset = self.limit_to_stored(offset);
+        if offset > self.start_offset && self.stored_offsets != Some(0) {
+            self.stored_offsets = None;
+        }
+        self.has_gap |= offset > self.end_offset && self.live_records.is_some();
         self.start_offset = self.start_offset.max(offset);
         self.end_offset = self.end_offset.max(offset);
         self.advance_high_watermark(offset);
@@ -312,6 +366,7 @@ impl PartitionLog {
     /// Removes the aborted transactions for which `keep` returns false. Call it when compaction has
     /// removed their records. O(aborted transactions).
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
+        self.stored_offsets = None;
         let count = self.aborted.len();
         self.aborted.retain(keep);
         if self.aborted.len() < count {
@@ -441,11 +496,13 @@ impl PartitionLog {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
         self.reject_coordinator_topic()?;
-        self.append_records(batch.appended_at(now), Origin::Client, admitted, now, store)
+        self.append_records(batch.appended_at(now), Origin::Client, admitted, now, |it| {
+            store(&LogBatch { buffer: batch.buffer, is_produced: true, ..*it })
+        })
     }
 
-    /// Appends a transaction marker. Report the result to the transaction coordinator once the high
-    /// watermark has passed the marker.
+    /// Appends a transaction marker. Report the result to the transaction coordinator once
+    /// [`Appended::poll`] has one.
     ///
     /// # Errors
     /// [`LogError`]. A marker for `__consumer_offsets` is rejected, with one warning: pass it to
@@ -467,7 +524,7 @@ impl PartitionLog {
     }
 
     fn reject_coordinator_topic(&self) -> Result<(), LogError> {
-        if COORDINATOR_TOPICS.contains(&self.partition.topic.as_str()) {
+        if self.is_coordinators() {
             let reason = "only its coordinator writes to this topic";
             return Err(LogError::Invalid { code: ErrorCode::InvalidTopicException, reason });
         }
@@ -529,6 +586,9 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
+        if matches!(self.writes, Writes::Pending(_)) {
+            return Err(self.refuse_during_write());
+        }
         encoded_header
             .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
         #[cfg(feature = "cluster")]
@@ -536,15 +596,7 @@ impl PartitionLog {
             super::validation::check_fits_segment(records, segment_bytes)?;
         }
         let header = &encoded_header.fields;
-        let producer_batch = ProducerBatch {
-            producer_id: header.producer_id,
-            producer_epoch: header.producer_epoch,
-            base_offset: header.base_offset,
-            last_offset: header.last_offset(),
-            content,
-            position: None,
-        };
-        let verdict = self.producers.push(&mut append, &producer_batch);
+        let verdict = self.producers.push(&mut append, &producer_batch(header, content));
         // A producer's next transaction is admitted only once the leader has the last marker. So a
         // replica without it has been replaced, and does not know yet. The client must retry.
         #[cfg(feature = "cluster")]
@@ -559,21 +611,60 @@ impl PartitionLog {
         if let ProducerVerdict::Duplicate(original) = verdict? {
             self.check_duplicate(header, &original);
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
-            return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
+            return Ok(self.appended(offsets, original.timestamp, true));
         }
-        let batch = LogBatch { header: &encoded_header, records, log: self };
+        let batch = LogBatch {
+            header: &encoded_header,
+            records,
+            buffer: None,
+            content,
+            is_produced: false,
+            log: self,
+        };
         let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
-        self.apply_append(append, now);
-        Ok(Appended { offsets, max_timestamp: header.max_timestamp, is_duplicate: false })
+        if let Some(bytes) = self.live_records.is_some().then(|| batch.parts().concat()) {
+            let kept = RecordBatch::read(&bytes).map(|batch| self.keep_live_records(&batch));
+            debug_assert_eq!(kept, Ok(Ok(())), "a shard has encoded the batch");
+        }
+        self.apply_append(append, header, now);
+        Ok(self.appended(offsets, header.max_timestamp, false))
+    }
+
+    #[cold]
+    fn refuse_during_write(&mut self) -> LogError {
+        if !self.needs_recovery() {
+            return LogError::Storage { code: ErrorCode::NotEnoughReplicas };
+        }
+        error!(partition = %self.partition, "the outcome of a write is unknown: recover the log");
+        self.require_recovery();
+        LogError::NotLeader
+    }
+
+    fn keep_live_records(&mut self, batch: &RecordBatch<'_>) -> Result<(), LogError> {
+        self.live_records.as_mut().map_or(Ok(()), |records| records.add_batch(batch))
+    }
+
+    pub(super) fn appended(
+        &self,
+        offsets: Range<i64>,
+        max_timestamp: Timestamp,
+        is_duplicate: bool,
+    ) -> Appended {
+        Appended { offsets, max_timestamp, is_duplicate, epoch: LogEpoch::of(self) }
     }
 
     /// Updates the log's state with a batch that the host stores unchanged: a batch that a follower
     /// has fetched, or that is read from storage for recovery. O(bytes).
     ///
     /// # Errors
-    /// [`LogError`], if the batch is corrupt or starts below the log end offset.
+    /// [`LogError`], if the batch is corrupt or starts below the log end offset, or if the log has
+    /// been opened in a [`WriteQueue`](super::WriteQueue) or has an unfinished
+    /// [write](super::PendingWrite).
     pub fn replay(&mut self, batch: &RecordBatch<'_>, now: Timestamp) -> Result<(), LogError> {
+        if !matches!(self.writes, Writes::Direct) {
+            return Err(LogError::misuse("a recovery needs a new log"));
+        }
         batch.check_checksum()?;
         self.append_as_follower(batch, now, |_| Ok(()))
     }
@@ -590,12 +681,17 @@ impl PartitionLog {
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
         store(self).map_err(|code| LogError::Storage { code })?;
-        self.apply_append(append, now);
+        self.keep_live_records(batch)?;
+        self.apply_append(append, batch.header(), now);
         self.replayed_end_offset = self.end_offset;
         Ok(())
     }
 
-    fn apply_append(&mut self, append: Append, now: Timestamp) {
+    pub(super) fn apply_append(&mut self, append: Append, header: &BatchHeader, now: Timestamp) {
+        self.has_gap |= header.base_offset > self.end_offset;
+        if let Some(count) = &mut self.stored_offsets {
+            *count = count.saturating_add(i64::from(header.last_offset_delta) + 1);
+        }
         self.end_offset = append.end_offset().unwrap_or(self.end_offset);
         let committed = self.producers.commit(append, now);
         debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");
@@ -610,5 +706,16 @@ impl PartitionLog {
             }
             self.producers.confirm_completed();
         }
+    }
+}
+
+pub(super) const fn producer_batch(header: &BatchHeader, content: Content) -> ProducerBatch {
+    ProducerBatch {
+        producer_id: header.producer_id,
+        producer_epoch: header.producer_epoch,
+        base_offset: header.base_offset,
+        last_offset: header.last_offset(),
+        content,
+        position: None,
     }
 }

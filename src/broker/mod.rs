@@ -9,6 +9,7 @@
 //! | --- | --- | --- |
 //! | topic | [`LogValidator`] | `LogValidator` |
 //! | partition, including those of the two internal topics | [`PartitionLog`] | `UnifiedLog` |
+//! | broker whose storage is asynchronous | [`WriteQueue`] | |
 //! | `__consumer_offsets` partition that the broker leads | [`GroupShard`] | `GroupCoordinatorShard` in its runtime |
 //! | `__transaction_state` partition that the broker leads | [`TransactionShard`] | `TransactionStateManager` |
 //!
@@ -117,7 +118,7 @@
 //! | another request of groups or transactions | the calls that [`wire::dispatch`] makes of it, or a method of the shard's [`coordinator`](GroupShard::coordinator); then [`poll`](Shard::poll) the shard until `None` |
 //! | a shard's [`next_deadline`](Shard::next_deadline) is reached | [`handle_timeout`](Shard::handle_timeout), then poll the shard |
 //! | `Fetch`, `ListOffsets` | the steps of [`wire::dispatch`], or [`fetch_batches`](PartitionLog::fetch_batches) and [`latest_offset`](PartitionLog::latest_offset) |
-//! | a transaction marker arrives | [`append_marker`](PartitionLog::append_marker), or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
+//! | a transaction marker arrives | [`append_marker`](PartitionLog::append_marker) and [`Appended::poll`], or for `__consumer_offsets` [`write_marker`](GroupShard::write_marker) |
 //! | a follower fetches a batch, or the log is recovered | [`replay`](PartitionLog::replay); after a truncation, [`restore`](PartitionLog::restore) the log first |
 //! | a streams group has a [plugin](GroupShard::with_topology) for its topology description | [`poll_plugin_call`](GroupShard::poll_plugin_call) after each poll, and report the result of each call |
 //! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the group's heartbeat response |
@@ -125,6 +126,7 @@
 //! | the broker restarts | [`replay`](PartitionLog::replay) each log, and load each shard as for a new leader. A single broker then [recovers](LocalProducerIds::recover) its producer ids |
 //! | topics change; a marker has its result | [`image_changed`](GroupShard::image_changed); [`marked`](TransactionShard::marked). Then poll the shard |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
+//! | the storage is asynchronous | the calls of [`WriteQueue`], or [`begin_write`](PartitionLog::begin_write) if it assigns the offsets. A [checkpoint](PendingCheckpoint) bounds what a takeover reads |
 //! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard |
 #![cfg_attr(
     feature = "cluster",
@@ -143,11 +145,15 @@ pub mod replication;
 
 mod admission;
 mod batch;
+mod checkpoint;
 mod cleaning;
 mod groups;
+mod identity;
 mod internal_topics;
+mod live_records;
 mod load;
 mod log;
+mod pending_write;
 mod producer_ids;
 mod read;
 mod shard;
@@ -159,6 +165,7 @@ mod topic_config;
 mod topology;
 mod transactions;
 mod validation;
+mod write_queue;
 
 #[cfg(feature = "share")]
 #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
@@ -173,13 +180,14 @@ pub use crate::share_state::{
     ShareStateResult, StateBatch,
 };
 pub use admission::{Admission, AdmissionOutcome, Admitted};
-pub use batch::{LogBatch, LogError, RecordError};
+pub use batch::{LogBatch, LogError, OwnedBatch, RecordError};
+pub use checkpoint::{Checkpoint, CheckpointError, PendingCheckpoint};
 pub use groups::GroupShard;
+#[cfg(feature = "wire")]
+pub(crate) use identity::LogEpoch;
 pub use internal_topics::InternalTopics;
-pub use log::{
-    AbortedTransaction, Appended, Checkpoint, CheckpointError, Fetched, IsolationLevel,
-    PartitionLog,
-};
+pub use log::{AbortedTransaction, Appended, Fetched, IsolationLevel, PartitionLog};
+pub use pending_write::{PendingWrite, WriteStart};
 pub use producer_ids::LocalProducerIds;
 // The released paths. If they were hidden, the API check would no longer follow these items.
 #[cfg(feature = "wire")]
@@ -198,3 +206,4 @@ pub(crate) use validation::with_records;
 pub use validation::{Decompress, LogValidator, RecordCodec, RecordSummary, ValidBatch};
 #[cfg(feature = "wire")]
 pub(crate) use validation::{DetachedBatch, MAX_RECORD_ERRORS};
+pub use write_queue::{QueueUpdate, QueuedWrite, WriteQueue};

@@ -10,7 +10,8 @@ use crate::events::error;
 use crate::producer::{CachedBatch, ProducerIdBlock};
 
 /// Issues the producer ids of a single broker, none of them twice, also across restarts. A member
-/// of a cluster uses [`ProducerIds`](crate::producer::ProducerIds) instead.
+/// of a cluster uses [`ProducerIds`](crate::producer::ProducerIds) instead. So does a host whose
+/// storage is asynchronous, since [`take`](Self::take) waits for its `store`.
 ///
 /// If an id is issued twice, the first batch of its second producer looks like a retry: it is
 /// acknowledged and lost. So an id is issued only after the host has stored a number above it.

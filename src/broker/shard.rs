@@ -1,6 +1,7 @@
 //! The common interface of the coordinators, so that one event loop in the host drives all.
 
 use super::batch::{LogBatch, LogError};
+use super::load::load_from;
 use super::log::PartitionLog;
 use super::validation::Decompress;
 use super::{GroupShard, TransactionShard};
@@ -23,8 +24,9 @@ use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse}
 ///
 /// | level | the host has |
 /// | --- | --- |
-/// | `ERROR` | called `end_replay` without `replay`, for a log that is not empty |
-/// | `ERROR` | raised the log start offset under a loaded shard, or to the log end offset before the load. These logs are never deleted by time or size |
+/// | `ERROR` | called `end_replay` without `replay`, or passed the shard fewer batches than the log. A shard whose log is open in a [`WriteQueue`](super::WriteQueue) closes |
+/// | `ERROR` | raised the log start offset: these logs are never deleted by time or size. Before the load, that closes the same shards. Only [`load_from`](Self::load_from) needs no old batches |
+/// | `ERROR` | replaced the log of a loaded shard, which closes. A recovered log needs a new shard, even in the same leader epoch |
 /// | `ERROR` | replayed records into the [coordinator](GroupShard::coordinator) of a `GroupShard`, which closes |
 /// | `WARN` | neither replayed a batch nor raised the high watermark for 30 seconds of a load |
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
@@ -53,6 +55,15 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// compaction had removed. Without this call the shard would then wait for more batches
     /// forever.
     fn end_replay(&mut self, log_end_offset: i64);
+
+    /// Loads a new shard from the live records of a log that was created [from a
+    /// checkpoint](PartitionLog::from_checkpoint) and then replayed. It takes the place of `replay`
+    /// and `end_replay`, reads no storage, and cannot miss a batch. Poll afterwards. O(live records).
+    ///
+    /// # Errors
+    /// [`LogError::Invalid`], if the log was created in another way, its replay has skipped offsets,
+    /// or the shard is not new.
+    fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError>;
 
     /// Appends the coordinator's writes to `log`, and returns the next output. Poll until `None`
     /// after each call, and whenever the log's high watermark or leader epoch has changed.
@@ -106,6 +117,10 @@ impl Shard for GroupShard {
         self.end_replay(log_end_offset);
     }
 
+    fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        load_from(self, |shard| &mut shard.load, log)
+    }
+
     fn poll(
         &mut self,
         log: &mut PartitionLog,
@@ -155,6 +170,10 @@ impl Shard for TransactionShard {
 
     fn end_replay(&mut self, log_end_offset: i64) {
         self.end_replay(log_end_offset);
+    }
+
+    fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        load_from(self, |shard| &mut shard.load, log)
     }
 
     fn poll(

@@ -1,7 +1,7 @@
 //! The share coordinator of one `__share_group_state` partition, connected to that partition's log.
 
 use super::batch::{BatchEncoder, LogBatch, LogError};
-use super::load::Load;
+use super::load::{Load, load_from};
 use super::log::PartitionLog;
 use super::shard::Shard;
 use super::validation::{Decompress, with_records};
@@ -26,7 +26,8 @@ use crate::time::Monotonic;
 /// deletes the state of topics that the image lacks.
 ///
 /// Its log must not be compacted, nor deleted by time or size: the shard says which records are
-/// [redundant](ShareOutput::DeleteRecords). It logs an error if others are missing.
+/// [redundant](ShareOutput::DeleteRecords). It logs an error if others are missing, unless a
+/// [checkpoint](super::PendingCheckpoint) has them.
 #[doc(alias = "ShareCoordinatorShard")]
 #[derive(Debug)]
 pub struct ShareShard {
@@ -79,7 +80,7 @@ impl ShareShard {
     /// start offset has changed, else O(1).
     fn check_log(&mut self, log: &PartitionLog) {
         let log_start_offset = log.start_offset();
-        let has_moved = self.checked_start_offset < log_start_offset;
+        let has_moved = self.checked_start_offset < log_start_offset && log.live_records.is_none();
         self.checked_start_offset = log_start_offset;
         if core::mem::take(&mut self.has_gaps)
             || has_moved
@@ -131,13 +132,18 @@ impl Shard for ShareShard {
         self.load.end_replay(log_end_offset);
     }
 
+    fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        load_from(self, |shard| &mut shard.load, log)
+    }
+
     fn poll(
         &mut self,
         log: &mut PartitionLog,
         env: &mut GroupEnv<'_>,
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<ShareOutput> {
-        if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
+        let must_close = |it: &mut i32| log.leader_epoch() != Some(*it) || !self.load.accepts(log);
+        if self.leader_epoch.take_if(must_close).is_some() {
             self.coordinator.close();
         }
         if self.leader_epoch.is_some() {
@@ -163,7 +169,14 @@ impl Shard for ShareShard {
             }
             self.coordinator.committed(log.high_watermark());
         }
-        self.coordinator.poll(env.now)
+        let output = self.coordinator.poll(env.now)?;
+        if let (ShareOutput::DeleteRecords { before }, Some(records)) =
+            (&output, &mut log.live_records)
+            && self.leader_epoch.is_some()
+        {
+            records.prune(*before);
+        }
+        Some(output)
     }
 
     fn into_response<R>(output: ShareOutput) -> Result<(RequestId, R), ShareOutput>

@@ -27,7 +27,7 @@ pub struct TransactionShard {
     pub(super) coordinator: TransactionCoordinator,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
-    load: Load,
+    pub(super) load: Load,
     encoder: BatchEncoder,
 }
 
@@ -114,14 +114,16 @@ impl TransactionShard {
     /// and whenever the log's high watermark or leader epoch has changed.
     ///
     /// Appends the coordinator's writes to `log`, which calls `store`, and completes the writes
-    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed.
+    /// below the high watermark. Closes the coordinator if the log's leader epoch has changed, or
+    /// another log has replaced it.
     pub fn poll(
         &mut self,
         log: &mut PartitionLog,
         env: &mut TransactionEnv<'_>,
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<TransactionOutput> {
-        if self.leader_epoch.take_if(|epoch| log.leader_epoch() != Some(*epoch)).is_some() {
+        let must_close = |it: &mut i32| log.leader_epoch() != Some(*it) || !self.load.accepts(log);
+        if self.leader_epoch.take_if(must_close).is_some() {
             self.coordinator.close();
         }
         if self.leader_epoch.is_some() {

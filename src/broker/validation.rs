@@ -3,6 +3,7 @@
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 use super::batch::{EncodedBatch, EncodedHeader, LogError, RecordError};
 use crate::codec::{
@@ -191,11 +192,21 @@ impl Default for LogValidator {
 pub struct ValidBatch<'a> {
     pub(super) header: EncodedHeader,
     pub(super) records: Cow<'a, [u8]>,
+    /// A buffer that may contain `records`.
+    pub(super) buffer: Option<&'a Bytes>,
     /// Kafka's `TransactionSupportedOperation` for the version of the `Produce` request.
     pub(super) support: TransactionSupport,
 }
 
-impl ValidBatch<'_> {
+impl<'a> ValidBatch<'a> {
+    /// Names the buffer that contains the validated bytes, so that an
+    /// [`OwnedBatch`](super::OwnedBatch) shares it instead of copying them. Any other buffer is
+    /// ignored.
+    pub const fn with_buffer(mut self, buffer: &'a Bytes) -> Self {
+        self.buffer = Some(buffer);
+        self
+    }
+
     /// The header, with the timestamp and the compression that will be stored. With `LogAppendTime`
     /// the [append](super::PartitionLog::append) sets the timestamp again.
     pub const fn header(&self) -> &BatchHeader {
@@ -224,22 +235,23 @@ impl ValidBatch<'_> {
 #[derive(Debug)]
 pub(crate) struct DetachedBatch {
     header: EncodedHeader,
-    reencoded: Option<Vec<u8>>,
+    reencoded: Option<Bytes>,
     support: TransactionSupport,
 }
 
 #[cfg(feature = "wire")]
 impl DetachedBatch {
-    pub(crate) fn new(ValidBatch { header, records, support }: ValidBatch<'_>) -> Self {
-        let reencoded = if let Cow::Owned(records) = records { Some(records) } else { None };
+    pub(crate) fn new(ValidBatch { header, records, support, .. }: ValidBatch<'_>) -> Self {
+        let reencoded = if let Cow::Owned(records) = records { Some(records.into()) } else { None };
         Self { header, reencoded, support }
     }
 
     /// Returns the batch. `produced` must be the bytes that were validated.
-    pub(crate) fn attach<'a>(&'a self, produced: &'a [u8]) -> ValidBatch<'a> {
+    pub(crate) fn attach<'a>(&'a self, produced: &'a Bytes) -> ValidBatch<'a> {
         let records = self.reencoded.as_deref().or_else(|| produced.get(BATCH_HEADER_SIZE..));
         let records = Cow::Borrowed(records.unwrap_or_default());
-        ValidBatch { header: self.header, records, support: self.support }
+        let buffer = self.reencoded.as_ref().or(Some(produced));
+        ValidBatch { header: self.header, records, buffer, support: self.support }
     }
 
     pub(crate) const fn is_reencoded(&self) -> bool {
@@ -362,7 +374,12 @@ impl LogValidator {
         if fields != header.fields || matches!(records, Cow::Owned(_)) {
             header = EncodedHeader::new(fields, &records);
         }
-        Ok(ValidBatch { header, records, support: TransactionSupport::of_produce(version) })
+        Ok(ValidBatch {
+            header,
+            records,
+            buffer: None,
+            support: TransactionSupport::of_produce(version),
+        })
     }
 
     fn check_size(&self, bytes: usize) -> Result<(), LogError> {

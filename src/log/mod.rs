@@ -78,6 +78,24 @@
 //!
 //! Also flush the new segment, and the log from the first dirty offset to the high watermark. It has
 //! the records that supersede the removed ones, and the markers that commit them.
+//!
+//! # Durability
+//!
+//! A host with files also keeps these rules, or a power failure loses or brings back records.
+//! *Durable* means that the file and its folder are fsynced.
+//!
+//! | when | rule |
+//! | --- | --- |
+//! | a flush | Raise the recovery point only after the fsync, and never again after one has failed |
+//! | a roll | Complete the segment's indexes, and take the producer snapshot, before the next segment has a batch |
+//! | a new leader epoch | Store it before its first batch, unless recovery reads the epochs from the batches |
+//! | a truncation | Delete from the end. Make it durable before the next append, with the epochs, and with a lowered recovery point or first dirty offset |
+//! | a round of the cleaner | Make the log start offset durable first. Replace a group atomically: Kafka renames `.cleaned` files to `.swap`, and recovery completes the swap |
+//! | a deletion | Keep a producer snapshot at the first stored batch. Without replicas, never store a log start offset above the flushed log |
+//! | a recovery | Load no snapshot above the log end offset. Cut off a torn write only above the recovery point: below it, an invalid batch is damage |
+//! | a clean shutdown | Write its marker file after all flushes, and remove it durably before the first append |
+//! | a deleted partition | Rename its folder durably before removing its files |
+//! | a new topic or block of producer ids | Make it durable before a log has a batch of it |
 
 mod batch;
 mod cleaner;

@@ -300,7 +300,8 @@ impl ReplicaManager {
         None
     }
 
-    /// Reports that the host has executed a log update. The log need not be flushed.
+    /// Reports that the host has executed a log update. Appended batches need not be flushed, but a
+    /// truncation must be durable, with its leader epochs, before the next append.
     /// O(log brokers); O(epochs) if the log start offset moves.
     ///
     /// Deviation: the partition is fetched again at once. After a truncation Kafka repeats the

@@ -251,6 +251,11 @@
 //! provisional offsets, checks the batch and is dropped. The second records it with its real
 //! offsets, as a follower does. Hold the partition's lock from the check to the commit.
 //!
+//! A future that is dropped between the write and the commit, as by a request's timeout, leaves the
+//! batch unrecorded, and its retry is written again. Run the steps in a task that is never
+//! cancelled, or rebuild the state from the storage before the next check. On the `broker` layer,
+//! `PartitionLog::begin_write` enforces that.
+//!
 //! ```
 //! use kafka_coordination::producer::{
 //!     Content, Origin, ProducerBatch, ProducerStates, ProducerVerdict,

@@ -45,6 +45,14 @@ impl Hook<'_> {
     pub(super) fn authorized_operations(self, resource: Resource<'_>) -> i32 {
         resource.authorized_operations(|operation| self.allows(operation, resource))
     }
+
+    /// The authorized operations on the cluster: none for a client that may not describe it.
+    pub(super) fn cluster_operations(self) -> i32 {
+        if !self.allows(Operation::Describe, Resource::Cluster) {
+            return 0;
+        }
+        self.authorized_operations(Resource::Cluster)
+    }
 }
 
 impl fmt::Debug for Hook<'_> {

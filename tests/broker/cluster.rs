@@ -2,7 +2,9 @@
 //! `__transaction_state`. All traffic between them and their clients is a [`Message`].
 
 use crate::replica::{NOW, Replica, validated};
-use kafka_coordination::broker::{Admission, Admitted, GroupShard, LogError, TransactionShard};
+use kafka_coordination::broker::{
+    Admission, Admitted, GroupShard, LogError, Shard, TransactionShard,
+};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
     OffsetToFetch, OffsetsAnswer,
@@ -388,6 +390,21 @@ impl Cluster {
             for batch in self.transaction_state.disk.read() {
                 self.transactions.replay(&batch, &mut |_, _| None).unwrap();
             }
+        }
+        self.poll();
+    }
+
+    /// Moves the partition to a new leader that starts from a checkpoint.
+    pub(crate) fn take_over(&mut self, topic: &str) {
+        self.fail_over(topic, i64::MAX);
+        self.replica(topic).recover_from_checkpoint();
+        let epoch = self.replica(topic).log.leader_epoch().unwrap();
+        if topic == OFFSETS {
+            self.groups = GroupShard::new(GroupConfig::default(), epoch);
+            Shard::load_from(&mut self.groups, &self.offsets.log).unwrap();
+        } else if topic == TRANSACTION_STATE {
+            self.transactions = TransactionShard::new(TransactionConfig::default(), epoch);
+            Shard::load_from(&mut self.transactions, &self.transaction_state.log).unwrap();
         }
         self.poll();
     }

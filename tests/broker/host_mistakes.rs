@@ -70,16 +70,22 @@ fn a_verification_is_invalid_once_its_transaction_has_ended() {
 }
 
 #[test]
-fn a_verification_is_for_one_partition_and_leader_epoch() {
+fn a_verification_is_for_one_log_and_leader_epoch() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = validated(&bytes, 12);
-    for (topic, leader_epoch, is_accepted) in [("a", 0, true), ("b", 0, false), ("a", 1, false)] {
-        let (mut verifying, mut other) = (Replica::new("a"), Replica::new(topic));
-        other.log.set_leader_epoch(Some(leader_epoch));
-        let admission = verifying.log.admission(&batch, NOW).unwrap().unwrap();
-        let _pending = other.log.admission(&batch, NOW).unwrap();
-        let admitted = verifying.log.admit(admission, ErrorCode::None).unwrap();
-        assert_eq!(other.append(&batch, Some(admitted)).is_ok(), is_accepted);
+    let changes: [(fn(&mut Replica), bool); 4] = [
+        (|_| {}, true),
+        (|it| *it = Replica::new("a"), false),
+        (|it| *it = Replica::new("b"), false),
+        (|it| it.log.set_leader_epoch(Some(1)), false),
+    ];
+    for (change, is_accepted) in changes {
+        let mut replica = Replica::new("a");
+        let admission = replica.log.admission(&batch, NOW).unwrap().unwrap();
+        let admitted = replica.log.admit(admission, ErrorCode::None).unwrap();
+        change(&mut replica);
+        let _pending = replica.log.admission(&batch, NOW).unwrap();
+        assert_eq!(replica.append(&batch, Some(admitted)).is_ok(), is_accepted);
     }
 }
 

@@ -4,6 +4,7 @@
 //! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
 //!   exactly-once semantics is rejected, or is impossible.
 //! - [`restart_mistakes`]: each mistake in a restart or a load is refused or logged.
+//! - `async_storage`: the write queue, checkpoints, and storage that assigns offsets.
 //! - [`coordinator_compaction`]: the cleaner on the logs of both coordinators.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
@@ -23,6 +24,8 @@
 
 extern crate alloc;
 
+#[cfg(feature = "wire")]
+mod async_storage;
 mod cluster;
 mod coordinator_compaction;
 #[path = "../support/events.rs"]
@@ -37,3 +40,12 @@ mod seed;
 #[cfg(feature = "share")]
 mod share_coordinator;
 mod topology;
+
+/// Asserts that the warnings and errors of `run` start with these texts.
+#[track_caller]
+fn assert_logs(expected: &[&str], run: impl FnOnce()) {
+    let mut logged = events::events(run);
+    logged.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
+    let is_match = logged.iter().zip(expected).all(|(line, start)| line.starts_with(start));
+    assert!(is_match && logged.len() == expected.len(), "{logged:?}");
+}

@@ -88,6 +88,25 @@ impl Replica {
         self.log.set_leader_epoch(Some(leader_epoch));
     }
 
+    /// Replaces the log by one from a checkpoint at the high watermark, and the later batches.
+    pub(crate) fn recover_from_checkpoint(&mut self) {
+        let (offset, leader_epoch) = (self.log.high_watermark(), self.log.leader_epoch());
+        let recover = |checkpoint: Option<&[u8]>, until| {
+            let (partition, config) = (self.log.partition().clone(), ProducerConfig::default());
+            let mut log = PartitionLog::from_checkpoint(partition, config, checkpoint).unwrap();
+            let offsets = log.end_offset()..until;
+            for batch in self.disk.read().filter(|it| offsets.contains(&it.header().base_offset)) {
+                log.replay(&batch, NOW).unwrap();
+            }
+            log.advance_high_watermark(offset);
+            log
+        };
+        let log = recover(None, offset);
+        let checkpoint = log.begin_checkpoint().unwrap().poll(&log).unwrap().unwrap();
+        self.log = recover(Some(&checkpoint), i64::MAX);
+        self.log.set_leader_epoch(leader_epoch);
+    }
+
     /// Returns the values that a consumer receives if it fetches one batch at a time.
     pub(crate) fn consume(&self, isolation: IsolationLevel) -> Vec<i64> {
         let mut values = Vec::new();

@@ -1,8 +1,8 @@
 //! Mistakes of the host (the embedding broker) in a restart or a load, which would lose records or
 //! committed offsets, or stall a coordinator. Each is refused, or logged once.
 
+use crate::assert_logs;
 use crate::cluster::{Cluster, OFFSETS, Reply, Request, TRANSACTION_STATE};
-use crate::events::events;
 use crate::replica::{NOW, Replica, batch, validated};
 use kafka_coordination::broker::{GroupShard, LocalProducerIds, Shard, TransactionShard};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
@@ -12,15 +12,6 @@ use kafka_coordination::transaction::{
     ProducerKey, TransactionConfig, TransactionEnv, TransactionMarker,
 };
 use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TransactionVersion};
-
-/// Asserts that the warnings and errors of `run` start with these texts.
-#[track_caller]
-fn assert_logs(expected: &[&str], run: impl FnOnce()) {
-    let mut logged = events(run);
-    logged.retain(|line| line.starts_with("WARN") || line.starts_with("ERROR"));
-    let is_match = logged.iter().zip(expected).all(|(line, start)| line.starts_with(start));
-    assert!(is_match && logged.len() == expected.len(), "{logged:?}");
-}
 
 /// A shard of either type, with what these tests need of it.
 trait TestShard: Shard {
@@ -154,15 +145,22 @@ const DELETED: &str = "ERROR records of a coordinator were deleted";
 fn retention_of_a_coordinators_log_is_logged() {
     fn check<S: TestShard>() {
         let (mut replica, mut shard) = restart::<S>();
-        // A compacted log may start above 0.
+        // Compaction may remove the first batch, but leaves the log start offset.
         replica.disk.batches.remove(0);
-        replica.log.advance_start_offset(1);
+        replica.fail_over(i64::MAX, 1);
         shard.replay_all(&replica);
         assert_logs(&[], || assert_eq!(shard.error_at(&mut replica, 0), None));
-        for (offset, expected) in [(1, &[][..]), (2, &[DELETED]), (3, &[])] {
+        for (offset, expected) in [(0, &[][..]), (2, &[DELETED]), (3, &[])] {
             replica.log.advance_start_offset(offset);
             assert_logs(expected, || assert_eq!(shard.error_at(&mut replica, 0), None));
         }
+
+        // Retention has deleted the first batch before the load.
+        let (mut replica, mut shard) = restart::<S>();
+        replica.disk.batches.remove(0);
+        replica.log.advance_start_offset(1);
+        shard.replay_all(&replica);
+        assert_logs(&[DELETED], || assert_eq!(shard.error_at(&mut replica, 0), None));
 
         // Retention has deleted everything before the load.
         replica.log.advance_start_offset(replica.log.end_offset());
@@ -184,6 +182,39 @@ fn end_replay_without_replay_is_logged() {
         let (mut empty, mut shard) = (Replica::new(S::TOPIC), S::create(0));
         shard.end_replay(0);
         assert_logs(&[], || assert_eq!(shard.error_at(&mut empty, 0), None));
+    }
+    check::<GroupShard>();
+    check::<TransactionShard>();
+}
+
+#[test]
+fn a_load_that_skips_a_batch_is_logged() {
+    fn check<S: TestShard>() {
+        for skips_last in [true, false] {
+            let (mut replica, mut shard) = restart::<S>();
+            let end = replica.disk.batches.len() - usize::from(!skips_last);
+            replica.disk.batches.drain(1..end);
+            shard.replay_all(&replica);
+            assert_logs(&["ERROR a coordinator starts without its records"], || {
+                assert_eq!(shard.error_at(&mut replica, 0), None);
+            });
+        }
+    }
+    check::<GroupShard>();
+    check::<TransactionShard>();
+}
+
+#[test]
+fn a_shard_closes_when_its_log_is_replaced_in_the_same_leader_epoch() {
+    fn check<S: TestShard>() {
+        let (mut replica, mut shard) = restart::<S>();
+        shard.replay_all(&replica);
+        assert_eq!(shard.error_at(&mut replica, 0), None);
+        replica.fail_over(i64::MAX, 1);
+        assert_logs(&["ERROR coordinator closed: its log was replaced"], || {
+            let errors = [0, 1].map(|now| shard.error_at(&mut replica, now));
+            assert_eq!(errors, [Some(ErrorCode::NotCoordinator); 2]);
+        });
     }
     check::<GroupShard>();
     check::<TransactionShard>();

@@ -3,7 +3,8 @@
 use super::Replication;
 use super::fetcher::complete_batches;
 use crate::broker::batch::LogError;
-use crate::broker::log::{Checkpoint, PartitionLog};
+use crate::broker::checkpoint::Checkpoint;
+use crate::broker::log::PartitionLog;
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::{debug, warn};
@@ -13,8 +14,12 @@ use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicIdPartition, TopicName};
 use core::mem;
 
-/// The stored batches and checkpoints of one partition (feature `cluster`). Nothing has to be
-/// flushed before a method returns.
+/// The stored batches and checkpoints of one partition (feature `cluster`).
+///
+/// An append need not be flushed. A truncation must be durable before the next append, and so must
+/// the leader epochs and the checkpointed offsets that it lowers. Otherwise a power failure can
+/// bring removed batches back under a later epoch, where the leader's check does not find them.
+/// [`log`](crate::log#durability) has the other rules for a host with files.
 pub trait LogStorage {
     /// Appends a fetched batch unchanged, regardless of its size. Its base offset may be above the
     /// log end offset. `log` has the state before the batch, for a checkpoint at the end of a

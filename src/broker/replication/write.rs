@@ -1,6 +1,7 @@
 //! The leader's appends, `DeleteRecords`, and increments of the log start offset.
 
 use super::Replication;
+use crate::broker::load::log_deletion;
 use crate::broker::log::{Appended, PartitionLog};
 use crate::partition::{Acks, LogWriteError, PartitionError, PendingAppend};
 use crate::request_id::RequestId;
@@ -99,7 +100,12 @@ impl Replication {
         offset: i64,
     ) -> Result<(), PartitionError> {
         self.manager.advance_log_start_offset(log.partition_key()?, offset)?;
+        let is_deletion = offset > log.start_offset();
         self.copy_state_to(log);
+        // The next load cannot tell this from a start offset that came from another broker.
+        if is_deletion && log.is_compacted_coordinators() && log.live_records.is_none() {
+            log_deletion(log);
+        }
         Ok(())
     }
 }

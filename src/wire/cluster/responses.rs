@@ -6,11 +6,13 @@ use crate::error_code::ErrorCode;
 use crate::metadata::features::KRAFT_VERSION;
 use crate::metadata::{
     ClusterImage, CoordinatorPartitions, CoordinatorType, ListenerView, MetadataImage as _,
-    PartitionRegistration, SupportedFeature, TopicView,
+    PartitionRegistration, SupportedFeature,
 };
-use crate::sort::sort;
-use crate::topic::{TopicId, TopicName, is_internal, is_valid_name};
-use crate::wire::dispatch::{add_features, coordinators_response};
+use crate::topic::{TopicName, is_internal};
+use crate::wire::dispatch::{
+    Topics, add_features, cluster_response, coordinators_response, missing_topic_error,
+    sorted_distinct,
+};
 use crate::wire::hook::Hook;
 #[cfg(feature = "share")]
 use crate::wire::share_state::canonical_key;
@@ -20,10 +22,7 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::metadata_response::{
-    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
-};
+use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{
     ApiVersionsResponse, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, FindCoordinatorRequest,
@@ -97,101 +96,14 @@ impl<'a> ClusterView<'a> {
         version: i16,
     ) -> (MetadataResponse, Vec<TopicName>) {
         let image = self.view.image();
-        let requested =
-            request.topics.as_deref().filter(|topics| version > 0 || !topics.is_empty());
-        let entries = requested.unwrap_or_default();
-        let ids = sorted_distinct(
-            entries.iter().map(|it| TopicId::from(it.topic_id)).filter(|id| !id.is_zero()),
-        );
-        let lacks_name = entries.iter().any(|topic| topic.name.is_none());
-        if version < 12 && (lacks_name || !ids.is_empty()) {
-            return (metadata_error(entries, ErrorCode::InvalidRequest), Vec::new());
-        }
-        if lacks_name && ids.is_empty() {
-            // Kafka fails on an entry that has neither a name nor an id.
-            return (metadata_error(entries, ErrorCode::UnknownServerError), Vec::new());
-        }
-        let names = match requested {
-            None => {
-                image.topics().map(TopicView::name).filter(|it| self.may_describe(it)).collect()
-            }
-            Some(_) if ids.is_empty() => sorted_distinct(
-                entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())),
-            ),
-            // As in Kafka, names are ignored if any entry has an id.
-            Some(_) => {
-                sorted_distinct(ids.iter().filter_map(|&id| Some(image.topic_by_id(id)?.name())))
-            }
-        };
-        let unknown_id_topics =
-            ids.iter().filter(|&&id| image.topic_by_id(id).is_none()).map(|&id| {
-                let topic =
-                    MetadataResponseTopic::default().with_name(None).with_topic_id(id.into());
-                topic.with_error_code(ErrorCode::UnknownTopicId.code())
-            });
-        let (mut topics, mut topics_to_create): (Vec<_>, _) =
-            (unknown_id_topics.collect(), Vec::new());
-        let may_create = self.auto_create_topics && request.allow_auto_topic_creation;
-        for name in names {
-            let topic_image = image.topic_by_name(name);
-            let mut topic = MetadataResponseTopic::default()
-                .with_name(Some(str_bytes(name).into()))
-                .with_topic_id(topic_image.map(TopicView::id).unwrap_or_default().into());
-            if requested.is_some()
-                && let Err(code) = self.authorize_describe(name)
-            {
-                // The entry repeats the name or the id of the request, and does not add the other.
-                let topic = topic.with_error_code(code.code());
-                let is_by_name = ids.is_empty();
-                topics.push(if is_by_name {
-                    topic.with_topic_id(TopicId::ZERO.into())
-                } else {
-                    topic.with_name(None)
-                });
-                continue;
-            }
-            topic.is_internal = is_internal(name);
-            if may_create
-                && topic_image.is_none()
-                && let Err(code) = self.authorize_create(name)
-            {
-                topics.push(topic.with_error_code(code.code()));
-                continue;
-            }
-            if let Some(topic_image) = topic_image.filter(|topic| topic.partition_count() > 0) {
-                let partitions = image.partitions(topic_image.id());
-                topic.partitions =
-                    partitions.map(|it| self.partition_metadata(it, version)).collect();
-            } else if requested.is_none() {
-                continue;
-            } else {
-                topic.error_code = missing_topic_error(name).code();
-                if may_create {
-                    topic.topic_id = TopicId::ZERO.into();
-                    topics_to_create.extend(is_valid_name(name).then(|| TopicName::from(name)));
-                }
-            }
-            if request.include_topic_authorized_operations {
-                topic.topic_authorized_operations = self.topic_operations(name);
-            }
-            topics.push(topic);
-        }
-        let brokers = self.view.nodes().filter(|node| !node.is_fenced).map(|node| {
-            MetadataResponseBroker::default()
-                .with_node_id(node.id.into())
-                .with_host(str_bytes(node.host))
-                .with_port(node.port.into())
-                .with_rack(node.rack.map(str_bytes))
-        });
-        let mut response = MetadataResponse::default()
-            .with_brokers(brokers.collect())
-            .with_cluster_id(Some(str_bytes(self.cluster_id)))
-            .with_controller_id(self.controller_id.unwrap_or(-1).into())
-            .with_topics(topics);
-        if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = self.cluster_operations();
-        }
-        (response, topics_to_create)
+        let topics =
+            Topics { image, authorizer: self.authorizer, auto_create: self.auto_create_topics };
+        let brokers = self.view.nodes().filter(|node| !node.is_fenced);
+        let brokers = brokers.map(|node| (node.id, node.host, node.port, node.rack));
+        let cluster = cluster_response(self.cluster_id, self.controller_id, brokers);
+        topics.respond(request, version, cluster, image.topics(), |topic| {
+            image.partitions(topic.id()).map(|it| self.partition_metadata(it, version)).collect()
+        })
     }
 
     fn partition_metadata(
@@ -252,7 +164,7 @@ impl<'a> ClusterView<'a> {
             .with_controller_id(controller.unwrap_or(-1).into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(if include_operations {
-                self.cluster_operations()
+                self.authorizer.cluster_operations()
             } else {
                 i32::MIN
             })
@@ -420,23 +332,8 @@ impl<'a> ClusterView<'a> {
         self.authorizer.authorize(Operation::Describe, Resource::Topic(topic))
     }
 
-    fn authorize_create(&self, topic: &str) -> Result<(), ErrorCode> {
-        if self.authorizer.allows(Operation::Create, Resource::Cluster) {
-            return Ok(());
-        }
-        self.authorizer.authorize(Operation::Create, Resource::Topic(topic))
-    }
-
     fn topic_operations(&self, topic: &str) -> i32 {
         self.authorizer.authorized_operations(Resource::Topic(topic))
-    }
-
-    /// The authorized operations on the cluster: none for a client that may not describe it.
-    fn cluster_operations(&self) -> i32 {
-        if !self.authorizer.allows(Operation::Describe, Resource::Cluster) {
-            return 0;
-        }
-        self.authorizer.authorized_operations(Resource::Cluster)
     }
 }
 
@@ -444,32 +341,6 @@ fn topic_entry(name: &str) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default().with_name(Some(str_bytes(name).into()))
 }
 
-fn sorted_distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
-    let mut items: Vec<T> = items.collect();
-    sort(&mut items);
-    items.dedup();
-    items
-}
-
 fn broker_ids(ids: impl Iterator<Item = i32>) -> Vec<BrokerId> {
     ids.map(BrokerId).collect()
-}
-
-fn missing_topic_error(name: &str) -> ErrorCode {
-    if is_valid_name(name) {
-        ErrorCode::UnknownTopicOrPartition
-    } else {
-        ErrorCode::InvalidTopicException
-    }
-}
-
-/// The response to a `Metadata` request that fails as a whole.
-fn metadata_error(entries: &[MetadataRequestTopic], error: ErrorCode) -> MetadataResponse {
-    let topics = entries.iter().map(|entry| {
-        MetadataResponseTopic::default()
-            .with_error_code(error.code())
-            .with_name(Some(entry.name.clone().unwrap_or_default()))
-            .with_topic_id(entry.topic_id)
-    });
-    MetadataResponse::default().with_error_code(error.code()).with_topics(topics.collect())
 }

@@ -4,11 +4,11 @@
 use alloc::boxed::Box;
 use bytes::Bytes;
 
-use super::call::{LogEpoch, ReplyKind, check_log};
+use super::call::{ReplyKind, check_log};
 use super::{CallId, Reply};
 use crate::broker::{
-    Admission, AdmissionOutcome, Appended, Decompress, DetachedBatch, LogBatch, LogError,
-    LogValidator, PartitionLog, RecordCodec, ValidBatch,
+    Admission, AdmissionOutcome, Admitted, Appended, Decompress, DetachedBatch, LogBatch, LogError,
+    LogValidator, OwnedBatch, PartitionLog, PendingWrite, RecordCodec, ValidBatch, WriteStart,
 };
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
@@ -36,8 +36,8 @@ pub struct AppendCall {
     pub(super) topic_id: TopicId,
     pub(super) records: Bytes,
     pub(super) version: i16,
-    /// The request's timeout with `acks=all`, otherwise `None`.
-    pub(super) timeout_ms: Option<i32>,
+    pub(super) acks: i16,
+    pub(super) timeout_ms: i32,
     /// `Some` if an earlier call for these records has started a transaction verification.
     pub(super) verification: Option<Box<Verification>>,
 }
@@ -65,7 +65,7 @@ pub(super) enum AppendResult {
     Unverified(Box<(AppendCall, Admission)>),
 }
 
-/// What an `acks=all` write waits for.
+/// What the response to a write waits for.
 #[derive(Debug)]
 pub(super) enum Wait {
     HighWatermark(Box<CommitCall>),
@@ -166,6 +166,9 @@ impl AppendCall {
 /// Lock the log, and call [`append`](Self::append) and [`finish`](Self::finish). If the log is open
 /// in a `Replication`, call `begin_replicated`, `append` and `finish_replicated`. If a step is left
 /// out, or gets the log of another partition, an error is logged and the partition fails.
+///
+/// With storage that assigns the offsets, [`begin_write`](Self::begin_write) and
+/// [`written`](Self::written) take the place of `append`.
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 pub struct PreparedAppend {
@@ -180,9 +183,13 @@ pub struct PreparedAppend {
 
 #[derive(Debug)]
 enum Progress {
-    Appended(Appended, LogEpoch),
+    Appended(Appended),
+    Writing(Box<PendingWrite>),
     Unverified(Admission),
 }
+
+/// The retriable error of a write in two steps that was refused, or whose outcome is unknown.
+const NOT_WRITTEN: LogError = LogError::Storage { code: ErrorCode::KafkaStorageError };
 
 impl PreparedAppend {
     /// The partition.
@@ -203,16 +210,72 @@ impl PreparedAppend {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<Appended> {
         if self.progress.is_none() {
-            self.progress = Some(self.try_append(log, now, store));
+            self.progress = Some(self.try_append(log, now, |log, batch, admitted| {
+                log.append(batch, admitted, now, store).map(Progress::Appended)
+            }));
         }
-        match &self.progress {
-            Some(Ok(Progress::Appended(appended, _))) => Some(appended.clone()),
+        self.appended().cloned()
+    }
+
+    /// The first step of an append to storage that assigns the offsets, as
+    /// [`PartitionLog::begin_write`]. Returns the batch to write, or `None` if it is rejected, is a
+    /// duplicate, or has to wait for its transaction coordinator. O(1).
+    ///
+    /// Report the write with [`written`](Self::written) or [`refused`](Self::refused), or not at all
+    /// if its outcome is unknown. In each case, [`finish`](Self::finish) follows. [`PendingWrite`]
+    /// has the rules, also for a future that is dropped between the steps.
+    pub fn begin_write(&mut self, log: &mut PartitionLog, now: Timestamp) -> Option<&OwnedBatch> {
+        if self.progress.is_some() {
+            return None;
+        }
+        let progress = self.try_append(log, now, |log, batch, admitted| {
+            Ok(match log.begin_write(batch, admitted, now)? {
+                WriteStart::Duplicate(appended) => Progress::Appended(appended),
+                WriteStart::New(write) => Progress::Writing(Box::new(write)),
+            })
+        });
+        match self.progress.insert(progress) {
+            Ok(Progress::Writing(write)) => Some(write.batch()),
             _ => None,
         }
     }
 
+    /// Reports where the batch of [`begin_write`](Self::begin_write) is stored, as
+    /// [`PendingWrite::written`]. Returns what [`append`](Self::append) does. O(1).
+    pub fn written(
+        &mut self,
+        log: &mut PartitionLog,
+        base_offset: i64,
+        now: Timestamp,
+    ) -> Option<Appended> {
+        let written = self.take_write()?.written(log, base_offset, now);
+        self.progress = Some(written.map(Progress::Appended).map_err(Into::into));
+        self.appended().cloned()
+    }
+
+    /// Reports that the batch of [`begin_write`](Self::begin_write) will never be stored, as
+    /// [`PendingWrite::refused`]. The partition gets `KAFKA_STORAGE_ERROR`. O(1).
+    pub fn refused(&mut self, log: &mut PartitionLog) {
+        if let Some(write) = self.take_write() {
+            write.refused(log);
+            self.progress = Some(Err(NOT_WRITTEN.into()));
+        }
+    }
+
+    fn take_write(&mut self) -> Option<Box<PendingWrite>> {
+        match self.progress.take_if(|it| matches!(it, Ok(Progress::Writing(_))))? {
+            Ok(Progress::Writing(write)) => Some(write),
+            _ => None,
+        }
+    }
+
+    const fn appended(&self) -> Option<&Appended> {
+        if let Some(Ok(Progress::Appended(it))) = &self.progress { Some(it) } else { None }
+    }
+
     /// Builds the reply. With `acks=all` a [`CommitCall`] follows, unless the log's high watermark
-    /// has passed the batch. So a host whose `store` is synchronous advances it first. O(1).
+    /// has passed the batch. So a host whose `store` is synchronous advances it first. If the log
+    /// is open in a [`WriteQueue`](crate::broker::WriteQueue), `acks=1` waits in the same way. O(1).
     ///
     /// If the log has been replaced or has another leader epoch since the append, the partition
     /// gets `NOT_LEADER_OR_FOLLOWER`.
@@ -220,13 +283,13 @@ impl PreparedAppend {
         if let Err(code) = check_log(log, self.partition(), false) {
             return code.into();
         }
-        if matches!(&self.progress, Some(Ok(Progress::Appended(_, it))) if !it.is_current(log)) {
+        if self.appended().is_some_and(|it| !it.epoch.is_current(log)) {
             return ErrorCode::NotLeaderOrFollower.into();
         }
-        let wait = self.uncommitted(log).map(|(end_offset, timeout_ms)| {
+        let wait = self.uncommitted(log).map(|appended| {
             let (id, partition) = (self.call.id.next_step(), self.partition().clone());
-            let call =
-                CommitCall { id, partition, epoch: LogEpoch::of(log), end_offset, timeout_ms };
+            let (appended, timeout_ms) = (appended.clone(), self.call.timeout_ms);
+            let call = CommitCall { id, partition, appended, timeout_ms };
             Wait::HighWatermark(Box::new(call))
         });
         self.into_reply(log, wait)
@@ -245,7 +308,11 @@ impl PreparedAppend {
         &mut self,
         log: &mut PartitionLog,
         now: Timestamp,
-        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+        append: impl FnOnce(
+            &mut PartitionLog,
+            &ValidBatch<'_>,
+            Option<Admitted>,
+        ) -> Result<Progress, LogError>,
     ) -> Result<Progress, Rejection> {
         let not_stored = |code| LogError::Storage { code };
         let replication_check = self.replication_check();
@@ -272,22 +339,21 @@ impl PreparedAppend {
         {
             return Ok(Progress::Unverified(admission));
         }
-        let appended = leader_check.and_then(|()| log.append(&batch, admitted, now, store));
-        let appended = appended.map_err(|error| call.reject(error, log))?;
-        Ok(Progress::Appended(appended, LogEpoch::of(log)))
+        let progress = leader_check.and_then(|()| append(log, &batch, admitted));
+        progress.map_err(|error| call.reject(error, log))
     }
 
-    /// The batch's end offset and the timeout, if the response has to wait for the high watermark.
-    fn uncommitted(&self, log: &PartitionLog) -> Option<(i64, i32)> {
-        let Some(Ok(Progress::Appended(appended, _))) = &self.progress else { return None };
-        Some(appended.offsets.end).filter(|it| *it > log.high_watermark()).zip(self.call.timeout_ms)
+    /// The appended batch, if the response has to wait for the high watermark.
+    fn uncommitted(&self, log: &PartitionLog) -> Option<&Appended> {
+        let waits = self.call.acks == -1 || self.call.acks == 1 && log.is_queued();
+        self.appended().filter(|it| waits && it.offsets.end > log.high_watermark())
     }
 
     fn into_reply(self, log: &PartitionLog, wait: Option<Wait>) -> Reply {
         let Self { mut call, batch, progress, .. } = self;
         let id = call.id;
         let result = match progress {
-            Some(Ok(Progress::Appended(appended, _))) => {
+            Some(Ok(Progress::Appended(appended))) => {
                 let has_append_time = batch.is_ok_and(|it| it.has_append_time());
                 let timestamp = appended.max_timestamp.as_millis();
                 AppendResult::Appended {
@@ -302,6 +368,7 @@ impl PreparedAppend {
                 call.verification = Some(Box::new(Verification { batch, ended: None }));
                 AppendResult::Unverified(Box::new((call, admission)))
             }
+            Some(Ok(Progress::Writing(_))) => AppendResult::Rejected(NOT_WRITTEN.into()),
             Some(Err(rejection)) => AppendResult::Rejected(rejection),
             None => {
                 error!(partition = ?call.partition, "an append was finished before it was made");
@@ -324,8 +391,8 @@ impl PreparedAppend {
         log: &mut PartitionLog,
         request: RequestId,
     ) {
-        let AppendCall { topic_id, timeout_ms, .. } = self.call;
-        let acks = timeout_ms.map_or(Acks::Leader, |timeout_ms| Acks::All { request, timeout_ms });
+        let AppendCall { topic_id, acks, timeout_ms, .. } = self.call;
+        let acks = if acks == -1 { Acks::All { request, timeout_ms } } else { Acks::Leader };
         self.pending = Some(replication.begin_produce(log, topic_id, acks));
     }
 
@@ -344,7 +411,7 @@ impl PreparedAppend {
         if let Err(code) = check_log(log, self.partition(), true) {
             return (code.into(), false);
         }
-        if let Some(Ok(Progress::Appended(appended, _))) = &self.progress {
+        if let Some(Ok(Progress::Appended(appended))) = &self.progress {
             let pending = self.pending.take().and_then(Result::ok);
             // This fails if the partition was closed while the batch was stored.
             if pending.is_none_or(|it| replication.appended(it, log, appended, now).is_err()) {
@@ -356,8 +423,7 @@ impl PreparedAppend {
     }
 }
 
-/// A batch with `acks=all` that is appended but not committed, in a log that is not open in a
-/// `Replication`.
+/// A batch whose response waits for its commit, in a log that is not open in a `Replication`.
 ///
 /// [Poll](Self::poll) it at once, and whenever the log's high watermark or leader epoch has
 /// changed, or the log has been recovered. After the [timeout](Self::timeout_ms), reply with
@@ -367,8 +433,7 @@ impl PreparedAppend {
 pub struct CommitCall {
     pub(super) id: CallId,
     partition: TopicPartition,
-    epoch: LogEpoch,
-    end_offset: i64,
+    appended: Appended,
     timeout_ms: i32,
 }
 
@@ -389,9 +454,7 @@ impl CommitCall {
         if let Err(code) = check_log(log, &self.partition, false) {
             return Some(code.into());
         }
-        if !self.epoch.is_current(log) {
-            return Some(ErrorCode::NotLeaderOrFollower.into());
-        }
-        (log.high_watermark() >= self.end_offset).then_some(Reply(ReplyKind::Committed(self.id)))
+        let result = self.appended.poll(log)?;
+        Some(result.map_or_else(Reply::from, |()| Reply(ReplyKind::Committed(self.id))))
     }
 }

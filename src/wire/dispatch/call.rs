@@ -2,13 +2,13 @@
 //! results.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
 
 use super::append::AppendResult;
 use super::{AdmissionCall, AppendCall, CallId, CommitCall, ListOffsetsCall};
+pub(super) use crate::broker::LogEpoch;
 use crate::broker::{
     Admission, AdmissionOutcome, GroupShard, PartitionLog, Shard, TransactionShard,
 };
@@ -33,8 +33,9 @@ pub enum Call {
     /// Ask the transaction coordinator, which may be on another broker, to verify or add the
     /// partitions of a `Produce` or `TxnOffsetCommit` request (KIP-890).
     Admission(AdmissionCall),
-    /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is the error code,
-    /// `NONE` once the marker is committed.
+    /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is its error, or
+    /// the result of [`Appended::poll`](crate::broker::Appended::poll): never `NONE` before the
+    /// marker is committed in the log that has appended it.
     Marker {
         /// The marker.
         marker: TransactionMarker,
@@ -260,26 +261,6 @@ impl Reply {
     }
 }
 
-/// A log in one leader epoch. While it is current, an offset stays the same record's.
-///
-/// The epoch alone does not tell: a log that is truncated or recovered, or whose topic is created
-/// again, is replaced by one that may have the same epoch.
-#[derive(Clone, Debug)]
-pub(super) struct LogEpoch {
-    identity: Arc<()>,
-    leader_epoch: Option<i32>,
-}
-
-impl LogEpoch {
-    pub(super) fn of(log: &PartitionLog) -> Self {
-        Self { identity: Arc::clone(&log.identity), leader_epoch: log.leader_epoch() }
-    }
-
-    pub(super) fn is_current(&self, log: &PartitionLog) -> bool {
-        Arc::ptr_eq(&self.identity, &log.identity) && self.leader_epoch == log.leader_epoch()
-    }
-}
-
 /// Checks that the host has passed the log of a call's partition, and that a call without a
 /// `Replication` does not bypass the log's.
 pub(super) fn check_log(
@@ -315,6 +296,13 @@ impl ReplyKind {
 impl From<ErrorCode> for Reply {
     fn from(code: ErrorCode) -> Self {
         Self(ReplyKind::Code(code))
+    }
+}
+
+/// The reply to a [marker](Call::Marker).
+impl From<Result<(), ErrorCode>> for Reply {
+    fn from(result: Result<(), ErrorCode>) -> Self {
+        result.err().unwrap_or(ErrorCode::None).into()
     }
 }
 

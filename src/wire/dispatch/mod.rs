@@ -78,6 +78,7 @@
 //! | `Fetch` | `READ` on each topic. From a follower, `CLUSTER_ACTION` instead |
 //! | `ShareFetch`, `ShareAcknowledge` | `READ` on the group and on each topic |
 //! | `ListOffsets` | `DESCRIBE` on each topic |
+//! | `Metadata` | `DESCRIBE` on each topic. To auto-create a topic, `CREATE` on it or on the cluster |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
@@ -114,6 +115,7 @@ mod epochs;
 mod fetch;
 mod list_offsets;
 mod members;
+mod metadata;
 mod offsets;
 mod produce;
 #[cfg(all(feature = "access", feature = "cluster"))]
@@ -144,6 +146,9 @@ pub(super) use discovery::{add_features, coordinators_response};
 pub use epochs::offset_for_leader_epoch;
 pub use fetch::{BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
 pub use list_offsets::{ListOffsetsCall, RecordSearch};
+pub use metadata::metadata;
+#[cfg(feature = "cluster")]
+pub(super) use metadata::{Topics, cluster_response, missing_topic_error, sorted_distinct};
 pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
 #[cfg(all(feature = "access", feature = "cluster"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]

@@ -236,7 +236,7 @@ impl ProduceExchange {
             for it in existing.filter_map(transactional_producer).filter(|(id, _)| *id >= 0) {
                 has_two_producers |= *producer.get_or_insert(it) != it;
             }
-            exchange.add_topic(data, topic, (acks == -1).then_some(timeout_ms));
+            exchange.add_topic(data, topic, timeout_ms);
         }
         if has_two_producers {
             exchange.writes.clear();
@@ -257,7 +257,7 @@ impl ProduceExchange {
         &mut self,
         data: TopicProduceData,
         topic: Result<TopicView<'_>, ErrorCode>,
-        timeout_ms: Option<i32>,
+        timeout_ms: i32,
     ) {
         let (mut responses, mut name) = (Vec::with_capacity(data.partition_data.len()), None);
         for PartitionProduceData { index, records, .. } in data.partition_data {
@@ -273,6 +273,7 @@ impl ProduceExchange {
                         topic_id: topic.id(),
                         records: records.unwrap_or_default(),
                         version: self.version,
+                        acks: self.acks,
                         timeout_ms,
                         verification: None,
                     };

@@ -9,7 +9,8 @@ use crate::events::events;
 use host::ShareHost;
 use kafka_coordination::broker::ShareStateOperation::{self, Delete, Initialize, Read, Write};
 use kafka_coordination::broker::{
-    Shard as _, ShareCoordinatorConfig, ShareState, ShareStateRequest, StateBatch,
+    PartitionLog, Shard as _, ShareCoordinatorConfig, ShareShard, ShareState, ShareStateRequest,
+    StateBatch,
 };
 use kafka_coordination::{ErrorCode, RequestId, TopicId, TopicIdPartition};
 
@@ -174,6 +175,53 @@ fn compaction_or_retention_of_share_state_is_logged() {
     assert_eq!(errors(|| host.load(1)), 0);
     assert_eq!(errors(|| host.load_offsets(0, |offset| offset != 2)), 1);
     assert_eq!(errors(|| host.load(4)), 1);
+}
+
+#[test]
+fn a_share_shard_closes_when_its_log_is_replaced() {
+    let mut host = host(|_| {});
+    host.log = PartitionLog::new(host.log.partition().clone(), <_>::default());
+    host.log.set_leader_epoch(Some(0));
+    assert_eq!(errors(|| host.poll()), 1);
+    host.handle(RequestId(0), &request(Read, [0], []));
+    assert_eq!(host.responses[0].1.partitions[0].1, Err(ErrorCode::NotCoordinator));
+}
+
+#[test]
+fn a_checkpoint_has_the_share_state_without_its_redundant_records() {
+    let take_over = |host: &mut ShareHost, checkpoint: Option<&[u8]>| {
+        let partition = host.log.partition().clone();
+        host.log = PartitionLog::from_checkpoint(partition, <_>::default(), checkpoint).unwrap();
+        host.log.advance_start_offset(host.log.end_offset());
+        host.log.set_leader_epoch(Some(0));
+        host.shard = ShareShard::new(host.config, 0);
+        host.shard.load_from(&host.log).unwrap();
+        assert_eq!(errors(|| host.poll()), 0);
+    };
+    let sizes = [10, 100].map(|rounds| {
+        let mut host = host(|_| {});
+        take_over(&mut host, None);
+        for _ in 0..rounds {
+            call(&mut host, &request(Initialize, [0], []));
+        }
+        host.now_ms += 300_000;
+        while host.shard.next_deadline().is_some_and(|it| it.as_millis() <= host.now_ms) {
+            host.with_env(|shard, _, env| shard.handle_timeout(env));
+            host.poll();
+        }
+        call(&mut host, &request(Write, [0], [7]));
+        let read = |host: &mut ShareHost| {
+            host.handle(RequestId(0), &request(Read, [0], []));
+            host.responses.pop().unwrap().1.partitions.remove(0).1.unwrap()
+        };
+        let before = read(&mut host);
+        let bytes = host.log.begin_checkpoint().unwrap().poll(&host.log).unwrap().unwrap();
+        take_over(&mut host, Some(&bytes));
+        assert_ne!(before, ShareState::default());
+        assert_eq!(read(&mut host), before);
+        bytes.len()
+    });
+    assert_eq!(sizes[0], sizes[1]);
 }
 
 #[cfg(feature = "wire")]

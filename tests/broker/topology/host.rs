@@ -248,8 +248,14 @@ impl Host {
         self.responses.clear();
         self.next_request = 0;
         self.shard = shard(self.leader_epoch);
-        for batch in self.replica.disk.read() {
-            self.shard.replay(&batch, &mut |_, _| None).unwrap();
+        // The stored topology epochs must survive both kinds of load.
+        if self.replica.disk.batches.len().is_multiple_of(2) {
+            self.replica.recover_from_checkpoint();
+            self.shard.load_from(&self.replica.log).unwrap();
+        } else {
+            for batch in self.replica.disk.read() {
+                self.shard.replay(&batch, &mut |_, _| None).unwrap();
+            }
         }
         self.with_shard(|_, _| {});
     }

@@ -1,0 +1,167 @@
+//! Appends in two steps, for storage that assigns the offsets.
+
+use alloc::sync::Arc;
+
+use super::admission::Admitted;
+use super::batch::{LogBatch, LogError, OwnedBatch};
+use super::identity::LogEpoch;
+use super::log::{Appended, PartitionLog, Writes, producer_batch};
+use super::validation::ValidBatch;
+use crate::error_code::ErrorCode;
+use crate::events::error;
+use crate::producer::{Content, Origin};
+use crate::time::Timestamp;
+use crate::transaction::TransactionMarker;
+
+/// The result of [`PartitionLog::begin_write`].
+#[derive(Debug)]
+#[must_use = "a log whose write is dropped needs recovery"]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
+pub enum WriteStart {
+    /// The log has the batch already.
+    Duplicate(Appended),
+    /// The host writes the batch.
+    New(PendingWrite),
+}
+
+/// A batch that has passed its log's checks, on its way to storage that assigns the offsets.
+///
+/// Write the [batch](Self::batch), and call [`written`](Self::written). Until then the log refuses
+/// other appends with `NOT_ENOUGH_REPLICAS`, so let them wait, as behind an asynchronous mutex.
+///
+/// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
+/// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
+/// write can no longer reach the storage. If the batch is there, its retry is a duplicate.
+///
+/// The coordinators assign their offsets themselves, so their logs cannot be written in this way.
+///
+/// ```
+/// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteStart};
+/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::{Timestamp, TopicPartition};
+///
+/// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
+/// log.set_leader_epoch(Some(0));
+/// let now = Timestamp::from_millis(1_700_000_000_000);
+/// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+/// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
+///
+/// let appended = match log.begin_write(&batch, None, now)? {
+///     WriteStart::Duplicate(appended) => appended,
+///     // The host awaits its storage here, which puts the batch at offset 500.
+///     WriteStart::New(write) => write.written(&mut log, 500, now)?,
+/// };
+/// assert_eq!((appended.offsets, log.high_watermark()), (500..501, 501));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+#[must_use = "a log whose write is dropped needs recovery"]
+pub struct PendingWrite {
+    /// The log watches it, to notice that the write was dropped.
+    token: Arc<()>,
+    epoch: LogEpoch,
+    batch: OwnedBatch,
+    content: Content,
+}
+
+impl PendingWrite {
+    /// The batch, whose base offset is provisional. Fetches and replays need the real one in the
+    /// first 8 bytes, big-endian. The checksum does not cover them.
+    pub const fn batch(&self) -> &OwnedBatch {
+        &self.batch
+    }
+
+    /// Reports that the batch is durable at `base_offset`, which may be above the log end offset.
+    /// The batch is then committed. O(1).
+    ///
+    /// # Errors
+    /// [`LogError::NotLeader`], if the log was replaced or its leader epoch has ended, or if the
+    /// offset is below the log end offset. The log that began the write then needs recovery.
+    pub fn written(
+        self,
+        log: &mut PartitionLog,
+        base_offset: i64,
+        now: Timestamp,
+    ) -> Result<Appended, LogError> {
+        if !self.epoch.is_current(log) {
+            return Err(LogError::NotLeader);
+        }
+        let mut header = *self.batch.header();
+        header.base_offset = base_offset;
+        let mut append = log.producers.begin(Origin::Replication);
+        if base_offset < log.end_offset
+            || header.last_offset() == i64::MAX
+            || log.producers.push(&mut append, &producer_batch(&header, self.content)).is_err()
+        {
+            let (partition, log_end_offset) = (log.partition(), log.end_offset);
+            error!(%partition, base_offset, log_end_offset, "the storage assigned a wrong offset");
+            log.require_recovery();
+            return Err(LogError::NotLeader);
+        }
+        log.writes = Writes::Direct;
+        log.apply_append(append, &header, now);
+        log.raise_high_watermark(log.end_offset);
+        Ok(log.appended(base_offset..log.end_offset, header.max_timestamp, false))
+    }
+
+    /// Reports that the batch is not in the storage, and never will be. After a timeout or a lost
+    /// connection that is not known: drop the write instead. O(1).
+    pub fn refused(self, log: &mut PartitionLog) {
+        if matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token)) {
+            log.writes = Writes::Direct;
+        }
+    }
+}
+
+type Store<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
+
+impl PartitionLog {
+    /// The first step of an [append](Self::append) to storage that assigns the offsets: checks the
+    /// batch. O(1), plus a copy of records that [lack their buffer](ValidBatch::with_buffer).
+    ///
+    /// # Errors
+    /// [`LogError`], also if the log is open in a [`WriteQueue`](super::WriteQueue) or a
+    /// `Replication`.
+    pub fn begin_write(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+        now: Timestamp,
+    ) -> Result<WriteStart, LogError> {
+        self.begin(|log, store| log.append(batch, admitted, now, store))
+    }
+
+    /// Like [`begin_write`](Self::begin_write), for [a marker](Self::append_marker).
+    ///
+    /// # Errors
+    /// [`LogError`].
+    pub fn begin_marker_write(
+        &mut self,
+        marker: &TransactionMarker,
+        now: Timestamp,
+    ) -> Result<PendingWrite, LogError> {
+        match self.begin(|log, store| log.append_marker(marker, now, store))? {
+            WriteStart::New(write) => Ok(write),
+            WriteStart::Duplicate(_) => Err(LogError::misuse("a marker is never a duplicate")),
+        }
+    }
+
+    /// Runs the checks of an append, which changes nothing if its `store` fails.
+    fn begin(
+        &mut self,
+        append: impl FnOnce(&mut Self, Store<'_>) -> Result<Appended, LogError>,
+    ) -> Result<WriteStart, LogError> {
+        if matches!(self.writes, Writes::Queued) || self.is_replicated() {
+            return Err(LogError::misuse("this log assigns its offsets itself"));
+        }
+        let mut checked = None;
+        let result = append(self, &mut |batch| {
+            checked = Some((OwnedBatch::new(batch), batch.content));
+            Err(ErrorCode::KafkaStorageError)
+        });
+        let Some((batch, content)) = checked else { return result.map(WriteStart::Duplicate) };
+        let token = Arc::new(());
+        self.writes = Writes::Pending(Arc::downgrade(&token));
+        Ok(WriteStart::New(PendingWrite { token, epoch: LogEpoch::of(self), batch, content }))
+    }
+}

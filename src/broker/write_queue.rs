@@ -1,0 +1,380 @@
+//! The batches that are appended to logs, and that the host's storage has yet to confirm.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::{Arc, Weak};
+use alloc::vec::Vec;
+
+use super::batch::{LogBatch, LogError, OwnedBatch};
+use super::identity::LogId;
+use super::log::{PartitionLog, Writes};
+use crate::error_code::ErrorCode;
+use crate::events::{error, warn};
+use crate::sort::sort_by;
+use crate::topic::TopicPartition;
+
+/// The batches that wait for asynchronous storage, such as an object store. One queue serves any
+/// number of logs, those of the coordinators included, so that one write carries all their batches.
+///
+/// | when | call |
+/// | --- | --- |
+/// | a log is created or recovered | [`open`](Self::open) |
+/// | a log or a shard asks for a `store` | [`push`](Self::push) |
+/// | the storage can take a write | [`next_write`](Self::next_write). Several may be in flight |
+/// | the storage confirms a write | [`stored`](Self::stored) |
+/// | a write fails, or its outcome is unknown | repeat it, if that cannot store it twice. Otherwise [`failed`](Self::failed) |
+/// | a partition is deleted, or moves to another broker | [`close`](Self::close) |
+///
+/// A batch is committed when its write and all earlier writes are stored. Only the queue moves the
+/// high watermark of its logs, and every response waits for that: also with `acks=1`, and for a
+/// duplicate of a queued batch. With `acks=0` nothing waits.
+///
+/// If logs have locks of their own, take the queue's lock last: `push` runs under a log's.
+///
+/// ```
+/// use kafka_coordination::broker::{LogValidator, PartitionLog, WriteQueue};
+/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::{Timestamp, TopicPartition};
+///
+/// let mut queue = WriteQueue::new(64 << 20);
+/// let mut log = PartitionLog::new(TopicPartition::new("orders", 0), Default::default());
+/// queue.open(&mut log, 0)?;
+///
+/// let now = Timestamp::from_millis(1_700_000_000_000);
+/// let records = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+/// let batch = LogValidator::default().validate(&records, 12, now, &mut |_, _| None)?;
+/// let appended = log.append(&batch, None, now, |batch| queue.push(batch))?;
+/// assert_eq!(appended.poll(&log), None);
+///
+/// let write = queue.next_write(8 << 20).unwrap();
+/// let object: Vec<_> = write.batches().iter().flat_map(|batch| batch.parts()).collect();
+/// assert_eq!(object.concat().len(), records.len());
+/// // The host awaits the put here, without a lock.
+/// for update in queue.stored(write) {
+///     update.apply(&mut log);
+/// }
+/// assert_eq!(appended.poll(&log), Some(Ok(())));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct WriteQueue {
+    max_bytes: usize,
+    /// The size of the batches in `queued` and `in_flight`.
+    size: Size,
+    logs: BTreeMap<TopicPartition, OpenLog>,
+    /// The batches that no write has yet, in the order of their appends.
+    queued: VecDeque<OwnedBatch>,
+    /// The writes that are not committed, in order. The first is not stored.
+    in_flight: VecDeque<InFlight>,
+}
+
+/// The size of batches. The two kinds are limited separately, so that producers cannot keep a
+/// transaction from ending or a group from committing.
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    produced_bytes: usize,
+    coordinator_bytes: usize,
+}
+
+impl Size {
+    const fn of_kind(&mut self, is_produced: bool) -> &mut usize {
+        if is_produced { &mut self.produced_bytes } else { &mut self.coordinator_bytes }
+    }
+}
+
+#[derive(Debug)]
+struct OpenLog {
+    id: LogId,
+    /// The end of the batches that are committed, and of those that were pushed.
+    stored_offset: i64,
+    end_offset: i64,
+    state: LogState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogState {
+    Open,
+    /// The log is removed with its last batch.
+    Closing,
+    /// Batches of the log were discarded. It stays, so that its successor can be checked.
+    Failed,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    /// Identifies the [`QueuedWrite`], and tells whether the host still has it.
+    token: Weak<()>,
+    is_stored: bool,
+    size: Size,
+    end_offsets: Vec<(TopicPartition, i64)>,
+}
+
+/// Batches of a [`WriteQueue`] that the host stores together. Pass it back to
+/// [`stored`](WriteQueue::stored) or [`failed`](WriteQueue::failed). A write that is dropped counts
+/// as failed, once a later write is reported.
+#[derive(Debug)]
+#[must_use = "no later batch is committed until this write is reported"]
+pub struct QueuedWrite {
+    token: Arc<()>,
+    batches: Vec<OwnedBatch>,
+}
+
+impl QueuedWrite {
+    /// At least one batch, sorted by partition and offset.
+    pub fn batches(&self) -> &[OwnedBatch] {
+        &self.batches
+    }
+}
+
+/// What the result of a write means for one log. [Apply](Self::apply) it, then poll the log's shard
+/// and all that waits for the log. Updates may be applied late, and in any order.
+#[derive(Debug)]
+#[must_use = "the log's requests wait until this is applied"]
+pub struct QueueUpdate {
+    partition: TopicPartition,
+    log: LogId,
+    /// `None` if batches of the log were discarded.
+    high_watermark: Option<i64>,
+}
+
+impl QueueUpdate {
+    /// The partition.
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// Advances the log's high watermark. After a failed write, ends its leadership instead: its
+    /// waits fail, its shard closes, and it [needs recovery](PartitionLog::needs_recovery). A log
+    /// that has replaced the update's stays unchanged. O(1).
+    pub fn apply(self, log: &mut PartitionLog) {
+        if *log.partition() != self.partition {
+            let (partition, expected) = (log.partition(), &self.partition);
+            error!(%partition, %expected, "an update was applied to the wrong partition");
+        } else if log.id == self.log {
+            match self.high_watermark {
+                Some(offset) => log.raise_high_watermark(offset),
+                None => log.require_recovery(),
+            }
+        }
+    }
+}
+
+impl WriteQueue {
+    /// Creates a queue that refuses produced batches while it holds `max_bytes` of them, in flight
+    /// or not. Markers and the coordinators' batches have as much room again.
+    ///
+    /// A batch counts with its own size, though it keeps the whole buffer of its request in memory.
+    pub fn new(max_bytes: usize) -> Self {
+        Self {
+            max_bytes: max_bytes.max(1),
+            size: Size::default(),
+            logs: BTreeMap::new(),
+            queued: VecDeque::new(),
+            in_flight: VecDeque::new(),
+        }
+    }
+
+    /// Makes a new or recovered log the leader in `leader_epoch`, and commits all that it has
+    /// replayed. Its batches must go to [`push`](Self::push) from now on. O(log logs).
+    ///
+    /// If the first batches are deleted and no checkpoint covers them, [advance the start
+    /// offset](PartitionLog::advance_start_offset) before the replay.
+    ///
+    /// # Errors
+    /// [`LogError::Invalid`], and nothing changes, if:
+    /// - the replay has skipped offsets, as after a lost write whose successor was stored,
+    /// - the log lacks batches that this queue has committed,
+    /// - the partition's previous log still has batches in this queue, or
+    /// - the log has been opened before.
+    pub fn open(&mut self, log: &mut PartitionLog, leader_epoch: i32) -> Result<(), LogError> {
+        log.check_no_gap()?;
+        self.open_compacted(log, leader_epoch)?;
+        log.stored_offsets.get_or_insert(log.end_offset - log.start_offset());
+        Ok(())
+    }
+
+    /// Like [`open`](Self::open), for a log in which compaction may have left gaps. The host must
+    /// then know by itself that no write is missing.
+    ///
+    /// # Errors
+    /// As for `open`, except that the replay may have skipped offsets.
+    pub fn open_compacted(
+        &mut self,
+        log: &mut PartitionLog,
+        leader_epoch: i32,
+    ) -> Result<(), LogError> {
+        if !matches!(log.writes, Writes::Direct) || log.is_replicated() {
+            return Err(LogError::misuse("only a new or recovered log can be opened"));
+        }
+        if let Some(previous) = self.logs.get(log.partition()) {
+            if previous.stored_offset < previous.end_offset {
+                return Err(LogError::misuse("the partition's previous log has queued batches"));
+            } else if log.end_offset() < previous.stored_offset {
+                return Err(LogError::misuse("the log lacks committed batches"));
+            }
+        }
+        let (id, end_offset) = (log.id.clone(), log.end_offset());
+        let open = OpenLog { id, stored_offset: end_offset, end_offset, state: LogState::Open };
+        self.logs.insert(log.partition().clone(), open);
+        log.raise_high_watermark(end_offset);
+        log.set_leader_epoch(Some(leader_epoch));
+        log.writes = Writes::Queued;
+        Ok(())
+    }
+
+    /// Ends the log's leadership. Its queued batches are still written, and until then no other log
+    /// of the partition can be opened. O(log logs).
+    pub fn close(&mut self, log: &mut PartitionLog) {
+        let Some(open) = self.logs.get_mut(log.partition()).filter(|it| it.id == log.id) else {
+            return;
+        };
+        open.state = LogState::Closing;
+        if open.stored_offset == open.end_offset {
+            self.logs.remove(log.partition());
+        }
+        log.set_leader_epoch(None);
+    }
+
+    /// Queues a batch: pass `|batch| queue.push(batch)` as the `store` of an append or a poll.
+    /// O(log logs). Records that `wire::dispatch` has validated, or that [have their
+    /// buffer](super::ValidBatch::with_buffer), are not copied.
+    ///
+    /// # Errors
+    /// `NOT_ENOUGH_REPLICAS` if the queue is full, which clients and coordinators retry.
+    /// `NOT_LEADER_OR_FOLLOWER` after a failed write of the log. `UNKNOWN_SERVER_ERROR`, with an
+    /// error event, if the log is not open in this queue or an earlier batch has bypassed it.
+    pub fn push(&mut self, batch: &LogBatch<'_>) -> Result<(), ErrorCode> {
+        let (log, offsets) = (batch.log(), batch.offsets());
+        let partition = log.partition();
+        let Some(open) = self.logs.get_mut(partition).filter(|it| it.id == log.id) else {
+            error!(%partition, "batch refused: pass its log to WriteQueue::open");
+            return Err(ErrorCode::UnknownServerError);
+        };
+        if open.state != LogState::Open {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        if offsets.start != open.end_offset {
+            let offset = open.end_offset;
+            error!(%partition, offset, "batch refused: an earlier one has bypassed the write queue");
+            return Err(ErrorCode::UnknownServerError);
+        }
+        let bytes = self.size.of_kind(batch.is_produced);
+        if *bytes >= self.max_bytes {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+        let batch = OwnedBatch::new(batch);
+        *bytes += batch.size_bytes();
+        open.end_offset = offsets.end;
+        self.queued.push_back(batch);
+        Ok(())
+    }
+
+    /// The size of the batches that no write has yet, and of those in flight. O(1).
+    pub const fn size_bytes(&self) -> usize {
+        self.size.produced_bytes + self.size.coordinator_bytes
+    }
+
+    /// Whether [`next_write`](Self::next_write) would return a write. O(1).
+    pub fn has_write(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    /// Takes the oldest batches, up to `max_bytes` but at least one. O(n log n) in these.
+    pub fn next_write(&mut self, max_bytes: usize) -> Option<QueuedWrite> {
+        let (mut size, mut room) = (Size::default(), max_bytes);
+        let mut count = 0;
+        for batch in &self.queued {
+            if count > 0 && batch.size_bytes() > room {
+                break;
+            }
+            room = room.saturating_sub(batch.size_bytes());
+            *size.of_kind(batch.is_produced) += batch.size_bytes();
+            count += 1;
+        }
+        if count == 0 {
+            return None;
+        }
+        let mut batches: Vec<_> = self.queued.drain(..count).collect();
+        sort_by(&mut batches, |a, b| a.partition().cmp(b.partition()));
+        let by_log = batches.chunk_by(|a, b| a.partition() == b.partition());
+        let last_batches = by_log.filter_map(<[_]>::last);
+        let end_offsets = last_batches.map(|it| (it.partition().clone(), it.offsets().end));
+        let token = Arc::new(());
+        self.in_flight.push_back(InFlight {
+            token: Arc::downgrade(&token),
+            is_stored: false,
+            size,
+            end_offsets: end_offsets.collect(),
+        });
+        Some(QueuedWrite { token, batches })
+    }
+
+    /// Reports that a write is durable, and that fetches can read its batches. Returns the updates
+    /// of the logs whose batches are now committed: none while an earlier write is in flight.
+    /// O(writes in flight), plus O(log logs) for each update.
+    #[must_use = "the logs' requests wait until the updates are applied"]
+    #[allow(clippy::needless_pass_by_value, reason = "a write is reported once")]
+    pub fn stored(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
+        let Some(in_flight) = self.find(&write) else { return Vec::new() };
+        in_flight.is_stored = true;
+        let count = self.in_flight.iter().take_while(|it| it.is_stored).count();
+        let mut end_offsets = BTreeMap::new();
+        for committed in self.in_flight.drain(..count) {
+            self.size.produced_bytes -= committed.size.produced_bytes;
+            self.size.coordinator_bytes -= committed.size.coordinator_bytes;
+            end_offsets.extend(committed.end_offsets);
+        }
+        let mut updates: Vec<_> =
+            end_offsets.into_iter().filter_map(|(it, offset)| self.commit(it, offset)).collect();
+        if self.in_flight.front().is_some_and(|it| it.token.strong_count() == 0) {
+            error!("a write was dropped: pass it to WriteQueue::stored or WriteQueue::failed");
+            updates.extend(self.discard());
+        }
+        updates
+    }
+
+    /// Reports that a write has failed, or that its outcome stays unknown. Later batches may depend
+    /// on it, so the queue discards all that is not committed, and ignores the results of the other
+    /// writes in flight. Returns the updates of the logs that had such a batch. O(logs + batches).
+    ///
+    /// Before these logs are recovered, fence the storage as against a former owner: no discarded
+    /// write may appear after the recovery has read. The recovery may include discarded writes, up
+    /// to the first that is missing. No later one may be replayed, then or ever.
+    #[must_use = "the logs' requests wait until the updates are applied"]
+    #[allow(clippy::needless_pass_by_value, reason = "a write is reported once")]
+    pub fn failed(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
+        if self.find(&write).is_some() { self.discard() } else { Vec::new() }
+    }
+
+    fn find(&mut self, write: &QueuedWrite) -> Option<&mut InFlight> {
+        self.in_flight.iter_mut().find(|it| it.token.as_ptr() == Arc::as_ptr(&write.token))
+    }
+
+    fn commit(&mut self, partition: TopicPartition, offset: i64) -> Option<QueueUpdate> {
+        let open = self.logs.get_mut(&partition)?;
+        open.stored_offset = offset;
+        let log = open.id.clone();
+        if open.state == LogState::Closing && offset == open.end_offset {
+            self.logs.remove(&partition);
+        }
+        Some(QueueUpdate { partition, log, high_watermark: Some(offset) })
+    }
+
+    fn discard(&mut self) -> Vec<QueueUpdate> {
+        let mut updates = Vec::new();
+        self.logs.retain(|partition, open| {
+            if open.stored_offset == open.end_offset {
+                return true;
+            }
+            let (partition, log) = (partition.clone(), open.id.clone());
+            updates.push(QueueUpdate { partition, log, high_watermark: None });
+            open.end_offset = open.stored_offset;
+            core::mem::replace(&mut open.state, LogState::Failed) != LogState::Closing
+        });
+        let (logs, bytes) = (updates.len(), self.size_bytes());
+        warn!(logs, bytes, "a write has failed: queued batches are discarded");
+        self.queued.clear();
+        self.in_flight.clear();
+        self.size = Size::default();
+        updates
+    }
+}

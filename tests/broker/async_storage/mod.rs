@@ -1,0 +1,7 @@
+//! Hosts that await their storage, whose writes can be lost or have an unknown outcome.
+
+mod checkpoints;
+mod host;
+mod metadata;
+mod two_steps;
+mod write_queue;
