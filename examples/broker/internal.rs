@@ -9,6 +9,8 @@ pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 /// The topic for the topology descriptions of streams groups in a cluster. It is no internal topic
 /// for Kafka's brokers or for this one: coordinators write to it with `Produce`.
 pub(crate) const DESCRIPTIONS_TOPIC: &str = "__streams_topology_descriptions";
+/// Kafka's metadata log. No topic may have its name.
+pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Whether a topic is an internal topic.
 pub(crate) fn is_internal(topic: &str) -> bool {

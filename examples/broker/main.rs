@@ -204,7 +204,7 @@ fn create_topic(
     local: &LocalController,
     name: &str,
     partitions: Option<i32>,
-) -> Result<(), String> {
+) -> Result<(), ErrorCode> {
     if let Some(topic) = local.topics().by_name(name) {
         let count = topic.partition_count();
         if let Some(requested) =
@@ -216,14 +216,8 @@ fn create_topic(
         }
         return Ok(());
     }
-    if let Some(other) = local.topics().find_collision(name) {
-        return Err(format!("it differs from {other} only in dots and underscores"));
-    }
     let created = local.create_topic(name, partitions.unwrap_or(local.default_partitions));
-    created.map(drop).map_err(|error| match error {
-        ErrorCode::PolicyViolation => "too many partitions".to_owned(),
-        error => error.to_string(),
-    })
+    created.map(drop)
 }
 
 fn log_start(broker: &Broker) {

@@ -4,6 +4,7 @@
 //! and sees no later changes, so that all its decisions are based on one image.
 
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::internal::METADATA_TOPIC;
 use crate::net::Credentials;
 use crate::net::Listeners;
 use crate::partition::Partition;
@@ -57,6 +58,12 @@ pub(crate) fn topic_memory(partitions: usize, configs: &ConfigOverrides) -> usiz
     let configs = configs.values().map(|value| CONFIG_BYTES + value.len());
     // The image and `metadata.journal` keep the configs too.
     TOPIC_BYTES + partitions * PARTITION_BYTES + 3 * configs.sum::<usize>()
+}
+
+/// Whether two topic names differ at most in dots and underscores.
+pub(crate) fn names_collide(one: &str, other: &str) -> bool {
+    let unify = |byte| if byte == b'.' { b'_' } else { byte };
+    one.bytes().map(unify).eq(other.bytes().map(unify))
 }
 
 /// A snapshot of all topics.
@@ -165,17 +172,10 @@ impl Topics {
 
     /// A topic whose name collides with this one: Kafka's metrics treat `.` and `_` as equal.
     pub(crate) fn find_collision(&self, name: &str) -> Option<&str> {
-        let is_separator = |byte: u8| matches!(byte, b'.' | b'_');
-        if !name.bytes().any(is_separator) {
+        if !name.contains(['.', '_']) {
             return None;
         }
-        let collides = |other: &&str| {
-            let mut pairs = other.bytes().zip(name.bytes());
-            other.len() == name.len()
-                && pairs
-                    .all(|(one, other)| one == other || is_separator(one) && is_separator(other))
-        };
-        self.topic_views().map(TopicView::name).find(collides)
+        self.topic_views().map(TopicView::name).find(|other| names_collide(other, name))
     }
 
     /// Checks that a topic with this name and partition count may be created.
@@ -183,6 +183,9 @@ impl Topics {
         TopicName::validate(name).map_err(|error| error.code())?;
         if self.image.topic_by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
+        }
+        if name == METADATA_TOPIC {
+            return Err(ErrorCode::InvalidRequest);
         }
         if self.find_collision(name).is_some() {
             return Err(ErrorCode::InvalidTopicException);

@@ -5,7 +5,7 @@
 //! an order in which a crash is harmless. Nothing else is written until they are all done.
 
 use crate::storage::disk::{self, DISK_BLOCK_BYTES, with_suffix};
-use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority};
+use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority, Removals};
 use crate::tasks::block;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::SegmentFile;
@@ -13,7 +13,7 @@ use kafka_coordination::partition::checkpoint::{
     PARTITION_METADATA_FILE, encode_partition_metadata,
 };
 use kafka_coordination::{TopicId, TopicPartition};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,6 +34,11 @@ pub(super) const DELETED: &str = "deleted";
 pub(super) const CLEANED: &str = "cleaned";
 pub(super) const SWAP: &str = "swap";
 
+/// An empty file `E.unflushed.deleted` says that this broker has sealed a segment that ends at offset
+/// `E`, and that no cleaner has changed it since. A power failure that keeps the name of the next
+/// segment keeps this one too. It is deleted after the flush, and by Kafka when it opens the log.
+pub(super) const UNFLUSHED: &str = "unflushed";
+
 /// A log's place in a log directory.
 #[derive(Clone, Debug)]
 pub(crate) struct LogFolder {
@@ -41,6 +46,7 @@ pub(crate) struct LogFolder {
     pub(crate) topic_id: TopicId,
     pub(crate) reserve: Arc<DiskReserve>,
     pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) removals: Arc<Removals>,
 }
 
 /// A file operation that can be repeated after it has failed.
@@ -60,6 +66,8 @@ pub(super) enum Operation {
     Sync(PathBuf),
     /// Renames a file to `NAME.damaged`, and logs a warning with this reason.
     Quarantine(PathBuf, String),
+    /// Copies a file from this position on to `NAME.damaged`.
+    QuarantineTail(PathBuf, u64),
 }
 
 impl Operation {
@@ -68,7 +76,9 @@ impl Operation {
             Self::Write(_, bytes) | Self::Replace { bytes, .. } => bytes.len(),
             _ => 0,
         };
-        reserve.write(priority, bytes, || match self {
+        // The copy may be far larger than the reserve.
+        let is_copy = matches!(self, Self::QuarantineTail(..));
+        reserve.write(if is_copy { Priority::Optional } else { priority }, bytes, || match self {
             Self::Write(path, bytes) => disk::write(path, &[bytes]),
             Self::Replace { path, bytes, is_synced: false } => disk::replace(path, bytes),
             Self::Replace { path, bytes, is_synced: true } => disk::replace_synced(path, bytes),
@@ -78,13 +88,21 @@ impl Operation {
             Self::Remove(path) => disk::remove(path),
             Self::Sync(path) => disk::sync(path),
             Self::Quarantine(path, reason) => {
-                let renamed = with_suffix(path, "damaged");
+                let renamed = quarantine_path(path);
                 let (name, kept) = (path.display(), renamed.display());
                 tracing::warn!("{name}: {reason}. It is replaced, and kept as {kept}");
                 disk::if_found(disk::rename(path, &renamed)).map(drop)
             }
+            Self::QuarantineTail(path, at) => disk::copy_tail(path, *at, &quarantine_path(path)),
         })
     }
+}
+
+/// `NAME.damaged`, or `NAME.N.damaged` if an earlier recovery has left that.
+fn quarantine_path(path: &Path) -> PathBuf {
+    let first = with_suffix(path, "damaged");
+    let numbered = (1..u32::MAX).map(|number| with_suffix(path, &format!("{number}.damaged")));
+    [first.clone()].into_iter().chain(numbered).find(|it| !it.exists()).unwrap_or(first)
 }
 
 /// The files of one log.
@@ -92,7 +110,7 @@ impl Operation {
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Files {
     pub(super) folder: LogFolder,
-    partition: TopicPartition,
+    pub(super) partition: TopicPartition,
     pub(super) exists: bool,
     queued: VecDeque<Operation>,
     /// Whether the queue renames a compacted segment, which cannot be read until then.
@@ -101,6 +119,10 @@ pub(super) struct Files {
     pub(super) deleted: Vec<PathBuf>,
     /// The base offset below which all files are fsynced.
     pub(super) recovery_point: i64,
+    /// On a single node, an offset below which all batches are fsynced.
+    pub(super) flushed_offset: i64,
+    /// The offsets of the [`UNFLUSHED`] files.
+    pub(super) sealed_ends: BTreeSet<i64>,
     /// Whether any file may differ from what a clean shutdown leaves.
     pub(super) has_changed: bool,
     /// Whether a checkpoint may have an offset that must not apply to new records.
@@ -117,6 +139,8 @@ impl Files {
             is_swapping: false,
             deleted: Vec::new(),
             recovery_point: 0,
+            flushed_offset: 0,
+            sealed_ends: BTreeSet::new(),
             has_changed: false,
             has_stale_checkpoint: true,
         }
@@ -165,6 +189,7 @@ impl Files {
         }
         if !self.exists {
             block(|| {
+                self.folder.removals.free_name(&self.partition)?;
                 self.write(priority, DISK_BLOCK_BYTES, || disk::create_dir(&self.folder.path))
             })?;
             self.exists = true;
@@ -190,16 +215,44 @@ impl Files {
     }
 
     pub(super) fn raise_recovery_point(&mut self, base: i64) {
-        // An fsync reports lost writes only once, so the success of a later one proves nothing.
         if disk::has_failed() {
             return;
         }
         self.recovery_point = self.recovery_point.max(base);
         self.update_checkpoints(|it| it.recovery_point = Some(self.recovery_point));
+        self.forget_sealed_ends(|end| end <= base);
+    }
+
+    /// Whether the batches below this offset are known to be fsynced.
+    pub(super) fn is_flushed_until(&self, offset: i64) -> bool {
+        offset <= self.recovery_point.max(self.flushed_offset)
+    }
+
+    pub(super) fn record_sealed_end(&mut self, end: i64) {
+        self.sealed_ends.insert(end);
+        self.queue([Operation::Write(
+            with_suffix(&self.path(end, UNFLUSHED), DELETED),
+            Vec::new(),
+        )]);
+    }
+
+    /// Queues the deletion of [`UNFLUSHED`] files.
+    pub(super) fn forget_sealed_ends(&mut self, is_forgotten: impl Fn(i64) -> bool) {
+        let ends: Vec<_> =
+            self.sealed_ends.iter().copied().filter(|it| is_forgotten(*it)).collect();
+        for end in ends {
+            self.sealed_ends.remove(&end);
+            self.queue([Operation::Remove(with_suffix(&self.path(end, UNFLUSHED), DELETED))]);
+        }
     }
 
     pub(super) fn create_segment(&mut self, base: i64) {
-        let paths = [LOG, TIME_INDEX, OFFSET_INDEX].map(|it| self.path(base, it));
+        self.queue([Operation::Write(self.path(base, LOG), Vec::new())]);
+        self.create_indexes(base);
+    }
+
+    pub(super) fn create_indexes(&mut self, base: i64) {
+        let paths = [TIME_INDEX, OFFSET_INDEX].map(|it| self.path(base, it));
         self.queue(paths.map(|path| Operation::Write(path, Vec::new())));
     }
 

@@ -15,6 +15,8 @@ use std::{io, mem};
 /// is not locked meanwhile.
 pub(crate) fn flush(log: &Mutex<Log>) -> io::Result<()> {
     let mut locked = lock(log);
+    // On a full disk they stay in memory, and the next append reports the error.
+    let _ = locked.retry_rebuilt_indexes();
     let local = &mut locked.local;
     let (base, generation) = (local.segments.active_base(), local.segments.generation);
     let Some(files) = &mut local.files else { return Ok(()) };
@@ -35,19 +37,28 @@ pub(crate) fn flush(log: &Mutex<Log>) -> io::Result<()> {
             files.raise_recovery_point(base);
         }
     }
-    synced
+    local.check_invariants(base);
+    synced.and_then(|()| local.catch_up(Priority::Cleanup))
 }
 
-/// Fsyncs a single node's log before its start offset advances. The checkpoints do so too, but other
-/// logs wait for them. The log is not locked meanwhile.
-pub(crate) fn flush_for_start_offset(log: &Mutex<Log>) -> io::Result<()> {
+/// Fsyncs a single node's log before its start offset advances to `start`, since it does not start
+/// if a power failure leaves that offset beyond the end. The log is not locked meanwhile.
+pub(crate) fn flush_for_start_offset(log: &Mutex<Log>, start: i64) -> io::Result<()> {
     let locked = lock(log);
-    if locked.local.resources.is_replicated || locked.local.files.is_none() {
+    let local = &locked.local;
+    if local.resources.is_replicated
+        || local.files.as_ref().is_none_or(|files| files.is_flushed_until(start))
+    {
         return Ok(());
     }
-    let unflushed = locked.local.unflushed_through(i64::MAX, -1);
+    let (unflushed, end) = (local.unflushed_through(i64::MAX, -1), local.end());
     drop(locked);
-    block(|| unflushed.iter().try_for_each(|path| disk::sync(path)))
+    block(|| unflushed.iter().try_for_each(|path| disk::sync(path)))?;
+    disk::check_not_failed()?;
+    if let Some(files) = &mut lock(log).local.files {
+        files.flushed_offset = files.flushed_offset.max(end);
+    }
+    Ok(())
 }
 
 impl LocalLog {
@@ -70,41 +81,49 @@ impl LocalLog {
 impl Log {
     /// Frees the file descriptor and the index entries of a log without appends since the last call.
     pub(crate) fn release_if_idle(&mut self) -> io::Result<()> {
-        let LocalLog { files: Some(files), segments, is_in_use, .. } = &mut self.local else {
-            return Ok(());
-        };
-        if mem::take(is_in_use) {
+        let local = &mut self.local;
+        if mem::take(&mut local.is_in_use) {
             return Ok(());
         }
-        files.catch_up(Priority::Cleanup)?;
+        local.segments.close_active_file();
+        local.catch_up(Priority::Cleanup)?;
         // On a full disk the entries stay in memory, and the next append reports the error.
-        let _ = segments.release_active(files, Priority::Normal);
+        let has_room = !local.segments.has_unwritten_entries()
+            || local.ensure_reserve(0, Priority::Normal).is_ok();
+        if let Some(files) = local.files.as_ref().filter(|_| has_room) {
+            let _ = local.segments.release_active(files, Priority::Optional);
+        }
         Ok(())
     }
 
     /// Completes and fsyncs the files for a clean shutdown, after which Kafka trusts all of them. A
     /// log that has not changed since the last clean shutdown is not touched.
+    ///
+    /// It leaves the disk reserve to the next start. If the disk is full it fails, but the batches
+    /// are fsynced.
     pub(crate) fn flush_for_shutdown(&mut self) -> io::Result<()> {
         let Self { state, local } = self;
         if !local.files.as_ref().is_some_and(|files| files.has_changed) {
             return Ok(());
         }
-        let Some(active) = local.segments.active().cloned() else {
-            return local.catch_up(Priority::Cleanup);
-        };
-        local.complete_indexes(state, Priority::Cleanup)?;
-        local.take_snapshot(local.end(), state, Priority::Cleanup)?;
+        local.catch_up(Priority::Cleanup)?;
+        let Some(active) = local.segments.active().cloned() else { return Ok(()) };
+        let completed = local
+            .write_rebuilt_indexes(state, i64::MAX)
+            .and_then(|()| local.complete_indexes(state, Priority::Optional))
+            .and_then(|()| local.take_snapshot(local.end(), state, Priority::Optional));
         local.prune_snapshots(state);
         local.write_epochs(Priority::Cleanup)?;
         let paths = local.unflushed_through(i64::MAX, i64::MAX);
         let Some(files) = &mut local.files else { return Ok(()) };
-        files.catch_up(Priority::Cleanup)?;
         // This cuts what a failed append has left.
         let path = files.path(active.base_offset, LOG);
         disk::open_at_end(&path, active.size_bytes).map_err(with_path(&path))?;
         paths.iter().try_for_each(|path| disk::sync(path))?;
         files.raise_recovery_point(active.base_offset);
-        files.has_changed = false;
-        Ok(())
+        files.catch_up(Priority::Cleanup)?;
+        files.has_changed = completed.is_err();
+        local.check_invariants(active.base_offset);
+        completed
     }
 }

@@ -2,6 +2,7 @@
 //! and rebuilds its producer state.
 
 use super::files::{LOG, Operation, SNAPSHOT, TXN_INDEX, extension};
+use super::gaps::without_transaction;
 use super::space::storage_error;
 use super::{LocalLog, Log, RecoveryStats};
 use crate::records::compression::invalid;
@@ -77,7 +78,13 @@ impl<'a> LocalLogStorage<'a> {
             match Snapshot::parse(&bytes) {
                 Ok(snapshot) => {
                     self.loaded_snapshot = Some(offset);
-                    let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
+                    let (mut producers, aborted) =
+                        (snapshot.iter().collect::<Vec<_>>(), self.aborted.clone());
+                    if self.local.decided_until(offset)? > offset {
+                        for entry in &mut producers {
+                            entry.current_txn_first_offset = -1;
+                        }
+                    }
                     return Ok(Some(Checkpoint {
                         offset,
                         producers,
@@ -88,6 +95,23 @@ impl<'a> LocalLogStorage<'a> {
             }
         }
         Ok(None)
+    }
+
+    fn replay(&mut self, offset: i64, each: &mut dyn FnMut(&RecordBatch<'_>)) -> io::Result<()> {
+        let decided_until = self.local.decided_until(offset)?;
+        self.local.segments.for_each_batch(offset, |summary, bytes| {
+            summary.check_checksum(bytes).map_err(invalid)?;
+            // The formats 0 and 1 have no producers.
+            if let Some(first) = summary.base_offset {
+                let batch = RecordBatch::read(bytes).map_err(invalid)?;
+                match (first < decided_until).then(|| without_transaction(&batch)).flatten() {
+                    Some(copy) => each(&RecordBatch::read(&copy).map_err(invalid)?),
+                    None => each(&batch),
+                }
+            }
+            self.stats.batches_replayed += 1;
+            Ok(ControlFlow::Continue(()))
+        })
     }
 
     fn quarantine_snapshot(&mut self, offset: i64, reason: String) {
@@ -125,16 +149,7 @@ impl LogStorage for LocalLogStorage<'_> {
     ) -> Result<(), ErrorCode> {
         self.stats.snapshots_loaded = self.loaded_snapshot.is_some().into();
         if self.error.is_none() {
-            let replayed = self.local.segments.for_each_batch(offset, |batch, bytes| {
-                batch.check_checksum(bytes).map_err(invalid)?;
-                // The formats 0 and 1 have no producers.
-                if batch.base_offset.is_some() {
-                    each(&RecordBatch::read(bytes).map_err(invalid)?);
-                }
-                self.stats.batches_replayed += 1;
-                Ok(ControlFlow::Continue(()))
-            });
-            self.error = replayed.err();
+            self.error = self.replay(offset, each).err();
         }
         self.error.as_ref().map_or(Ok(()), |_| Err(ErrorCode::KafkaStorageError))
     }
@@ -147,7 +162,7 @@ impl LogStorage for LocalLogStorage<'_> {
 impl LocalLog {
     /// Removes the batches that have a record at or above `end_offset`. Files are deleted from the
     /// end, so a crash leaves a valid, partly truncated log.
-    fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
+    pub(super) fn truncate(&mut self, end_offset: i64, now: Timestamp) -> io::Result<()> {
         self.catch_up(Priority::Cleanup)?;
         let Some(segment) = self.segments.containing(end_offset) else {
             return self.truncate_fully(end_offset, now);
@@ -155,6 +170,13 @@ impl LocalLog {
         let truncated = segment.truncated(end_offset, &mut self.segments.lookup_reader(), now);
         let truncated = truncated.map_err(|error| self.segments.io_error(error))?;
         let (base, end) = (truncated.base_offset, truncated.next_offset());
+        if end > end_offset {
+            return Err(self.segments.damage(
+                base,
+                truncated.size_bytes,
+                "a batch is out of order",
+            ));
+        }
         if end < self.start_offset {
             return self.truncate_fully(end_offset, now);
         }
@@ -162,6 +184,7 @@ impl LocalLog {
         self.delete_snapshots(|offset| offset > end);
         let later = self.segments.remove(base + 1..i64::MAX);
         self.delete_files(later.into_iter().rev());
+        self.adopt_rebuilt_indexes();
         let lengths = self.segments.truncate_active(truncated);
         if let Some(files) = &mut self.files {
             files.queue([Operation::Remove(files.path(base, TXN_INDEX))]);
@@ -209,10 +232,13 @@ impl LocalLog {
     fn finish_truncation(&mut self) {
         self.segments.generation += 1;
         self.queue_epochs(true);
+        let base = self.segments.active_base();
         if let Some(files) = &mut self.files {
+            files.forget_sealed_ends(|end| end > base);
             files.sync_folder();
         }
         self.lower_checkpoints();
+        self.check_invariants(base);
     }
 
     /// Limits the offsets in the checkpoints to a log that may have become shorter.
@@ -225,6 +251,7 @@ impl LocalLog {
         files.recovery_point = recovery_point;
         files.lower_checkpoints(|it| {
             (it.recovery_point, it.first_dirty) = (Some(recovery_point), first_dirty);
+            it.is_contiguous = false;
             it.log_start = Some(start).filter(|start| *start > 0);
             it.high_watermark = it.high_watermark.map(|offset| offset.min(end));
         });

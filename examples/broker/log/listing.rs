@@ -3,6 +3,7 @@
 
 use super::files::{
     CLEANED, DELETED, Files, INDEXES, LOG, OFFSET_INDEX, Operation, SNAPSHOT, SWAP, TXN_INDEX,
+    UNFLUSHED,
 };
 use super::segments::Segments;
 use crate::storage::disk::{self, TEMP_EXTENSION, corrupt_file_error, with_path, with_suffix};
@@ -34,10 +35,13 @@ impl Listing {
                 Some((_, TEMP_EXTENSION)) => files.queue([Operation::Remove(path)]),
                 Some((name, CLEANED)) => cleaned.extend(parse(name)),
                 Some((name, SWAP)) => swaps.extend(parse(name)),
-                Some((name, DELETED)) => {
-                    deleted.extend(parse(name));
-                    files.deleted.push(path);
-                }
+                Some((name, DELETED)) => match parse(name) {
+                    Some((end, UNFLUSHED)) => _ = files.sealed_ends.insert(end),
+                    name => {
+                        deleted.extend(name);
+                        files.deleted.push(path);
+                    }
+                },
                 _ => names.extend(parse(&name)),
             }
         }
@@ -111,7 +115,8 @@ fn offsets(names: &Names, extension: &str) -> impl Iterator<Item = i64> {
 
 fn parse(name: &str) -> Option<(i64, &'static str)> {
     let (digits, extension) = name.split_once('.')?;
-    let extension = [LOG, SNAPSHOT].into_iter().chain(INDEXES).find(|it| *it == extension)?;
+    let extension =
+        [LOG, SNAPSHOT, UNFLUSHED].into_iter().chain(INDEXES).find(|it| *it == extension)?;
     let offset = digits.parse().ok().filter(|offset| (0..i64::MAX).contains(offset))?;
     (digits == format!("{offset:020}")).then_some((offset, extension))
 }

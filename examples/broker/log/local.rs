@@ -102,6 +102,10 @@ impl LocalLog {
         self.check_memory(bytes, priority, state)?;
         let written = (|| {
             self.ensure_reserve(bytes, priority)?;
+            // A follower may have rolled after a gap, for a batch that it then failed to append.
+            if header.base_offset < self.end() {
+                self.truncate(header.base_offset, now)?;
+            }
             self.files.as_mut().map_or(Ok(()), |files| files.prepare_append(priority))?;
             if self.segments.active().is_none() {
                 self.begin_segment(0, now);
@@ -123,6 +127,7 @@ impl LocalLog {
         self.dirty_appends.add(bytes, priority);
         self.snapshots.bytes_since_last += bytes as u64;
         self.is_in_use = true;
+        self.check_invariants(header.base_offset);
         Ok(())
     }
 
@@ -182,6 +187,7 @@ impl LocalLog {
         // Without it, recovery replays more of the log.
         let _ = self.take_snapshot(base, state, priority);
         self.begin_segment(base, now);
+        self.check_invariants(base);
         self.resources.wakeups.flush.notify_one();
         self.catch_up(priority)
     }
@@ -210,10 +216,13 @@ impl LocalLog {
     }
 
     pub(super) fn begin_segment(&mut self, base: i64, now: Timestamp) {
-        self.segments.insert(Segment::new(base, now));
         if let Some(files) = &mut self.files {
+            if let Some(sealed) = self.segments.active().filter(|it| it.size_bytes > 0) {
+                files.record_sealed_end(sealed.next_offset());
+            }
             files.create_segment(base);
         }
+        self.segments.insert(Segment::new(base, now));
     }
 
     /// Deletes the files of these segments, in this order.
@@ -222,6 +231,31 @@ impl LocalLog {
         bases.into_iter().for_each(|base| files.delete_segment(base));
         if !files.deleted.is_empty() {
             self.resources.wakeups.flush.notify_one();
+        }
+    }
+
+    /// In a debug build, checks the offsets of the log, and the segment that contains `touched`
+    /// against its neighbors. O(log segments).
+    pub(super) fn check_invariants(&self, touched: i64) {
+        if !cfg!(debug_assertions) || self.is_closed {
+            return;
+        }
+        let (segments, end, active) =
+            (self.segments.list(), self.end(), self.segments.active_base());
+        let after = segments.partition_point(|it| it.base_offset <= touched);
+        for pair in segments.get(after.saturating_sub(2)..).unwrap_or_default().windows(2).take(2) {
+            let [one, next] = pair else { continue };
+            assert!(one.base_offset < next.base_offset, "segments ascend: {pair:?}");
+            assert!(one.next_offset() <= next.base_offset, "segments are disjoint: {pair:?}");
+        }
+        let stored = self.segments.first_base()..=end;
+        assert!(stored.contains(&self.start_offset), "the log starts within {stored:?}");
+        assert!(self.cleaner.first_dirty_offset <= Some(end), "the cleaner is not beyond {end}");
+        assert!(self.snapshots.offsets.last() <= Some(&end), "no snapshot is beyond {end}");
+        assert!(self.segments.rebuilt.last() < Some(&active), "segment {active} has index files");
+        if let Some(files) = &self.files {
+            assert!(files.recovery_point <= active, "the recovery point is not beyond {active}");
+            assert!(files.sealed_ends.last() <= Some(&active), "segment {active} is not sealed");
         }
     }
 }

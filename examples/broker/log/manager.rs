@@ -1,6 +1,7 @@
 //! All logs of the broker: the limits that they share, and how they are opened in the log
 //! directories, checkpointed and deleted. Kafka: `LogManager`.
 
+use crate::console::RateLimitedWarning;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::log::{
     LastShutdown, Log, LogConfig, LogContext, LogFolder, LogResources, RecoveryStats, VerifiedLog,
@@ -17,8 +18,14 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tracing::warn;
+use tokio::time::sleep;
+
+/// How long after an error the deletion of removed logs is repeated.
+const DELETION_RETRY: Duration = Duration::from_secs(5);
+
+static DELETION_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 #[derive(Debug)]
 pub(crate) struct LogManager {
@@ -231,13 +238,16 @@ impl LogManager {
         let Some(store) = &self.store else { return };
         loop {
             store.has_removals.notified().await;
-            let store = Arc::clone(store);
-            let delete = move || {
-                if let Err(error) = store.delete_removed_logs() {
-                    warn!("the log of a removed replica stays until the next start: {error}");
+            let deleting = Arc::clone(store);
+            match spawn_blocking(move || deleting.delete_removed_logs()).await {
+                Ok(Err(error)) => {
+                    DELETION_WARNING
+                        .warn(format_args!("the log of a removed replica is not deleted: {error}"));
+                    sleep(DELETION_RETRY).await;
+                    store.has_removals.notify_one();
                 }
-            };
-            propagate_panic(spawn_blocking(delete).await);
+                ended => propagate_panic(ended.map(drop)),
+            }
         }
     }
 }
@@ -245,5 +255,6 @@ impl LogManager {
 fn log_folder(replica: &Replica, directory: &LogDir, path: PathBuf) -> LogFolder {
     let (reserve, checkpoints) =
         (Arc::clone(&directory.reserve), Arc::clone(&directory.checkpoints));
-    LogFolder { path, topic_id: replica.id.topic_id, reserve, checkpoints }
+    let removals = Arc::clone(&directory.removals);
+    LogFolder { path, topic_id: replica.id.topic_id, reserve, checkpoints, removals }
 }

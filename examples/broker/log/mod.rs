@@ -11,6 +11,7 @@
 //! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
 //! | [`retention`], [`compaction`] | removing records |
 //! | [`listing`], [`scan`], [`recovery`] | opening a folder |
+//! | [`gaps`], [`indexes`] | which gaps are lost records; when rebuilt indexes are written |
 //! | [`space`] | rejecting batches that do not fit in memory or on disk |
 
 mod compaction;
@@ -19,6 +20,8 @@ mod epochs;
 mod files;
 mod flush;
 mod follower;
+mod gaps;
+mod indexes;
 mod listing;
 mod local;
 mod manager;

@@ -5,26 +5,24 @@
 //! 2. [`VerifiedLog::recover`] makes the repairs.
 //!
 //! A torn write at the end of a segment is cut. Any other damage is an error that names the file,
-//! unless the controller knows that the broker may have lost records, and the segment was not
-//! flushed. The log then ends there, and the records are fetched from the leader again.
+//! unless a power failure explains it, since the segment was not flushed. The log then ends there.
+//! A member fetches the records from the leader again, and a single node keeps what it has cut. A
+//! [gap](super::gaps) between two segments is damage only if their files prove it.
 
 use super::epochs::EpochCheckpoint;
-use super::files::{
-    Files, LOG, OFFSET_INDEX, Operation, SNAPSHOT, TIME_INDEX, TXN_INDEX, encode_txn_index,
-};
+use super::files::{Files, LOG, Operation, SNAPSHOT};
 use super::follower::{LocalLogStorage, RETRY_WINDOW_BYTES};
 use super::listing::Listing;
 use super::scan::{self, InvalidTail, SINGLE_NODE_EPOCH, Scanned};
 use super::{Log, LogContext, LogFolder};
 use crate::records::compression::invalid;
-use crate::storage::disk::corrupt_file_error;
+use crate::storage::disk::{corrupt_file_error, is_disk_full};
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;
-use kafka_coordination::log::{Segment, SegmentFile};
 use kafka_coordination::{Timestamp, TopicPartition};
 use std::io;
 use std::ops::ControlFlow;
-use tracing::warn;
+use tracing::{error, warn};
 
 /// After a clean shutdown few retries are outstanding, and the start must not grow with the logs.
 const CLEAN_RETRY_WINDOW_BYTES: u64 = 1 << 20;
@@ -34,6 +32,7 @@ const CLEAN_RETRY_WINDOW_BYTES: u64 = 1 << 20;
 pub(crate) enum LastShutdown {
     /// All files are complete and flushed.
     Clean,
+    /// Only a single node's log may be cut at damage.
     Unclean,
     /// Unclean, and the broker has registered so: the log may be cut at damage.
     Reported,
@@ -55,13 +54,13 @@ pub(crate) struct VerifiedLog {
     log: Log,
     offsets: CheckpointedOffsets,
     shutdown: LastShutdown,
-    /// The segments whose indexes are rebuilt.
-    scanned: Vec<i64>,
     /// The transaction index of the other segments, and the offset below which that lacks nothing.
     aborted: Vec<AbortedTransaction>,
     aborted_until: i64,
     /// What is cut from the segments.
     warnings: Vec<String>,
+    /// Whether the log ends at damage other than a torn write.
+    has_lost_records: bool,
     stats: RecoveryStats,
 }
 
@@ -83,15 +82,17 @@ impl Log {
             log: Self::create(partition, context, folder),
             offsets,
             shutdown,
-            scanned: Vec::new(),
             aborted: Vec::new(),
             aborted_until: i64::MAX,
             warnings: Vec::new(),
+            has_lost_records: false,
             stats: RecoveryStats::default(),
         };
         verified.read_segments(replacements)?;
         verified.restore_offsets(now)?;
         verified.replay(now)?;
+        // No log's recovery may take the space that another has reserved.
+        verified.log.update_reserve_share();
         Ok(verified)
     }
 }
@@ -127,7 +128,7 @@ impl VerifiedLog {
             {
                 continue;
             }
-            if !self.scan(base, later, is_flushed)? {
+            if !self.scan(&listing, base, later, is_flushed)? {
                 break;
             }
         }
@@ -151,17 +152,49 @@ impl VerifiedLog {
         }
     }
 
+    /// Whether a power failure explains damage in a segment that is not known to be flushed.
+    fn may_cut(&self, base: i64) -> bool {
+        let CheckpointedOffsets { recovery_point, first_dirty, is_contiguous, .. } = self.offsets;
+        if self.log.local.resources.is_replicated {
+            return self.shutdown == LastShutdown::Reported;
+        }
+        // There is no other copy, so in doubt nothing is changed. The cleaner flushes first.
+        recovery_point.is_some() && first_dirty <= Some(base) && !is_contiguous
+    }
+
     /// Returns false if the log ends with this segment, and the `later` ones are set aside.
-    fn scan(&mut self, base: i64, later: &[i64], is_flushed: bool) -> io::Result<bool> {
+    fn scan(
+        &mut self,
+        listing: &Listing,
+        base: i64,
+        later: &[i64],
+        is_flushed: bool,
+    ) -> io::Result<bool> {
+        let may_cut = !is_flushed && self.may_cut(base);
         let (local, end) = (&mut self.log.local, later.first().copied());
-        files_of(&mut local.files)?.remove_indexes(base);
         let Scanned { new, invalid_tail, first_marker, first_gap } = local.scan(base, end)?;
         let (size, next_offset) = (new.segment.size_bytes, new.segment.next_offset());
-        let may_cut = self.shutdown == LastShutdown::Reported && !is_flushed;
-        // Only compaction and a follower leave gaps, and the cleaner flushes the log first.
-        let is_gap_a_loss = invalid_tail.is_some()
-            || !is_flushed && !local.config.topic.compact && self.offsets.recovery_point.is_some();
-        let missing_until = end.filter(|end| is_gap_a_loss && next_offset < *end);
+        let (is_replicated, files) = (local.resources.is_replicated, files_of(&mut local.files)?);
+        let path = files.path(base, LOG);
+        // Below the log start offset no record is missed.
+        let is_missed = |end: &i64| next_offset < *end && self.offsets.log_start < Some(*end);
+        let mut missing_until = None;
+        if let Some(end) = end.filter(is_missed) {
+            // The indexes beside a `.swap` file may be those of the segment that it replaces.
+            if invalid_tail.is_some()
+                || self.offsets.is_contiguous && !is_flushed
+                || !listing.swapped.contains(&base)
+                    && files.had_records(base, &(next_offset..end))?
+            {
+                missing_until = Some(end);
+            } else if !local.config.topic.compact && self.offsets.first_dirty < Some(end) {
+                self.warnings.push(format!(
+                    "{}: the gap from offset {next_offset} to the next segment, at {end}, is \
+                     accepted. Unless the topic was compacted, these records are lost",
+                    path.display()
+                ));
+            }
+        }
         let (cut_bytes, corruption) = match invalid_tail {
             Some(InvalidTail { corruption: Some(error), .. }) if !may_cut => return Err(error),
             Some(InvalidTail { bytes, corruption }) => (bytes, corruption),
@@ -172,11 +205,13 @@ impl VerifiedLog {
             return Err(local.segments.damage(base, size, reason));
         }
         // A single node never compacts its active segment, and a roll takes a snapshot.
-        let is_active = end.is_none() && !local.snapshots.offsets.contains(&next_offset);
-        if let Some(position) = first_gap.filter(|_| is_active && !local.resources.is_replicated) {
+        let is_active = missing_until.is_some()
+            || end.is_none() && !local.snapshots.offsets.contains(&next_offset);
+        if let Some(position) = first_gap.filter(|_| is_active && !is_replicated) {
             return Err(local.segments.damage(base, position, "the next batch has a later offset"));
         }
-        let files = files_of(&mut local.files)?;
+        self.has_lost_records |= missing_until.is_some() || end.is_none() && corruption.is_some();
+        // The proof of the loss goes last, so that an interrupted recovery finds it again.
         if missing_until.is_some() {
             for base in later.iter().rev() {
                 let reason =
@@ -186,7 +221,10 @@ impl VerifiedLog {
             files.sync_folder();
         }
         if cut_bytes > 0 {
-            let path = files.path(base, LOG);
+            if corruption.is_some() && !is_replicated {
+                files.queue([Operation::QuarantineTail(path.clone(), size)]);
+                files.sync_folder();
+            }
             self.warnings.push(match corruption {
                 Some(error) => {
                     format!("{error}. After an unclean shutdown, {cut_bytes} bytes are cut there")
@@ -198,8 +236,9 @@ impl VerifiedLog {
             files.queue([Operation::Truncate(path, size)]);
             self.stats.truncated_bytes += usize::try_from(cut_bytes).unwrap_or(0);
         }
+        files.remove_indexes(base);
         local.segments.insert_in_memory(new);
-        self.scanned.push(base);
+        local.segments.rebuilt.insert(base);
         self.aborted_until = self.aborted_until.min(first_marker.unwrap_or(i64::MAX));
         Ok(missing_until.is_none())
     }
@@ -232,7 +271,8 @@ impl VerifiedLog {
         if !beyond.is_empty() {
             files.sync_folder();
         }
-        let is_all_flushed = self.shutdown == LastShutdown::Clean && self.scanned.is_empty();
+        let is_all_flushed =
+            self.shutdown == LastShutdown::Clean && local.segments.rebuilt.is_empty();
         let flushed = if is_all_flushed { end } else { self.offsets.recovery_point.unwrap_or(0) };
         files.recovery_point =
             local.segments.containing(flushed).map_or(first, |it| it.base_offset);
@@ -242,7 +282,6 @@ impl VerifiedLog {
         local.delete_snapshots(|offset| offset < first_dirty.unwrap_or(0).max(first));
         if start > end {
             local.restart_at(start, now);
-            self.scanned.clear();
         }
         if !is_replicated {
             local.epochs.recover(SINGLE_NODE_EPOCH, start);
@@ -283,38 +322,48 @@ impl VerifiedLog {
         Ok(self)
     }
 
-    /// Repairs the files, and makes the log ready for use.
+    /// Repairs the files, and makes the log ready for use. What needs space on a full disk is left
+    /// for later.
     pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
-        let Self { mut log, scanned, warnings, stats, .. } = self;
+        let Self { mut log, warnings, has_lost_records, stats, .. } = self;
         for warning in warnings {
             warn!("{warning}");
         }
         let Log { state, local } = &mut log;
-        if !scanned.is_empty() {
+        let (active, end) = (local.segments.active_base(), local.end());
+        let (was_scanned, is_active_scanned) =
+            (!local.segments.rebuilt.is_empty(), local.segments.rebuilt.contains(&active));
+        let files = files_of(&mut local.files)?;
+        if has_lost_records && !local.resources.is_replicated {
+            error!(
+                "{}: the records from offset {end} on are lost. What is left of them is kept in the \
+                 files *.damaged",
+                files.folder.path.display()
+            );
+        }
+        let recovery_point = files.recovery_point;
+        files.forget_sealed_ends(|end| end <= recovery_point || end > active);
+        if !local.segments.unrenamed.is_empty() {
+            files.catch_up(Priority::Cleanup)?;
+            local.segments.unrenamed.clear();
+        }
+        local.adopt_rebuilt_indexes();
+        if was_scanned {
             local.queue_epochs(false);
         }
-        let (files, segments) = (files_of(&mut local.files)?, &mut local.segments);
-        for base in scanned {
-            let end = segments.containing(base).map_or(base, Segment::next_offset);
-            let aborted = encode_txn_index(state.transaction_index(base..end));
-            let times = segments.take_tail(base, SegmentFile::TimeIndex);
+        let mut repaired = local.catch_up(Priority::Cleanup);
+        if was_scanned {
             // The others are flushed in the background, and scanned again until then.
-            let is_synced = base < files.recovery_point;
-            for (extension, bytes) in [(TXN_INDEX, aborted), (TIME_INDEX, times)] {
-                if extension != TXN_INDEX || !bytes.is_empty() {
-                    files.queue([Operation::Write(files.path(base, extension), bytes)]);
-                    files.queue(is_synced.then(|| Operation::Sync(files.path(base, extension))));
-                }
-            }
-            let bytes = segments.take_tail(base, SegmentFile::OffsetIndex);
-            files.queue([Operation::Replace {
-                path: files.path(base, OFFSET_INDEX),
-                bytes,
-                is_synced,
-            }]);
+            repaired = repaired
+                .and_then(|()| local.ensure_reserve(0, Priority::Normal))
+                .and_then(|()| local.write_rebuilt_indexes(state, recovery_point));
         }
-        files.catch_up(Priority::Cleanup)?;
-        segments.unrenamed.clear();
+        if is_active_scanned {
+            repaired = repaired.and_then(|()| local.complete_indexes(state, Priority::Optional));
+        }
+        if !is_disk_full(&repaired) {
+            repaired?;
+        }
         local.lower_checkpoints();
         local.dirty_appends.bytes = local.size();
         // After an error, the next retention check deletes the remaining files.

@@ -59,6 +59,7 @@ impl Log {
     pub(crate) fn delete_below_start(&mut self, now: Timestamp) -> io::Result<()> {
         let deleted = self.delete_segments_below_start(now);
         self.update_usage();
+        self.local.check_invariants(self.local.start_offset);
         deleted
     }
 
@@ -70,19 +71,26 @@ impl Log {
             local.epochs.trim(start, i64::MAX);
             if let Some(files) = &local.files {
                 // A single node does not start if a power failure leaves this offset beyond the end.
-                if !local.resources.is_replicated && start > files.recovery_point {
-                    files.folder.checkpoints.flush_first(local.unflushed_through(start - 1, -1));
+                if local.resources.is_replicated || files.is_flushed_until(start) {
+                    files.update_checkpoints(|it| it.log_start = Some(start));
+                } else {
+                    let paths = local.unflushed_through(start - 1, -1);
+                    files.folder.checkpoints.raise_start_after_flush(
+                        &files.partition,
+                        start,
+                        paths,
+                    );
                 }
-                files.update_checkpoints(|it| it.log_start = Some(start));
             }
         }
         if local.cleaner.running_until.is_some() {
             return Ok(());
         }
         // The name of an empty segment preserves the log end offset once all records are deleted.
-        let is_emptied = start == local.end() && start > local.segments.active_base();
-        let rolled =
-            if is_emptied { local.roll(start, state, Priority::Cleanup, now) } else { Ok(()) };
+        // Unlike a roll, this needs no space for the indexes of the segment that is deleted.
+        if start == local.end() && start > local.segments.active_base() {
+            local.begin_segment(start, now);
+        }
         let first = local.segments.containing(start).map_or(0, |it| it.base_offset);
         if first > local.segments.first_base() {
             if !local.snapshots.offsets.contains(&first) {
@@ -94,7 +102,6 @@ impl Log {
             local.delete_files(bases);
             local.delete_snapshots(|offset| offset < first);
         }
-        let deleted = local.catch_up(Priority::Cleanup);
-        rolled.and(deleted)
+        local.catch_up(Priority::Cleanup)
     }
 }

@@ -9,7 +9,7 @@ use crate::storage::Priority;
 use crate::storage::disk::{self, with_path};
 use kafka_coordination::Timestamp;
 use kafka_coordination::log::{BatchSummary, LogConfig, Segment, SegmentFile};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -75,6 +75,8 @@ pub(super) struct Segments {
     active_file: Option<(File, Allocation)>,
     /// Until a log is recovered, the segments whose `.log` file has another extension, with that.
     pub(super) unrenamed: Vec<(i64, &'static str)>,
+    /// The segments whose [rebuilt indexes](super::indexes) are only in memory.
+    pub(super) rebuilt: BTreeSet<i64>,
     /// Counts the truncations and compactions, which move batches to other positions.
     pub(super) generation: u64,
 }
@@ -181,6 +183,7 @@ impl Segments {
         let removed: Vec<_> = self.list.drain(indexes).collect();
         for segment in &removed {
             self.size_bytes -= segment.size_bytes;
+            self.rebuilt.remove(&segment.base_offset);
             for file in FILES {
                 self.take_tail(segment.base_offset, file);
             }
@@ -295,9 +298,18 @@ impl Segments {
         Ok(())
     }
 
+    pub(super) fn has_unwritten_entries(&self) -> bool {
+        let mut tails = INDEXES.into_iter().filter_map(|file| self.tail(self.active_base(), file));
+        tails.any(|it| it.written < it.bytes.len())
+    }
+
+    pub(super) fn close_active_file(&mut self) {
+        self.active_file = None;
+    }
+
     /// Writes the active segment's index entries, frees their memory, and closes its file.
     pub(super) fn release_active(&mut self, files: &Files, priority: Priority) -> io::Result<()> {
-        self.active_file = None;
+        self.close_active_file();
         self.write_entries(files, priority)?;
         for file in INDEXES {
             self.take_tail(self.active_base(), file);

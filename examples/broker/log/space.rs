@@ -24,7 +24,7 @@ const PRODUCER_BYTES: usize = 256;
 const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER_BYTES: usize = 78;
-/// The disk space that deleting records needs before it frees any: index entries and a snapshot.
+/// The disk space that deleting records needs before it frees any: a snapshot and a checkpoint.
 const DELETION_BYTES: usize = 2 * DISK_BLOCK_BYTES;
 
 /// The most disk space that is reserved for the cleaner's copy of a segment.
@@ -175,12 +175,17 @@ impl Log {
             local.usage.reserve = None;
             return;
         }
+        local.usage.records.set(0);
+        self.update_reserve_share();
+    }
+
+    pub(super) fn update_reserve_share(&mut self) {
+        let (local, producers) = (&mut self.local, self.state.producers());
         let first_undecided = producers.first_undecided_offset();
         let for_markers = first_undecided
             .map_or(0, |_| DISK_BLOCK_BYTES + producers.producer_count() * MARKER_BYTES);
         let for_deletion = if local.size() > 0 { DELETION_BYTES } else { 0 };
         let for_compaction = local.compaction_reserve(0);
-        local.usage.records.set(0);
         if let Some(share) = &mut local.usage.reserve {
             share.set(for_markers + for_deletion, for_compaction);
         }
@@ -271,7 +276,7 @@ impl LocalLog {
                 let segment_bytes = self.topic_config().segment_bytes.try_into();
                 with_margin.saturating_add(self.size().min(segment_bytes.unwrap_or(0).max(bytes)))
             }
-            Priority::Normal => memory.max(),
+            Priority::Normal | Priority::Optional => memory.max(),
         };
         memory.used().saturating_add(bytes) <= max
     }

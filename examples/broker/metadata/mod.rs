@@ -112,6 +112,7 @@ impl StoredMetadata {
     ) -> io::Result<MetadataSource> {
         Ok(match self {
             Self::Local(journal) => {
+                local::topics::check_options(args, &journal, &publisher)?;
                 let local = LocalController::start(journal, publisher, args.partitions)?;
                 MetadataSource::Local(Arc::new(local))
             }

@@ -193,9 +193,8 @@ impl Publisher {
                 MetadataStep::DeleteStrayLogs => {}
                 MetadataStep::Remove { id, reason, .. } => {
                     before.partition_by_id(id).inspect(|partition| partition.remove(reason));
-                    if let Some(Err(error)) = self.logs.store.as_ref().map(|it| it.remove_log(id)) {
-                        warn!("the log of a removed replica stays until the next start: {error}");
-                    }
+                    // After an error, the deletion in the background retries, and warns.
+                    let _ = self.logs.store.as_ref().map(|it| it.remove_log(id));
                 }
                 MetadataStep::Open(change) => {
                     if let Some(partition) = topics.partition_by_id(change.id) {

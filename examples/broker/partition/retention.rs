@@ -17,21 +17,25 @@ impl Partition {
         offset: i64,
         timeout_ms: i32,
     ) -> Result<ReplicationWait, ErrorCode> {
-        log::flush_for_start_offset(&self.log).map_err(|error| log::storage_error(&error))?;
+        let offset = self.check_deletion(offset)?;
+        log::flush_for_start_offset(&self.log, offset).map_err(|it| log::storage_error(&it))?;
         let mut log = self.log_with_current_hwm();
+        let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
+        // After an error, the next retention check deletes the remaining files.
+        let _ = log.delete_below_start(self.replicas.timestamp());
+        Ok(replication_wait)
+    }
+
+    /// Validates a partition of `DeleteRecords`, and returns the new log start offset.
+    fn check_deletion(&self, offset: i64) -> Result<i64, ErrorCode> {
+        let log = self.log_with_current_hwm();
         log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !log.may_delete_records() {
             return Err(ErrorCode::PolicyViolation);
         }
         let high_watermark = log.state.high_watermark();
         let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
-        if !(0..=high_watermark).contains(&offset) {
-            return Err(ErrorCode::OffsetOutOfRange);
-        }
-        let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
-        // After an error, the next retention check deletes the remaining files.
-        let _ = log.delete_below_start(self.replicas.timestamp());
-        Ok(replication_wait)
+        (0..=high_watermark).contains(&offset).then_some(offset).ok_or(ErrorCode::OffsetOutOfRange)
     }
 
     /// Deletes the records that exceed the retention size or time. The log start offset may have

@@ -1,6 +1,7 @@
 //! The connection on which the broker fetches the metadata log.
 
 use super::connection::{PeerConnection, wire_error};
+use crate::internal::METADATA_TOPIC;
 use kafka_coordination::kraft::ReplicaConfig;
 use kafka_coordination::kraft::message::{Node, Request, Response};
 use kafka_coordination::wire::kraft::{RequestSender, decode_answer, encode_request};
@@ -10,8 +11,6 @@ use kafka_protocol::protocol::StrBytes;
 use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
-
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Sends the requests of a `kraft::Replica`.
 #[derive(Debug)]

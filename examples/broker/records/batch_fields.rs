@@ -7,7 +7,6 @@ pub(crate) struct Field<const N: usize>(usize);
 pub(crate) const LENGTH: Field<4> = Field(8);
 /// The end of the length field. The batch length counts the bytes after this position.
 pub(crate) const LENGTH_END: usize = 12;
-#[cfg(test)]
 const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
 #[cfg(test)]
@@ -20,6 +19,8 @@ pub(crate) const HEADER_BYTES: usize = 61;
 pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 /// The bit of the attributes for `LogAppendTime`.
 pub(crate) const LOG_APPEND_TIME_FLAG: i16 = 1 << 3;
+/// The bit of the attributes for a batch of a transaction.
+pub(crate) const TRANSACTIONAL_FLAG: i16 = 1 << 4;
 
 impl<const N: usize> Field<N> {
     /// Returns the field's bytes, or zeros if the batch is too short.
@@ -47,7 +48,6 @@ pub(crate) fn set_length(batch: &mut [u8]) {
 }
 
 /// Sets the length and the checksum.
-#[cfg(test)]
 pub(crate) fn set_length_and_crc(batch: &mut [u8]) {
     set_length(batch);
     // The CRC covers all bytes after its own field.

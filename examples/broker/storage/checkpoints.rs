@@ -21,11 +21,14 @@ use tracing::warn;
 /// The entries of one log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckpointedOffsets {
-    /// `None` if the file is lost, so that it is unknown what was flushed.
+    /// 0 without an entry: nothing is known to be flushed. `None` if the file is lost.
     pub(crate) recovery_point: Option<i64>,
     pub(crate) log_start: Option<i64>,
     pub(crate) first_dirty: Option<i64>,
     pub(crate) high_watermark: Option<i64>,
+    /// Whether this is a single node's log in the released layout, which has no gaps between
+    /// segments. It is in no file.
+    pub(crate) is_contiguous: bool,
 }
 
 /// The files, in the order in which they are written.
@@ -81,11 +84,11 @@ pub(crate) struct Checkpoints {
 struct State {
     entries: BTreeMap<TopicPartition, CheckpointedOffsets>,
     has_recovery_points: bool,
-    /// Whether a lost file of recovery points must not be written yet.
-    is_recovering: bool,
     changed: BTreeSet<Checkpoint>,
     /// The files and folders that are fsynced before the checkpoints are written.
     unflushed: BTreeSet<PathBuf>,
+    /// The log start offsets that are stored only if those fsyncs prove that the logs reach them.
+    unflushed_starts: BTreeMap<TopicPartition, i64>,
     /// The number of changes that must be stored before an append, and how many of them are.
     urgent_changes: u64,
     stored_urgent_changes: u64,
@@ -110,7 +113,35 @@ impl State {
         }
     }
 
+    fn update(
+        &mut self,
+        partition: &TopicPartition,
+        change: impl FnOnce(&mut CheckpointedOffsets),
+    ) {
+        let before = self.get(partition);
+        let mut after = before;
+        change(&mut after);
+        if after != before {
+            self.note_change(before, after);
+            self.entries.insert(partition.clone(), after);
+        }
+    }
+
+    /// Applies the log start offsets whose files are fsynced, unless a log was removed meanwhile.
+    fn apply_flushed_starts(&mut self, flushed: BTreeMap<TopicPartition, i64>) {
+        for (partition, start) in flushed {
+            let Some(&latest) = self.unflushed_starts.get(&partition) else { continue };
+            if latest == start {
+                self.unflushed_starts.remove(&partition);
+            }
+            if !disk::has_failed() {
+                self.update(&partition, |it| it.log_start = it.log_start.max(Some(start)));
+            }
+        }
+    }
+
     fn remove(&mut self, partition: &TopicPartition) {
+        self.unflushed_starts.remove(partition);
         if let Some(before) = self.entries.remove(partition) {
             self.note_change(before, CheckpointedOffsets::default());
         }
@@ -159,14 +190,7 @@ impl Checkpoints {
         partition: &TopicPartition,
         change: impl FnOnce(&mut CheckpointedOffsets),
     ) {
-        let mut state = lock(&self.state);
-        let before = state.get(partition);
-        let mut after = before;
-        change(&mut after);
-        if after != before {
-            state.note_change(before, after);
-            state.entries.insert(partition.clone(), after);
-        }
+        lock(&self.state).update(partition, change);
     }
 
     /// Removes the entries of a log, in memory.
@@ -183,12 +207,6 @@ impl Checkpoints {
         }
     }
 
-    /// While logs are being recovered, a lost file of recovery points is not written: the gaps of a
-    /// log without an entry in it count as lost records.
-    pub(super) fn set_recovering(&self, is_recovering: bool) {
-        lock(&self.state).is_recovering = is_recovering;
-    }
-
     /// Has another file of the directory fsynced before the next log is created.
     pub(super) fn flush_later(&self, name: &str) {
         let mut state = lock(&self.state);
@@ -196,9 +214,16 @@ impl Checkpoints {
         state.urgent_changes += 1;
     }
 
-    /// Has these files and folders fsynced before any later change is stored.
-    pub(crate) fn flush_first(&self, paths: Vec<PathBuf>) {
-        lock(&self.state).unflushed.extend(paths);
+    /// Raises a log start offset once these files and folders are fsynced.
+    pub(crate) fn raise_start_after_flush(
+        &self,
+        partition: &TopicPartition,
+        start: i64,
+        paths: Vec<PathBuf>,
+    ) {
+        let mut state = lock(&self.state);
+        state.unflushed.extend(paths);
+        state.unflushed_starts.insert(partition.clone(), start);
     }
 
     /// Stores the changes if a value has fallen or an entry has gone. A log calls it before it is
@@ -214,30 +239,31 @@ impl Checkpoints {
     pub(crate) fn store(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
         let mut state = lock(&self.state);
-        let (mut changed, mut unflushed) = (take(&mut state.changed), take(&mut state.unflushed));
-        if state.is_recovering && !state.has_recovery_points {
-            state.changed.extend(changed.take(&Checkpoint::RecoveryPoint));
-        }
+        let (mut unflushed, starts) = (take(&mut state.unflushed), state.unflushed_starts.clone());
         let urgent_changes = state.urgent_changes;
-        let entries = if changed.is_empty() { BTreeMap::new() } else { state.entries.clone() };
         drop(state);
 
         // A folder comes after its files: if one has been deleted, the folder has its successor.
-        let mut stored = unflushed.iter().rev().try_for_each(|path| disk::sync(path));
-        if stored.is_ok() {
-            unflushed.clear();
+        let synced = unflushed.iter().rev().try_for_each(|path| disk::sync(path));
+        let mut state = lock(&self.state);
+        if synced.is_err() {
+            state.unflushed.append(&mut unflushed);
+            return synced;
         }
+        state.apply_flushed_starts(starts);
+        let changed = take(&mut state.changed);
+        let entries = if changed.is_empty() { BTreeMap::new() } else { state.entries.clone() };
+        drop(state);
+
+        let mut stored = changed.iter().try_for_each(|it| self.write(*it, &entries));
         if !changed.is_empty() {
-            stored = stored
-                .and_then(|()| changed.iter().try_for_each(|it| self.write(*it, &entries)))
-                .and_then(|()| disk::sync(&self.directory));
+            stored = stored.and_then(|()| disk::sync(&self.directory));
         }
         let mut state = lock(&self.state);
         if stored.is_ok() {
             state.stored_urgent_changes = urgent_changes;
         } else {
             state.changed.extend(changed);
-            state.unflushed.append(&mut unflushed);
         }
         stored
     }

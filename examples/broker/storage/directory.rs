@@ -1,9 +1,9 @@
 //! One log directory: its logs, and its clean shutdown file.
 
-use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_path};
-use super::folder::{Owner, Suffix, duplicate_error, parse_name, read_owner};
+use super::disk::{self, corrupt_file_error, with_path};
+use super::folder::{Owner, Suffix, duplicate_error, folder_of, parse_name, read_owner};
 use super::lock::DirectoryLock;
-use super::{Checkpoints, DiskReserve, Priority, in_parallel};
+use super::{Checkpoints, DiskReserve, Priority, Removals, in_parallel};
 use crate::sync::lock;
 use kafka_coordination::lifecycle::CleanShutdown;
 use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
@@ -12,7 +12,6 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use tracing::warn;
 
 /// Kafka's copy of the metadata log, which this broker neither reads nor changes.
 pub(super) const METADATA_LOG: &str = "__cluster_metadata-0";
@@ -25,6 +24,7 @@ pub(crate) struct LogDir {
     pub(crate) id: Option<LogDirectoryId>,
     pub(crate) reserve: Arc<DiskReserve>,
     pub(crate) checkpoints: Arc<Checkpoints>,
+    pub(crate) removals: Arc<Removals>,
     /// Whether it had the clean shutdown file, and the broker epoch in that file.
     pub(crate) was_clean: bool,
     pub(super) clean_shutdown: Option<CleanShutdown>,
@@ -33,8 +33,6 @@ pub(crate) struct LogDir {
     pub(super) logs: Mutex<BTreeMap<TopicIdPartition, TopicName>>,
     /// The folders that did not name their topic when the directory was opened.
     pub(super) without_topic_id: Vec<TopicPartition>,
-    /// The folders that are still to be deleted.
-    deleted: Mutex<Vec<PathBuf>>,
     /// The folders whose creation was interrupted.
     unfinished: Vec<PathBuf>,
 }
@@ -51,6 +49,7 @@ impl LogDir {
         let mut directory = Self {
             path: path.to_owned(),
             id,
+            removals: Arc::new(Removals::new(path, Arc::clone(&reserve))),
             reserve,
             checkpoints: Arc::new(checkpoints),
             was_clean: clean_shutdown.is_some(),
@@ -58,7 +57,6 @@ impl LogDir {
                 .and_then(|bytes| CleanShutdown::parse(&String::from_utf8_lossy(&bytes))),
             logs: Mutex::default(),
             without_topic_id: Vec::new(),
-            deleted: Mutex::default(),
             unfinished: Vec::new(),
         };
         directory.list().map(|()| directory)
@@ -66,11 +64,13 @@ impl LogDir {
 
     fn list(&mut self) -> io::Result<()> {
         let mut partitions = Vec::new();
-        for name in disk::names(&self.path)?.iter().filter(|name| *name != METADATA_LOG) {
+        // Up to version 0.1.1, a single node has accepted a topic of that name.
+        let is_listed = |name: &&String| *name != METADATA_LOG || self.id.is_none();
+        for name in disk::names(&self.path)?.iter().filter(is_listed) {
             let path = self.path.join(name);
             match parse_name(name).filter(|_| path.is_dir()) {
                 Some((partition, None)) => partitions.push(partition),
-                Some((_, Some(Suffix::Delete))) => lock(&self.deleted).push(path),
+                Some((_, Some(Suffix::Delete))) => lock(&self.removals.renamed).push(path),
                 Some((_, Some(Suffix::Future))) => {
                     let reason = "a move between log directories has not ended, and this may be \
                                   the only copy of the log. Finish or cancel the move with Kafka";
@@ -110,7 +110,7 @@ impl LogDir {
     }
 
     pub(crate) fn folder(&self, partition: &TopicPartition) -> PathBuf {
-        self.path.join(format!("{}-{}", partition.topic, partition.partition))
+        folder_of(&self.path, partition)
     }
 
     /// Whether the folder of this name exists, and has a log of this topic.
@@ -127,57 +127,14 @@ impl LogDir {
         }
     }
 
-    /// Removes a closed log, if this directory has it. Its folder is only renamed.
+    /// Removes a closed log, if this directory has it. Its folder is only renamed, after an error
+    /// later.
     pub(super) fn remove_log(&self, id: TopicIdPartition) -> io::Result<()> {
         let Some(partition) = self.partition(id) else { return Ok(()) };
-        let folder = self.folder(&partition);
-        // The folder may be another topic's, as for `a` and `A` on a file system that ignores case.
-        let is_own = [Owner::Topic(id.topic_id), Owner::Absent].contains(&read_owner(&folder)?);
-        if is_own && folder.exists() {
-            self.set_aside(&folder, &partition, Suffix::Delete)?;
-        }
+        let removed = self.removals.remove(&partition, id.topic_id);
         lock(&self.logs).remove(&id);
         self.checkpoints.remove(&partition);
-        Ok(())
-    }
-
-    /// Gives a folder a unique name, as one that is to be deleted or as a stray.
-    pub(super) fn set_aside(
-        &self,
-        folder: &Path,
-        name: &TopicPartition,
-        suffix: Suffix,
-    ) -> io::Result<()> {
-        let renamed = self.path.join(suffix.folder_name(&name.topic, name.partition));
-        self.rename(folder, &renamed)?;
-        if suffix == Suffix::Delete {
-            lock(&self.deleted).push(renamed);
-        } else {
-            warn!("{} is no replica of this broker, and may be deleted", renamed.display());
-        }
-        Ok(())
-    }
-
-    pub(super) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || disk::rename(from, to))
-    }
-
-    /// Deletes the renamed folders, as long as `may_continue`. What is left after an error is
-    /// deleted after the next start.
-    pub(super) fn delete_folders(&self, may_continue: impl Fn() -> bool) -> io::Result<()> {
-        let folders = std::mem::take(&mut *lock(&self.deleted));
-        if !folders.is_empty() {
-            // A power failure must not leave a part of a log under its old name.
-            disk::sync(&self.path)?;
-        }
-        let delete = |folder: PathBuf| {
-            // One file at a time, since a large log takes long.
-            for name in disk::names(&folder)?.iter().take_while(|_| may_continue()) {
-                let _retried_below = disk::remove(&folder.join(name));
-            }
-            if may_continue() { disk::remove_all(&folder) } else { Ok(()) }
-        };
-        folders.into_iter().take_while(|_| may_continue()).map(delete).fold(Ok(()), Result::and)
+        removed
     }
 
     /// Deletes the clean shutdown file, before any log is changed.

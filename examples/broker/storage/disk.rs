@@ -31,12 +31,19 @@ pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
 /// [`FIRST_DISK_FAILURE`], even if the caller ignores it.
 pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| {
-        let message = format!("{}: {error}", path.display());
         if is_disk_failure(&error) {
-            FIRST_DISK_FAILURE
-                .send_modify(|first| _ = first.get_or_insert_with(|| message.clone()));
+            record_failure(path, &error);
         }
-        io::Error::new(error.kind(), message)
+        io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+    }
+}
+
+fn record_failure(path: &Path, error: &io::Error) {
+    #[cfg(test)]
+    injection::HAS_DISK_FAILED.set(true);
+    if cfg!(not(test)) {
+        let message = || format!("{}: {error}", path.display());
+        FIRST_DISK_FAILURE.send_modify(|first| _ = first.get_or_insert_with(message));
     }
 }
 
@@ -46,13 +53,24 @@ pub(super) fn is_disk_failure(error: &io::Error) -> bool {
         || cfg!(unix) && error.raw_os_error() == Some(EIO)
 }
 
-/// Whether there is a [`FIRST_DISK_FAILURE`].
-pub(crate) fn has_failed() -> bool {
+/// Fails if there is a [`FIRST_DISK_FAILURE`]. An fsync reports lost writes only once, so the success
+/// of a later one proves nothing.
+pub(crate) fn check_not_failed() -> io::Result<()> {
     #[cfg(test)]
     if injection::HAS_DISK_FAILED.get() {
-        return true;
+        return Err(io::Error::other("the disk has failed"));
     }
-    FIRST_DISK_FAILURE.borrow().is_some()
+    FIRST_DISK_FAILURE.borrow().clone().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+}
+
+/// Whether there is a [`FIRST_DISK_FAILURE`].
+pub(crate) fn has_failed() -> bool {
+    check_not_failed().is_err()
+}
+
+pub(crate) fn is_disk_full(written: &io::Result<()>) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    written.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
 }
 
 /// The error for a corrupt file: one whose content a crash cannot explain.
@@ -218,6 +236,24 @@ pub(crate) fn replace_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync(&temp).and_then(|()| rename(&temp, path)).inspect_err(|_| drop(remove(&temp)))
 }
 
+/// Copies a file from `position` on to a new one, which gets its name when it is complete and fsynced.
+pub(crate) fn copy_tail(from: &Path, mut position: u64, to: &Path) -> io::Result<()> {
+    let (source, temp) =
+        (File::open(from).map_err(with_path(from))?, with_suffix(to, TEMP_EXTENSION));
+    let copied = mutate(|| File::create(&temp)).and_then(|copy| {
+        loop {
+            let bytes = read_at(&source, position, 64 * DISK_BLOCK_BYTES, ReadMode::Blocking)?;
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            write_all(&copy, [&bytes])?;
+            position += bytes.len() as u64;
+        }
+    });
+    let synced = copied.map_err(with_path(&temp)).and_then(|()| sync(&temp));
+    synced.and_then(|()| rename(&temp, to)).inspect_err(|_| drop(remove(&temp)))
+}
+
 pub(crate) fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
     mutate(|| OpenOptions::new().write(true).open(path)?.set_modified(time))
         .map_err(with_path(path))
@@ -237,14 +273,17 @@ pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
     if_found(mutate(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
 }
 
-/// Fsyncs a file or a directory, if it exists.
+/// Fsyncs a file or a directory, if it exists. Any error of the fsync itself is a disk failure, also
+/// a lack of space: the system may have dropped the pages that it could not write.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    let opened = if_found(mutate(|| File::open(path))).map_err(with_path(path))?;
+    let Some(file) = opened else { return Ok(()) };
     // The tests simulate power failures, and would wait for thousands of fsyncs.
     #[cfg(test)]
-    let sync = || injection::record_flush(path);
+    let synced = if_found(injection::record_flush(path)).map(|_| drop(file));
     #[cfg(not(test))]
-    let sync = || File::open(path)?.sync_all();
-    if_found(mutate(sync)).map(drop).map_err(with_path(path))
+    let synced = file.sync_all();
+    synced.inspect_err(|error| record_failure(path, error)).map_err(with_path(path))
 }
 
 /// The bytes of a file, if it exists.

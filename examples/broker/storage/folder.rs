@@ -7,7 +7,7 @@ use kafka_coordination::partition::checkpoint::{
 };
 use kafka_coordination::{TopicId, TopicName, TopicPartition};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The longest file name on common file systems.
 const MAX_NAME_BYTES: usize = 255;
@@ -39,6 +39,11 @@ impl Suffix {
         // Topic names are ASCII.
         topic.chars().take(MAX_NAME_BYTES - end.len()).chain(end.chars()).collect()
     }
+}
+
+/// The folder of a log in a log directory.
+pub(super) fn folder_of(directory: &Path, partition: &TopicPartition) -> PathBuf {
+    directory.join(format!("{}-{}", partition.topic, partition.partition))
 }
 
 /// Parses `TOPIC-N` or `TOPIC-N.HEX-SUFFIX`.

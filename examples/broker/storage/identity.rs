@@ -19,7 +19,7 @@ pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
     let is_log = |name: &String| root.join(name).join(PARTITION_METADATA_FILE).exists();
-    let reason = if !is_clustered && has(METADATA_LOG) {
+    let reason = if !is_clustered && has(METADATA_LOG) && !has(METADATA_JOURNAL) {
         "it belongs to Apache Kafka. Pass that broker's server.properties with --config-file, or \
          choose another --data-dir"
     } else if !is_clustered && has(MetaProperties::FILE) {

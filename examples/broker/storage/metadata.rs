@@ -1,6 +1,6 @@
 //! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
-use super::disk::{DISK_BLOCK_BYTES, corrupt_file_error};
+use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error};
 use super::folder::has_segment;
 use super::{Journal, METADATA_JOURNAL, Priority, Store, migration};
 use crate::config::ConfigOverrides;
@@ -15,6 +15,17 @@ const PRODUCER_ID_BLOCK_SIZE: i64 = 1_000;
 
 /// The layout of the logs. Releases up to commit `a37e4295` have no record for theirs.
 const LAYOUT: &str = "kafka";
+
+/// The topic configs whose change can free disk space, and so may use the disk reserve.
+const SPACE_CONFIGS: [&str; 7] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
 
 /// A topic, without its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +129,15 @@ impl Metadata {
         topic: StoredTopic,
         store: &Store,
     ) -> io::Result<()> {
-        self.journal.append(&topic_record(id, &topic))?;
+        let differs = |old: &StoredTopic| {
+            SPACE_CONFIGS.iter().any(|name| old.configs.get(*name) != topic.configs.get(*name))
+        };
+        let can_free_space = self.topics.get(&id).is_some_and(differs);
+        let priority = if can_free_space { Priority::Cleanup } else { Priority::Normal };
+        store
+            .first
+            .reserve
+            .write(priority, DISK_BLOCK_BYTES, || self.journal.append(&topic_record(id, &topic)))?;
         // A power failure must not leave a log without its topic.
         store.flush_journal_later();
         self.topics.insert(id, topic);
@@ -182,7 +201,8 @@ impl Metadata {
     }
 
     fn rewrite_if_needed(&mut self) {
-        if self.journal.needs_rewrite() {
+        // A failed fsync may have left a hole in the file, which no later one fills.
+        if self.journal.needs_rewrite() || disk::has_failed() {
             // If the rewrite fails, the journal only keeps its obsolete records.
             let _ = self.rewrite();
         }

@@ -90,7 +90,7 @@ impl<'a> Migration<'a> {
                 directory.id.is_none() || path.extension().is_some_and(|it| it == "deleted");
             let name = TopicPartition::new(id.topic_id.to_string().as_str(), id.partition);
             let suffix = if is_deleted { Suffix::Delete } else { Suffix::Stray };
-            directory.set_aside(path, &name, suffix)?;
+            directory.removals.set_aside(path, &name, suffix)?;
         }
         disk::sync(&directory.path)?;
         remove_topics(directory)?;
@@ -113,7 +113,7 @@ fn remove_topics(directory: &LogDir) -> io::Result<()> {
         remove_if_empty(&topics.join(name))?;
     }
     if !remove_if_empty(&topics)? {
-        directory.set_aside(&topics, &TopicPartition::new(TOPICS, 0), Suffix::Stray)?;
+        directory.removals.set_aside(&topics, &TopicPartition::new(TOPICS, 0), Suffix::Stray)?;
     }
     Ok(())
 }
@@ -150,8 +150,7 @@ impl ReleasedLog {
         directory.add_log(id.topic_id, &partition)?;
         directory.checkpoints.update(&partition, |it| {
             it.log_start = it.log_start.max(start);
-            // A released broker left no gap between segments, so each one is a loss.
-            it.recovery_point = Some(0);
+            (it.recovery_point, it.is_contiguous) = (Some(0), !is_member);
         });
         Ok(Self { id, partition, path, replacements })
     }
@@ -185,7 +184,7 @@ impl ReleasedLog {
         };
         names.iter().filter(is_obsolete).try_for_each(|name| disk::remove(&path.join(name)))?;
         disk::sync(path)?;
-        directory.rename(path, &directory.folder(&self.partition))
+        directory.removals.rename(path, &directory.folder(&self.partition))
     }
 }
 

@@ -26,6 +26,7 @@ mod lock;
 mod metadata;
 mod migration;
 mod parallel;
+mod removals;
 mod reserve;
 mod startup;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use kafka_coordination::lifecycle::CleanShutdown;
 use kafka_coordination::{LogDirectoryId, TopicId, TopicIdPartition, TopicName, TopicPartition};
 pub(crate) use metadata::{Metadata, StoredTopic};
 pub(crate) use parallel::in_parallel;
+pub(crate) use removals::Removals;
 pub(crate) use reserve::{DiskReserve, Priority, ReserveShare};
 use serde_json::Value;
 pub(crate) use startup::Startup;
@@ -143,8 +145,11 @@ impl Store {
         assigned: Option<LogDirectoryId>,
         cordoned: &[PathBuf],
     ) -> &LogDir {
-        let rank =
-            |it: &&LogDir| (it.id != assigned, cordoned.contains(&it.path), lock(&it.logs).len());
+        let rank = |it: &&LogDir| {
+            // A start refuses two folders of one log.
+            let is_elsewhere = !it.removals.unrenamed().contains(&id);
+            (is_elsewhere, it.id != assigned, cordoned.contains(&it.path), lock(&it.logs).len())
+        };
         let directory = self.directories().min_by_key(rank).unwrap_or(&self.first);
         lock(&directory.logs).insert(id, topic.clone());
         directory
@@ -162,12 +167,17 @@ impl Store {
         let is_running = || self.is_running.load(Ordering::SeqCst);
         // After an error, the next checkpoint or the next new log stores this.
         let _ = self.store_checkpoints();
-        self.directories().map(|it| it.delete_folders(is_running)).fold(Ok(()), Result::and)
+        self.directories()
+            .map(|it| it.removals.delete_folders(is_running))
+            .fold(Ok(()), Result::and)
     }
 
     fn has_logs_of(&self, topic_id: TopicId) -> bool {
         let [first, last] = [0, i32::MAX].map(|index| TopicIdPartition::new(topic_id, index));
-        self.directories().any(|it| lock(&it.logs).range(first..=last).next().is_some())
+        self.directories().any(|it| {
+            it.removals.unrenamed().iter().any(|id| id.topic_id == topic_id)
+                || lock(&it.logs).range(first..=last).next().is_some()
+        })
     }
 
     pub(crate) fn set_high_watermark(&self, id: TopicIdPartition, offset: i64) {

@@ -6,7 +6,7 @@
 //! that it may need, and records are accepted only while the file covers all shares. On a full disk
 //! the file is truncated to free space for those writes.
 
-use super::disk::{self, DISK_BLOCK_BYTES, with_path};
+use super::disk::{self, DISK_BLOCK_BYTES, is_disk_full, with_path};
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
 use crate::tasks::block;
@@ -25,6 +25,8 @@ const GROWTH_STEP_BYTES: usize = 4 * DISK_BLOCK_BYTES;
 /// How much of the reserve a write may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
+    /// Nothing. For a write whose content recovery can rebuild.
+    Optional,
     /// Only the part of the file that exceeds `BASE_RESERVE_BYTES` plus the shares of the logs.
     Normal,
     /// Also half of `BASE_RESERVE_BYTES`, but no log's share. For a marker that only fences a
@@ -156,6 +158,7 @@ impl DiskReserve {
             return written;
         }
         let min_len = match priority {
+            Priority::Optional => return written,
             Priority::Normal => self.required_bytes(),
             Priority::FencingMarker => self.required_bytes() - BASE_RESERVE_BYTES / 2,
             Priority::Cleanup => 0,
@@ -182,9 +185,4 @@ impl DiskReserve {
         }
         has_shrunk
     }
-}
-
-fn is_disk_full(written: &io::Result<()>) -> bool {
-    use io::ErrorKind::{QuotaExceeded, StorageFull};
-    written.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
 }

@@ -48,9 +48,7 @@ impl<'a> Startup<'a> {
             if directory.id.is_some() {
                 strays.extend(directory.without_topic_id.iter().map(|it| (directory, it.clone())));
             }
-            let migration = Migration::plan(directory, &topic_of)?;
-            directory.checkpoints.set_recovering(migration.is_none());
-            migrations.extend(migration);
+            migrations.extend(Migration::plan(directory, &topic_of)?);
             let kept: BTreeSet<_> = directory.partitions().into_iter().map(|(_, it)| it).collect();
             directory.checkpoints.retain(&kept);
         }
@@ -78,7 +76,7 @@ impl<'a> Startup<'a> {
         for (directory, partition) in &self.strays {
             // A single node has checked that its journal has deleted these.
             let suffix = if directory.id.is_some() { Suffix::Stray } else { Suffix::Delete };
-            directory.set_aside(&directory.folder(partition), partition, suffix)?;
+            directory.removals.set_aside(&directory.folder(partition), partition, suffix)?;
         }
         if !self.strays.is_empty() {
             store.directories().try_for_each(|directory| disk::sync(&directory.path))?;
@@ -89,7 +87,6 @@ impl<'a> Startup<'a> {
     /// Starts to write checkpoints and to delete folders. Call it when all logs are recovered.
     pub(crate) fn finish(self) {
         for directory in self.store.directories() {
-            directory.checkpoints.set_recovering(false);
             // A broker starts even on a full disk. Both are retried before an append needs them.
             let _ = directory.checkpoints.store();
             let _ = directory.reserve.ensure(0);

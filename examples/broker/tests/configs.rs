@@ -125,7 +125,7 @@ async fn configs_at_creation(checks: &mut Checks, client: &mut Client) -> Result
 }
 
 /// A config change: name, operation and value.
-type ConfigChange = (&'static str, i8, Option<&'static str>);
+pub(super) type ConfigChange = (&'static str, i8, Option<&'static str>);
 
 /// Sends `IncrementalAlterConfigs`, and returns the error code.
 pub(super) async fn alter(

@@ -3,6 +3,7 @@
 use super::client::{Client, batch};
 use super::configs::create_with;
 use super::crash::Directory;
+use super::error_codes::INVALID_REQUEST;
 use super::fetcher::Fetcher;
 use super::producers::{new_producer, nth_batch};
 use super::retention::delete;
@@ -13,8 +14,9 @@ use crate::broker::Broker;
 use crate::internal::TRANSACTION_STATE_TOPIC;
 use crate::log::DISK_PERMITS;
 use crate::scheduler;
-use crate::storage::disk;
 use crate::storage::disk::injection::{self, Loss, OPERATIONS_ON_WORKER, PAGE_CACHE, PageCache};
+use crate::storage::{check_mode, disk};
+use kafka_coordination::ErrorCode;
 use std::fs;
 use std::pin::pin;
 use std::time::Duration;
@@ -24,14 +26,14 @@ fn args(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
-async fn start(directory: &Directory) -> (TestBroker, Client) {
+pub(super) async fn start(directory: &Directory) -> (TestBroker, Client) {
     let (test_broker, _server) = TestBroker::start(args(directory)).await.unwrap();
     let client = Client::connect(test_broker.address).await.unwrap();
     (test_broker, client)
 }
 
 /// The log start offset and the log end offset of "t" after a power failure.
-fn offsets_after(loss: Loss, directory: &Directory) -> (i64, i64) {
+pub(super) fn offsets_after(loss: Loss, directory: &Directory) -> (i64, i64) {
     injection::power_failure(loss);
     let topics = Broker::new(args(directory)).unwrap().topics();
     let log = topics.partition("t", 0).unwrap().log();
@@ -104,6 +106,56 @@ async fn damage_in_the_flushed_log_of_a_coordinator_is_refused_before_any_change
     let error = Broker::new(args(&directory)).map(drop).unwrap_err().to_string();
     assert!(error.contains(segment.to_str().unwrap()), "{error}");
     assert!(directory.contents() == before);
+}
+
+#[tokio::test]
+async fn the_name_of_kafkas_metadata_log_is_refused_but_an_existing_topic_opens() {
+    const NAME: &str = "__cluster_metadata";
+    let directory = Directory::new("reserved-name").unwrap();
+    let (test_broker, mut client) = start(&directory).await;
+    let error = client.create(NAME, 1).await.map(drop).unwrap_err().to_string();
+    assert!(error.ends_with(&format!("error {INVALID_REQUEST}")), "{error}");
+    let auto_created = test_broker.broker.metadata_source.ensure_topic(NAME);
+    assert_eq!(auto_created.map_err(ErrorCode::code), Err(INVALID_REQUEST));
+
+    // Version 0.1.1 has accepted it.
+    let topic = client.create("t", 1).await.unwrap();
+    client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+    let copy = directory.copy_as_if_crashed("reserved-name-copy").unwrap();
+    fs::rename(copy.path().join("t-0"), copy.path().join(format!("{NAME}-0"))).unwrap();
+    let record = format!(r#"{{"topic":"{}","name":"{NAME}","partitions":1}}"#, topic.id);
+    let line = format!("{:08x} {record}\n", crc32c::crc32c(record.as_bytes()));
+    fs::write(copy.path().join("metadata.journal"), line).unwrap();
+    check_mode(copy.path(), false).unwrap();
+    let topics = Broker::new(args(&copy)).unwrap().topics();
+    assert_eq!(topics.partition(NAME, 0).unwrap().log().end(), 1);
+}
+
+#[tokio::test]
+async fn a_topic_option_that_is_refused_changes_no_file() {
+    let written = Directory::new("topic-option-written").unwrap();
+    let (test_broker, mut client) = start(&written).await;
+    client.create("x.y", 1).await.unwrap();
+    test_broker.broker.metadata_source.local().unwrap().close().unwrap();
+    let directory = written.copy_as_if_crashed("topic-option").unwrap();
+    let start_with = |topics: &[(&str, i32)]| {
+        let topics =
+            topics.iter().map(|(name, count)| ((*name).to_owned(), Some(*count))).collect();
+        let memory_bytes = Some(64 << 20);
+        Broker::new(Args { topics, memory_bytes, ..args(&directory) }).map(drop)
+    };
+    let before = directory.contents();
+    for (topics, reason) in [
+        (&[("a.b", 1), ("a_b", 1)][..], "a_b: it differs from a.b"),
+        (&[("x_y", 1)], "x_y: it differs from x.y"),
+        (&[("__cluster_metadata", 1)], "is prohibited"),
+        (&[("a", 100_000)], "a: too many partitions"),
+        (&[("a", 15_000), ("b", 15_000), ("c", 15_000)], "too many partitions"),
+    ] {
+        let error = start_with(topics).unwrap_err().to_string();
+        assert!(error.contains(reason) && directory.contents() == before, "{error}");
+    }
+    start_with(&[("x.y", 2), ("a.b", 1), ("a.b", 1)]).unwrap();
 }
 
 #[tokio::test]

@@ -172,6 +172,10 @@ impl RoundInput {
         // A snapshot may list a transaction as ongoing, and this round may remove its marker.
         let mut locked = lock(log);
         locked.local.delete_snapshots(|offset| offset < group.offsets.end);
+        // After a disk failure the flush has left these, and the gaps would count as lost records.
+        if let Some(files) = &mut locked.local.files {
+            files.forget_sealed_ends(|end| end <= group.offsets.end);
+        }
         locked.local.catch_up(Priority::Cleanup)?;
         drop(locked);
         commit.extend(
@@ -391,6 +395,7 @@ impl Log {
         }
         self.state.apply_cleaned(&group);
         self.update_usage();
+        self.local.check_invariants(group.offsets.start);
         self.local.catch_up(Priority::Cleanup)
     }
 }

@@ -1,5 +1,5 @@
-//! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
-//! the file's name.
+//! Without a recovery point, recovery removes only a torn write. Any other corruption loses no
+//! record, and is reported with the file's name.
 
 use super::crash::{NOW, log_context, observed_state, random_producers};
 use super::leader::parse;
@@ -29,6 +29,7 @@ impl Fixture {
         {
             random_producers.step(&mut log);
         }
+        fs::remove_file(directory.path().join("recovery-point-offset-checkpoint")).unwrap();
         Self { files: directory.contents(), directory, context, log }
     }
 

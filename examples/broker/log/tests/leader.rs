@@ -2,7 +2,7 @@
 
 use crate::log::{LastShutdown, Log, LogContext, LogFolder, RecoveryStats, VerifiedLog};
 use crate::records::Codec;
-use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority};
+use crate::storage::{CheckpointedOffsets, Checkpoints, DiskReserve, Priority, Removals};
 use kafka_coordination::broker::{Appended, IsolationLevel, LogError, LogValidator};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
@@ -60,6 +60,7 @@ impl Log {
         let folder = LogFolder {
             path: directory.into(),
             topic_id: TopicId::default(),
+            removals: Arc::new(Removals::new(directory, Arc::clone(&reserve))),
             reserve,
             checkpoints,
         };

@@ -3,6 +3,7 @@
 mod corruption;
 mod crash;
 mod disk;
+mod gaps;
 pub(crate) mod leader;
 mod reads;
 mod replica;

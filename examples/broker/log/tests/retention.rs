@@ -33,7 +33,8 @@ fn records_beyond_the_maximum_size_do_not_return_when_it_is_raised() {
     let log = write_log(&log_context(Some(400)), &directory);
     let (opened, _) = Log::open(&log_context(None), directory.path(), NOW).unwrap();
     assert_eq!((log.start(), opened.start()), (6, 6));
-    assert_eq!(directory.files("deleted").unwrap().len(), 2);
+    let deleted = directory.files("deleted").unwrap();
+    assert_eq!(deleted.iter().filter(|it| it.to_string_lossy().contains(".log.")).count(), 2);
     flush(&Mutex::new(opened)).unwrap();
     assert!(directory.files("deleted").unwrap().is_empty());
 }

@@ -124,9 +124,7 @@ impl LocalController {
         lock(&self.state).is_closed = true;
         self.publisher.close()?;
         // After a failed write, a successful flush does not prove that the data is durable.
-        if let Some(failure) = disk::FIRST_DISK_FAILURE.borrow().clone() {
-            return Err(io::Error::other(failure));
-        }
+        disk::check_not_failed()?;
         store.mark_clean_shutdown(-1)
     }
 

@@ -2,14 +2,61 @@
 
 use super::{LocalController, NODE_ID};
 use crate::api_error::ApiError;
+use crate::args::Args;
 use crate::config::{ConfigOverrides, TopicConfig};
+use crate::internal::METADATA_TOPIC;
+use crate::metadata::{Journal, Publisher};
+use crate::topics::{Topics, names_collide, topic_memory};
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use std::io;
 
 /// The partition count that selects the broker's default. It is accepted in every version, since
 /// kafkajs sends it in version 3.
 pub(crate) const USE_DEFAULT_PARTITIONS: i32 = -1;
+
+const PROHIBITED: &str = "Creation of internal topic __cluster_metadata is prohibited.";
+
+/// Checks that the topics of `--topic` can be created, before the start changes any file.
+pub(crate) fn check_options(
+    args: &Args,
+    journal: &Journal,
+    publisher: &Publisher,
+) -> io::Result<()> {
+    // All topics together are checked as the first one of an empty broker.
+    let (mut names, mut total, mut memory, empty) = (Vec::new(), 0, 0, Topics::default());
+    if let Some((metadata, _)) = journal.lock_metadata().filter(|_| !args.topics.is_empty()) {
+        for (_, topic) in metadata.topics() {
+            names.push(topic.name.clone());
+            total = i32::try_from(topic.partitions).unwrap_or(i32::MAX).saturating_add(total);
+            memory += topic_memory(topic.partitions, &topic.configs);
+        }
+    }
+    for (name, partitions) in &args.topics {
+        if names.contains(name) {
+            continue;
+        }
+        let partitions = partitions.unwrap_or(args.partitions);
+        total = total.saturating_add(partitions);
+        memory += topic_memory(partitions.try_into().unwrap_or(0), &ConfigOverrides::new());
+        let reason = if let Some(other) = names.iter().find(|it| names_collide(it, name)) {
+            format!("it differs from {other} only in dots and underscores")
+        } else {
+            match empty.check_new_topic(name, total) {
+                Ok(_) if publisher.has_capacity(&empty, name, memory) => {
+                    names.push(name.clone());
+                    continue;
+                }
+                Ok(_) | Err(ErrorCode::PolicyViolation) => "too many partitions".to_owned(),
+                Err(ErrorCode::InvalidRequest) => PROHIBITED.to_owned(),
+                Err(error) => error.to_string(),
+            }
+        };
+        return Err(io::Error::other(format!("cannot create --topic {name}: {reason}")));
+    }
+    Ok(())
+}
 
 /// Creates a topic. Returns its id, its partition count and its configs.
 pub(crate) fn create(
@@ -18,6 +65,9 @@ pub(crate) fn create(
     validate_only: bool,
 ) -> Result<(TopicId, i32, TopicConfig), ApiError> {
     let name = &requested.name;
+    if name.as_str() == METADATA_TOPIC {
+        return Err(ApiError::new(ErrorCode::InvalidRequest, PROHIBITED));
+    }
     TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
     let exists = || {
         let message = format!("Topic '{}' already exists.", &**name);

@@ -21,6 +21,7 @@ thread_local! {
     pub(crate) static HAS_DISK_FAILED: Cell<bool> = const { Cell::new(false) };
     /// Counts the mutating operations that would hold up an async worker.
     pub(crate) static OPERATIONS_ON_WORKER: Cell<usize> = const { Cell::new(0) };
+    static FAILS_NEXT_FSYNC: Cell<bool> = const { Cell::new(false) };
     static FLUSHED: RefCell<Option<Flushed>> = const { RefCell::new(None) };
 }
 
@@ -30,7 +31,7 @@ pub(super) fn check_write(mut file: &File, bytes: &[u8]) -> io::Result<()> {
     let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
     let len = file.metadata()?.len();
     let extra_blocks = blocks(len + bytes.len() as u64) - blocks(len);
-    if blocks_in(&directory)? + extra_blocks > capacity {
+    if extra_blocks > 0 && blocks_in(&directory)? + extra_blocks > capacity {
         return Err(io::ErrorKind::StorageFull.into());
     }
     Ok(())
@@ -62,6 +63,16 @@ pub(crate) fn fill_disk(directory: &Path) {
     CAPACITY.set(Some((directory.to_owned(), blocks_in(directory).unwrap())));
 }
 
+/// Simulates a full disk on which another program takes all space that is freed.
+pub(crate) fn exhaust_disk(directory: &Path) {
+    CAPACITY.set(Some((directory.to_owned(), 0)));
+}
+
+/// Fails the next fsync, as a file system does that finds no space when it writes its cache back.
+pub(crate) fn fail_next_fsync() {
+    FAILS_NEXT_FSYNC.set(true);
+}
+
 pub(super) fn check() -> io::Result<()> {
     OPERATIONS_ON_WORKER.set(OPERATIONS_ON_WORKER.get() + usize::from(!IS_BLOCKING.get()));
     match FAILURE_SCHEDULE.get() {
@@ -90,6 +101,7 @@ pub(crate) fn clear() {
     CAPACITY.set(None);
     PAGE_CACHE.set(PageCache::Real);
     HAS_DISK_FAILED.set(false);
+    FAILS_NEXT_FSYNC.set(false);
 }
 
 /// Whether the next file operation fails.
@@ -183,6 +195,9 @@ impl Flushed {
 }
 
 pub(super) fn record_flush(path: &Path) -> io::Result<()> {
+    if FAILS_NEXT_FSYNC.take() {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     FLUSHED.with_borrow_mut(|flushed| match flushed {
         Some(flushed) if path.starts_with(&flushed.root) => flushed.flush(path),
         _ => Ok(()),

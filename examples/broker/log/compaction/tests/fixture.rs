@@ -262,8 +262,7 @@ impl Fixture {
             injection::clear();
             injection::power_failure(loss);
             self.has_lost_power = true;
-            // A hole between two segments is found only without `compact`. The cleaner's own gaps
-            // must still be accepted, since they are below the recovery point.
+            // The cleaner's gaps must be accepted whatever the policy is now.
             self.context.config.topic.compact = false;
             if shutdown == LastShutdown::Unclean {
                 shutdown = LastShutdown::Reported;
