@@ -10,7 +10,7 @@ use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::MemberKey;
 use crate::group::shared_list::SharedList;
 use crate::metadata::TopicView;
-use crate::sort::sort;
+use crate::sort::{sort, sort_by};
 use crate::topic::TopicName;
 
 /// The endpoints of a group. Every member receives the list after a change, so it is shared.
@@ -78,7 +78,8 @@ impl StreamsGroupMut<'_> {
         Some(list)
     }
 
-    /// Builds the list, with an entry for each member that has an endpoint.
+    /// Builds the list, with an entry for each member that has an endpoint. It is sorted by its
+    /// contents, so that it stays the same when a static member gets another member id.
     fn rebuild_endpoints(&mut self) {
         let entries = self.group.members().filter_map(|(_, member)| {
             let tasks = &member.assignment().assigned.tasks;
@@ -88,7 +89,15 @@ impl StreamsGroupMut<'_> {
                 standby: self.input_partitions(&[&tasks.standby, &tasks.warmup]),
             })
         });
-        let list: SharedList<_> = entries.collect();
+        let mut list: Vec<_> = entries.collect();
+        sort_by(&mut list, |one, other| {
+            (&one.endpoint, &one.active, &one.standby).cmp(&(
+                &other.endpoint,
+                &other.active,
+                &other.standby,
+            ))
+        });
+        let list = SharedList::from(list);
         let endpoints = &mut self.group.typed.transient.endpoints;
         endpoints.is_current = true;
         if list == endpoints.list {

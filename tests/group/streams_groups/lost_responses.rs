@@ -102,8 +102,12 @@ struct QueryClient {
 impl QueryClient {
     fn join(host: &mut Host, id: &str, port: Option<u16>) -> Self {
         let (topology, user_endpoint) = (topology(1), port.map(|port| ("h", port)));
-        let request = StreamsHeartbeat { user_endpoint, endpoint_epoch: -1, ..join(id, &topology) };
-        let thread = StreamThread { id: id.into(), epoch: 0, tasks: Tasks::EMPTY };
+        Self::join_with(host, &StreamsHeartbeat { user_endpoint, ..join(id, &topology) })
+    }
+
+    fn join_with(host: &mut Host, request: &StreamsHeartbeat<'_>) -> Self {
+        let request = StreamsHeartbeat { endpoint_epoch: -1, ..*request };
+        let thread = StreamThread { id: request.member_id.into(), epoch: 0, tasks: Tasks::EMPTY };
         let mut client = Self { thread, endpoint_epoch: -1, ports: Vec::new() };
         client.receive(host.heartbeat(&request).unwrap());
         client
@@ -185,5 +189,34 @@ fn the_endpoint_of_a_member_that_is_gone_is_removed_from_every_list() {
             settle(&mut host, &mut [&mut first]);
             assert_eq!(first.ports, Vec::from_iter(port));
         }
+    }
+}
+
+#[test]
+fn the_replacement_of_a_static_member_sends_no_endpoints_to_the_others() {
+    let (mut host, topology) = (host_with(3), topology(1));
+    let static_join = |host: &mut Host, id: &str, instance_id| {
+        let request = StreamsHeartbeat {
+            instance_id: Some(instance_id),
+            process_id: Some("process"),
+            user_endpoint: Some(("h", 1)),
+            ..join(id, &topology)
+        };
+        QueryClient::join_with(host, &request)
+    };
+    let [mut first, mut second, mut third] =
+        ["a", "b", "c"].map(|id| static_join(&mut host, id, id));
+    for _ in 0..2 {
+        settle(&mut host, &mut [&mut first, &mut second, &mut third]);
+    }
+    assert!([&first, &second, &third].iter().all(|it| it.thread.tasks.active.len() == 1));
+    let leave = StreamsHeartbeat { instance_id: Some("a"), ..minimal_heartbeat("a", -2) };
+    host.heartbeat(&leave).unwrap();
+    // Its id sorts after the others.
+    let mut replacement = static_join(&mut host, "z", "a");
+    assert_eq!(replacement.thread.tasks, first.thread.tasks);
+    for client in [&mut second, &mut third, &mut replacement] {
+        assert!(!client.heartbeat(&mut host));
+        assert_eq!((client.endpoint_epoch, &client.ports), (first.endpoint_epoch, &vec![1; 3]));
     }
 }

@@ -254,7 +254,9 @@ impl Simulation {
 
         for client in self.clients.iter().filter(|client| !client.is_stopped) {
             let members = self.current_groups[client.group_id].description.members.iter();
-            let endpoints: Vec<_> = members.filter_map(|it| it.user_endpoint.clone()).collect();
+            let mut endpoints: Vec<_> = members.filter_map(|it| it.user_endpoint.clone()).collect();
+            // The list is sorted by endpoint, and not by member id.
+            endpoints.sort();
             // A group that never had an endpoint cannot tell a new client that sends epoch 0 from a
             // client with the list of a deleted group of the same id.
             let is_undetectable = endpoints.is_empty() && client.endpoint_epoch == 0;
