@@ -89,7 +89,7 @@ pub enum ConsumerGroupError {
     #[error("the assignor is not supported")]
     Assignor,
     /// No such group exists, or a heartbeat is for a group of another type: `GROUP_ID_NOT_FOUND`.
-    #[error("the consumer group was not found")]
+    #[error("the group does not exist, or is not a consumer group")]
     NoGroup,
     /// The group to describe is not a consumer group.
     #[error("not a consumer group")]

@@ -78,6 +78,14 @@ impl GroupCoordinator {
         Ok(self.create_group(None, id, self.new_modern::<Share>()))
     }
 
+    /// Whether share groups are served, and the committed group with this id is of another type.
+    #[cfg(feature = "wire")]
+    pub(crate) fn is_other_than_share_group(&self, group_id: &str) -> bool {
+        self.check_share_available().is_ok()
+            && !group_id.is_empty()
+            && self.committed_group(group_id).is_some_and(|it| !matches!(it.kind, Kind::Share(_)))
+    }
+
     pub(crate) fn describe_share_group(
         &self,
         group_id: &str,

@@ -195,6 +195,13 @@ impl GroupCoordinator {
         Ok(response)
     }
 
+    /// Whether streams groups are served, and the committed group with this id is of another type.
+    #[cfg(feature = "wire")]
+    pub(crate) fn is_other_than_streams_group(&self, group_id: &str) -> bool {
+        self.check_streams_available().is_ok()
+            && self.committed_group(group_id).is_some_and(|it| !matches!(it.kind, Kind::Streams(_)))
+    }
+
     /// `StreamsGroupDescribe`: returns the committed state of a streams group. O(size of the
     /// group), and O(uncommitted changes).
     ///

@@ -174,7 +174,7 @@ pub enum ShareGroupError {
     #[error("the group id is empty")]
     InvalidGroupId,
     /// There is no group with this id, or it is of another type.
-    #[error("there is no share group with this id")]
+    #[error("the group does not exist, or is not a share group")]
     GroupNotFound,
     /// The request needs a group without members.
     #[error("the group is not empty")]

@@ -289,7 +289,7 @@ pub enum StreamsGroupError {
     #[error("Topology updates are not supported yet.")]
     TopologyUpdate,
     /// There is no such group, or it is of another type.
-    #[error("the streams group was not found")]
+    #[error("the group does not exist, or is not a streams group")]
     GroupNotFound,
     /// The member is not in the group: `UNKNOWN_MEMBER_ID`.
     #[error("the member is not in the group")]
@@ -337,6 +337,13 @@ pub enum StreamsGroupError {
         /// The error code.
         code: ErrorCode,
     },
+    /// The group is of another type. `wire::dispatch` returns this to a join and to a describe
+    /// request, for which the coordinator returns `GroupNotFound`.
+    #[error("Group {group_id} is not a streams group.")]
+    NotStreamsGroup {
+        /// The group's id.
+        group_id: String,
+    },
 }
 
 impl StreamsGroupError {
@@ -346,7 +353,7 @@ impl StreamsGroupError {
             Self::Disabled => ErrorCode::UnsupportedVersion,
             Self::Request { .. } | Self::TopologyUpdate => ErrorCode::InvalidRequest,
             Self::Topology(error) => error.code(),
-            Self::GroupNotFound => ErrorCode::GroupIdNotFound,
+            Self::GroupNotFound | Self::NotStreamsGroup { .. } => ErrorCode::GroupIdNotFound,
             Self::UnknownMember => ErrorCode::UnknownMemberId,
             Self::Full { .. } => ErrorCode::GroupMaxSizeReached,
             Self::Limit(limit) => limit.code(ErrorCode::GroupMaxSizeReached),

@@ -17,8 +17,8 @@ use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError, GroupResponse};
 use crate::wire::group::{
     self, GroupClient, consumer_heartbeat_response, heartbeat_response, join_error_response,
-    join_group_response, leave_group_response, sync_group_response, with_consumer_heartbeat,
-    with_join_group, with_leave_group, with_sync_group,
+    join_group_response, leave_group_response, not_found_message, sync_group_response,
+    with_consumer_heartbeat, with_join_group, with_leave_group, with_sync_group,
 };
 
 /// The owned form of a [`GroupClient`].
@@ -114,6 +114,8 @@ pub(super) fn consumer_heartbeat(
     let (version, client) = (context.version(), OwnedClient::new(context));
     let partition = context.group_partition(&request.group_id);
     let member_id = request.member_id.clone();
+    // A join creates a missing group, so it finds none only if the id is taken.
+    let joined_group = (request.member_epoch == 0).then(|| request.group_id.clone());
     let regex = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
     let is_valid = regex.is_none_or(context.is_valid_regex);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
@@ -133,6 +135,12 @@ pub(super) fn consumer_heartbeat(
             ReplyKind::Group(GroupResponse::ConsumerGroupHeartbeat(result)) => result,
             other => Err(ConsumerGroupError::Unavailable { code: other.into_error_code() }),
         };
-        consumer_heartbeat_response(&member_id, result)
+        let other_type =
+            joined_group.filter(|_| matches!(result, Err(ConsumerGroupError::NoGroup)));
+        let response = consumer_heartbeat_response(&member_id, result);
+        match other_type {
+            Some(id) => response.with_error_message(Some(not_found_message(&id, true, "consumer"))),
+            None => response,
+        }
     })
 }

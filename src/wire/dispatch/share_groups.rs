@@ -7,6 +7,7 @@ use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
 };
+use kafka_protocol::protocol::StrBytes;
 
 use super::admin::IdsByPartition;
 use super::call::ReplyKind;
@@ -15,8 +16,9 @@ use super::{Context, Exchange, GroupCall, Operation, Reply, Resource};
 use crate::broker::GroupShard;
 use crate::error_code::ErrorCode;
 use crate::group::GroupResponse;
-use crate::group::share::{ShareHeartbeat, ShareTopicOffsets};
+use crate::group::share::{ShareGroupError, ShareHeartbeat, ShareTopicOffsets};
 use crate::metadata::TopicView;
+use crate::wire::group::not_found_message;
 use crate::wire::group::share::{
     OffsetsResult, alter_response, delete_response, described_group, described_offsets,
     failed_group, heartbeat_response,
@@ -24,9 +26,18 @@ use crate::wire::group::share::{
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
+/// Replaces the message of `GROUP_ID_NOT_FOUND` with one that says whether the group `exists`.
+fn explain_not_found(code: i16, message: &mut Option<StrBytes>, group_id: &str, exists: bool) {
+    if code == ErrorCode::GroupIdNotFound.code() {
+        *message = Some(not_found_message(group_id, exists, "share"));
+    }
+}
+
 pub(super) fn heartbeat(request: ShareGroupHeartbeatRequest, context: &Context<'_>) -> Exchange {
     let (client, member_id) = (OwnedClient::new(context), request.member_id.clone());
     let partition = context.group_partition(&request.group_id);
+    // A join creates a missing group, so it finds none only if the id is taken.
+    let joined_group = (request.member_epoch == 0).then(|| request.group_id.clone());
     let call = GroupCall::deferred(partition, move |shard, id, env| {
         let (client, topics) = (client.as_group_client(), request.subscribed_topic_names.as_ref());
         let topics: Option<Vec<&str>> = topics.map(|it| it.iter().map(|it| it.as_str()).collect());
@@ -46,7 +57,11 @@ pub(super) fn heartbeat(request: ShareGroupHeartbeatRequest, context: &Context<'
             ReplyKind::Group(GroupResponse::ShareGroupHeartbeat(result)) => result,
             other => Err(other.into_error_code().into()),
         };
-        heartbeat_response(Some(member_id), result)
+        let mut response = heartbeat_response(Some(member_id), result);
+        if let Some(id) = joined_group {
+            explain_not_found(response.error_code, &mut response.error_message, &id, true);
+        }
+        response
     })
 }
 
@@ -56,7 +71,12 @@ pub(super) fn describe(request: &ShareGroupDescribeRequest, context: &Context<'_
     let calls = ids.query_calls(|shard: &mut GroupShard, id, env| {
         match shard.describe_share_group(id, env.image) {
             Ok(group) => described_group(id, &group, env.image),
-            Err(error) => failed_group(id, error),
+            Err(error) => {
+                let (mut group, coordinator) = (failed_group(id, error), shard.coordinator());
+                let exists = coordinator.is_other_than_share_group(id);
+                explain_not_found(group.error_code, &mut group.error_message, id, exists);
+                group
+            }
         }
     });
     Exchange::from_calls(calls, move |replies, context| {
@@ -110,6 +130,7 @@ pub(super) fn alter_offsets(
         ShareTopicOffsets::new(&topic.topic_name, id, partitions)
     });
     let denied = denied.collect();
+    let altered_group = group_id.clone();
     let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
         let offsets = topics.iter().map(|topic| {
             topic.partitions.iter().map(|it| (it.partition_index, it.start_offset)).collect()
@@ -119,7 +140,12 @@ pub(super) fn alter_offsets(
             topics.iter().zip(&offsets).map(|(it, offsets)| (it.topic_name.as_str(), &**offsets));
         shard.alter_share_offsets(id, &group_id, &topics.collect::<Vec<_>>(), env);
     });
-    Exchange::from_call(call, |reply| alter_response(offsets_result(reply, denied)))
+    Exchange::from_call(call, move |reply| {
+        let mut response = alter_response(offsets_result(reply, denied));
+        // The request creates a missing group.
+        explain_not_found(response.error_code, &mut response.error_message, &altered_group, true);
+        response
+    })
 }
 
 pub(super) fn delete_offsets(
@@ -133,11 +159,26 @@ pub(super) fn delete_offsets(
         ..ShareTopicOffsets::new(&topic.topic_name, None, [])
     });
     let denied = denied.collect();
-    let call = GroupCall::deferred(context.group_partition(&group_id), move |shard, id, env| {
+    let named_group = group_id.clone();
+    let call = GroupCall::new(context.group_partition(&group_id), move |shard, _, id, env| {
+        if shard.coordinator().is_other_than_share_group(&group_id) {
+            return Some(Reply::value(Ok(())));
+        }
         let topics: Vec<_> = topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         shard.delete_share_offsets(id, &group_id, &topics, env);
+        None
     });
-    Exchange::from_call(call, |reply| delete_response(offsets_result(reply, denied)))
+    Exchange::from_call(call, move |reply| {
+        let has_other_type = matches!(reply.0, ReplyKind::Value(_));
+        let mut response = delete_response(if has_other_type {
+            Err(ShareGroupError::GroupNotFound)
+        } else {
+            offsets_result(reply, denied)
+        });
+        let (code, message) = (response.error_code, &mut response.error_message);
+        explain_not_found(code, message, &named_group, has_other_type);
+        response
+    })
 }
 
 /// Deviation: a group that the request repeats is described once, and only by its coordinator. Kafka

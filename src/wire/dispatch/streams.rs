@@ -58,6 +58,8 @@ fn authorize(request: &StreamsRequest, context: &Context<'_>) -> Result<(), Erro
 fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
     let (version, client) = (context.version(), OwnedClient::new(context));
     let member_id = request.member_id.clone();
+    // A join creates a missing group, so it finds none only if the id is taken.
+    let joined_group = (request.member_epoch == 0).then(|| request.group_id.clone());
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, request_id, env| {
         request.with_heartbeat(version, client.as_group_client(), |it| {
@@ -69,8 +71,12 @@ fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<Strea
             ReplyKind::Group(GroupResponse::StreamsGroupHeartbeat(result)) => result,
             other => Err(StreamsGroupError::Unavailable { code: other.into_error_code() }),
         };
-        if let Ok(response) = &mut result {
-            authorize_topic_creation(response, context);
+        match (&mut result, joined_group) {
+            (Ok(response), _) => authorize_topic_creation(response, context),
+            (Err(error @ StreamsGroupError::GroupNotFound), Some(group_id)) => {
+                *error = StreamsGroupError::NotStreamsGroup { group_id };
+            }
+            (Err(_), _) => {}
         }
         StreamsResponse::Heartbeat { member_id, result }
     })
@@ -113,8 +119,13 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
     }
     groups.extend(empty_id.map(|id| DescribedGroup::failed(id, ErrorCode::InvalidGroupId)));
     let calls = accepted_ids.iter().cloned().map(|group_id: String| {
-        GroupCall::deferred(context.group_partition(&group_id), move |shard, request_id, _| {
+        GroupCall::new(context.group_partition(&group_id), move |shard, _, request_id, _| {
+            if shard.coordinator().is_other_than_streams_group(&group_id) {
+                let error = StreamsGroupError::NotStreamsGroup { group_id };
+                return Some(GroupResponse::StreamsGroupDescribe(Err(error)).into());
+            }
             shard.describe_streams_group(request_id, &group_id, include_description);
+            None
         })
     });
     Exchange::from_calls(calls.collect::<Vec<_>>(), move |replies, context| {

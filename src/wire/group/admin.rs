@@ -76,7 +76,11 @@ pub fn described_group(
 
 /// The error message for a group that does not exist, or is not of the requested type. Kafka's
 /// tools print it.
-pub(super) fn not_found_message(group_id: &str, exists: bool, group_type: &str) -> StrBytes {
+pub(in crate::wire) fn not_found_message(
+    group_id: &str,
+    exists: bool,
+    group_type: &str,
+) -> StrBytes {
     StrBytes::from_string(if exists {
         format!("Group {group_id} is not a {group_type} group.")
     } else {

@@ -141,6 +141,7 @@ mod requested_topics;
 #[cfg(feature = "share")]
 pub(super) mod share;
 
+pub(super) use admin::not_found_message;
 pub use admin::{deleted_groups, described_group, listed_group, named_groups, with_group_filter};
 pub use classic::{
     GroupClient, heartbeat, heartbeat_response, join_group_response, leave_group_response,

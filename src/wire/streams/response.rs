@@ -237,6 +237,9 @@ impl Writer {
             }
             Err(error) => {
                 let message = match error.code() {
+                    _ if matches!(error, StreamsGroupError::NotStreamsGroup { .. }) => {
+                        error_message(error)
+                    }
                     ErrorCode::GroupIdNotFound => Some(format!("Group {group_id} not found.")),
                     ErrorCode::TopicAuthorizationFailed => Some(UNAUTHORIZED_TOPICS.into()),
                     _ => error_message(error),

@@ -1,6 +1,6 @@
 //! The requests of share groups: their responses, and their authorization.
 
-use super::requests::str_bytes;
+use super::requests::{consumer_join, offset_commit, str_bytes};
 use crate::share_group_host::Host;
 use kafka_coordination::RequestId;
 use kafka_coordination::broker::ShareState;
@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, RequestHeader, RequestKind, ResponseKind,
     ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
 };
+use kafka_protocol::protocol::StrBytes;
 
 /// The one permission that a client lacks.
 type Denied<'a> = Option<(Operation, Resource<'a>)>;
@@ -174,4 +175,28 @@ fn a_repeated_group_has_its_offsets_described_once() {
     let mut request = describe_offsets(true);
     request.groups.push(request.groups[0].clone());
     assert_eq!(serve!(&mut host(), DescribeShareGroupOffsets, request, None).groups.len(), 1);
+}
+
+#[test]
+fn the_error_says_that_a_group_has_another_type() {
+    let messages = |host: &mut Host| {
+        let described = serve!(host, ShareGroupDescribe, describe(), None).groups.remove(0);
+        let deleted = serve!(host, DeleteShareGroupOffsets, delete_offsets(), None);
+        assert_eq!((described.error_code, deleted.error_code), (69, 69));
+        [described.error_message, deleted.error_message].map(Option::unwrap)
+    };
+    let host = &mut host();
+    assert_eq!(messages(host), ["Group g not found."; 2].map(StrBytes::from));
+    serve(host, offset_commit("g", "orders", 1), None);
+    let expected = StrBytes::from("Group g is not a share group.");
+    assert_eq!(messages(host), [expected.clone(), expected.clone()]);
+    let joined = serve!(host, ShareGroupHeartbeat, heartbeat(), None);
+    assert_eq!((joined.error_code, joined.error_message), (69, Some(expected.clone())));
+    let altered = serve!(host, AlterShareGroupOffsets, alter_offsets(), None);
+    assert_eq!((altered.error_code, altered.error_message), (69, Some(expected)));
+
+    serve(host, heartbeat().with_group_id(str_bytes("h")), None);
+    let joined = serve!(host, ConsumerGroupHeartbeat, consumer_join("h", "orders"), None);
+    let expected = Some("Group h is not a consumer group.");
+    assert_eq!((joined.error_code, joined.error_message.as_deref()), (69, expected));
 }

@@ -10,6 +10,7 @@ use kafka_coordination::wire::streams::{
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, ResponseKind};
 
 use super::host::Host;
+use super::requests::consumer_join;
 use crate::streams::{encoded, kafka_messages, request};
 
 const DESCRIPTION_UPDATE: StreamsApi = StreamsApi::TopologyDescriptionUpdate;
@@ -147,4 +148,24 @@ fn a_description_plugin_failure_reaches_each_version_of_delete_groups() {
     host.plugin = plugin;
     assert_eq!(delete(&mut host, 3), (0, None));
     assert_eq!(host.plugin.unwrap().epoch("words"), None);
+}
+
+#[test]
+fn the_error_says_that_a_group_is_not_a_streams_group() {
+    let has_message = |host: &mut Host, api, message: &str| {
+        let mut request = request(api, 1, 0);
+        if let StreamsRequest::Describe(describe) = &mut request {
+            describe.group_ids = vec!["words".into()];
+        }
+        let bytes = encoded(api, 1, &serve(host, 1, request));
+        let length = u8::try_from(message.len() + 1).unwrap();
+        let error = [&[0, 69, length], message.as_bytes()].concat();
+        bytes.windows(error.len()).any(|it| it == error)
+    };
+    let host = &mut Host::new();
+    assert!(has_message(host, StreamsApi::Describe, "Group words not found."));
+    host.serve(1, consumer_join("words", "orders"));
+    for api in [StreamsApi::Heartbeat, StreamsApi::Describe] {
+        assert!(has_message(host, api, "Group words is not a streams group."), "{api:?}");
+    }
 }
