@@ -90,6 +90,9 @@ impl GroupShard {
     /// Reports the result of a [`FindEndOffsets`](crate::group::GroupOutput::FindEndOffsets) output,
     /// in the order of its partitions. Those without a result get `UNKNOWN_SERVER_ERROR`.
     /// O(partitions).
+    ///
+    /// The lag counts from the stored start offset. So it includes deleted records until a member
+    /// fetches from their partition.
     pub fn end_offsets_found(
         &mut self,
         request: RequestId,

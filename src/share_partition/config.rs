@@ -122,6 +122,9 @@ pub struct ShareManagerConfig {
     /// loads and acquires nothing: its partitions get `OFFSET_NOT_AVAILABLE`, which clients retry.
     /// Only the fetches that already wait, and the records that were acquired, cause further calls.
     /// The default is 200,000.
+    ///
+    /// Dead letters count only against the groups that have them. Such a group is refused once it
+    /// has its equal part of what the other calls leave, and the total is at the limit.
     pub max_pending_calls: usize,
     /// `fetch.max.bytes`: the most record bytes in a response, apart from a larger first batch. The
     /// default is 55 MiB.

@@ -1,5 +1,7 @@
 //! The way of rejected records to the dead-letter queue of their group (KIP-1191).
 
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::config::ShareEnv;
@@ -49,6 +51,42 @@ impl DeadLetterTask {
     }
 }
 
+/// Counts the tasks that the host has, including those of dropped share partitions.
+#[derive(Debug, Default)]
+pub(super) struct TaskCounts {
+    total: usize,
+    /// No count is 0.
+    by_group: BTreeMap<Arc<str>, usize>,
+}
+
+impl TaskCounts {
+    pub(super) const fn total(&self) -> usize {
+        self.total
+    }
+
+    /// The number of groups that have a task.
+    pub(super) fn groups(&self) -> usize {
+        self.by_group.len()
+    }
+
+    pub(super) fn of(&self, group_id: &str) -> usize {
+        self.by_group.get(group_id).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, group_id: &Arc<str>) {
+        self.total += 1;
+        *self.by_group.entry(Arc::clone(group_id)).or_default() += 1;
+    }
+
+    fn remove(&mut self, group_id: &str) {
+        let Some(count) = self.by_group.get_mut(group_id) else { return };
+        (self.total, *count) = (self.total - 1, *count - 1);
+        if *count == 0 {
+            self.by_group.remove(group_id);
+        }
+    }
+}
+
 impl Table {
     /// Sends ranges of a share partition to its group's queue. Those that cannot get there are
     /// archived all the same, as in Kafka.
@@ -67,7 +105,10 @@ impl Table {
     }
 
     fn start_task(&mut self, task: DeadLetterTask) {
-        self.dead_letter_tasks += 1;
+        self.dead_letter_tasks.add(&task.source.group_id);
+        if let Some(entry) = self.entries.get_mut(&task.entry) {
+            entry.pending_changes += 1;
+        }
         self.outputs.push_back(Output::DeadLetter(task));
     }
 
@@ -110,11 +151,10 @@ impl Table {
         result: Result<(), ErrorCode>,
         env: &dyn ShareEnv,
     ) {
-        self.dead_letter_tasks = self.dead_letter_tasks.saturating_sub(1);
+        self.dead_letter_tasks.remove(&task.source.group_id);
         // The next load finds the offsets of a dropped share partition, and sends them again.
-        if !self.entries.contains_key(&task.entry) {
-            return;
-        }
+        let Some(entry) = self.entries.get_mut(&task.entry) else { return };
+        entry.pending_changes = entry.pending_changes.saturating_sub(1);
         // A host that reports success without a request has sent nothing.
         let last_sent = task.last_sent.take().ok_or(ErrorCode::RequestTimedOut);
         match result.and(last_sent) {

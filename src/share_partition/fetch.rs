@@ -315,7 +315,8 @@ impl Manager {
                     }
                 }
                 Some(Interruption::LogStart(offset)) => {
-                    self.table.change(read.entry, &config, |it| it.log_start_moved(offset));
+                    self.table
+                        .change_and_write(read.entry, &config, |it| it.log_start_moved(offset));
                 }
                 Some(Interruption::Limit) | None => {
                     let request = Acquire {

@@ -388,6 +388,9 @@ impl Manager {
                 self.table.change_and_write(entry, &config, |it| it.release(member_id, &config));
             }
         }
+        if !self.sessions.has_group(group_id) {
+            self.table.mark_stale(group_id);
+        }
     }
 
     pub(crate) fn disconnected(&mut self, connection: u64, env: &dyn ShareEnv) {

@@ -10,6 +10,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::config::{ShareEnv, ShareManagerConfig};
+use super::dead_letter::TaskCounts;
 use super::fetch::Waiters;
 use super::manager::{Output, Ticket};
 use super::partition::{PartitionConfig, PendingWrite, SharePartition, StartOffset, StateWrite};
@@ -22,6 +23,11 @@ use crate::share_state::{
 };
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName, TopicPartition};
+
+/// The time between two events about invalid stored state, which each fetch finds again.
+const INVALID_STATE_LOG_INTERVAL_MS: i64 = 60_000;
+/// The most state batches in such an event.
+const MAX_LOGGED_BATCHES: usize = 20;
 
 /// Identifies a share partition from its creation until it is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +45,13 @@ pub(super) struct Entry {
     state_epoch: i32,
     /// `None` until it is loaded.
     pub(super) state: Option<SharePartition>,
+    /// A state epoch, and the result of `share.auto.offset.reset` in it, until a write succeeds.
+    unsaved_start: Option<(i32, i64)>,
+    /// Whether the group has had no session since the last fetch, so that its offsets may have been
+    /// reset or deleted.
+    may_be_stale: bool,
+    /// The writes and dead-letter tasks that have no result yet.
+    pub(super) pending_changes: usize,
     /// The next fetch offset after the last change.
     next_fetch_offset: Option<i64>,
     /// The key of this entry in [`Table::lock_deadlines`].
@@ -73,8 +86,9 @@ pub(super) struct Table {
     by_partition: BTreeSet<(TopicIdPartition, EntryId)>,
     lock_deadlines: BTreeSet<(Monotonic, EntryId)>,
     calls: BTreeMap<u64, (EntryId, PendingCall)>,
-    /// The number of dead-letter tasks that the host has.
-    pub(super) dead_letter_tasks: usize,
+    pub(super) dead_letter_tasks: TaskCounts,
+    /// When invalid stored state was last logged.
+    invalid_state_logged_at: Option<Monotonic>,
     /// The last id of an entry or a call.
     last_id: u64,
     /// The fetches to try again.
@@ -88,7 +102,17 @@ impl Table {
     }
 
     pub(super) fn pending_calls(&self) -> usize {
-        self.calls.len() + self.dead_letter_tasks
+        self.calls.len() + self.dead_letter_tasks.total()
+    }
+
+    /// Whether the limit on pending calls refuses the fetches of a group. The groups with pending
+    /// dead letters get equal parts of what the other calls leave, so a stuck queue stops only its
+    /// own.
+    fn is_at_call_limit(&self, group_id: &str) -> bool {
+        let (tasks, max) = (&self.dead_letter_tasks, self.config.max_pending_calls);
+        self.pending_calls() >= max
+            && tasks.of(group_id).saturating_mul(tasks.groups())
+                >= max.saturating_sub(self.calls.len())
     }
 
     pub(super) fn has_group(&self, group_id: &str) -> bool {
@@ -121,18 +145,18 @@ impl Table {
             self.check_leader(id, leader_epoch);
         }
         let leader_epoch = leader_epoch?;
-        if self.pending_calls() >= self.config.max_pending_calls {
+        if self.is_at_call_limit(&key.group_id) {
             debug!(%key, "the limit on pending calls is reached");
             // The Java client throws if a fetch gets an error of a coordinator.
             return Err(ErrorCode::OffsetNotAvailable);
         }
         let id = match self.find(&key.group_id, key.partition) {
-            Some(id) => id,
+            Some(id) => self.reload_if_stale(id, leader_epoch, fetch),
             None if self.entries.len() >= self.config.max_share_partitions => {
                 info!(%key, "the limit on share partitions is reached");
                 return Err(ErrorCode::UnknownServerError);
             }
-            None => self.create(key, topic, leader_epoch, fetch),
+            None => self.create(key, topic.clone(), leader_epoch, None, fetch),
         };
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.waiters.fetches.insert(fetch);
@@ -140,11 +164,36 @@ impl Table {
         Ok(id)
     }
 
+    /// Marks the share partitions of a group whose last session has closed.
+    pub(super) fn mark_stale(&mut self, group_id: &str) {
+        for id in self.by_group.get(group_id).into_iter().flat_map(BTreeMap::values) {
+            if let Some(entry) = self.entries.get_mut(id) {
+                entry.may_be_stale = true;
+            }
+        }
+    }
+
+    /// Replaces a share partition that may be stale, and returns the one to use. One with pending
+    /// changes stays: a load could miss them, and after a reset their writes are fenced.
+    ///
+    /// Deviation: Kafka keeps it until a connection of the group ends, and so ignores a reset of the
+    /// group's offsets while a former member is connected.
+    fn reload_if_stale(&mut self, id: EntryId, leader_epoch: i32, starter: Ticket) -> EntryId {
+        let Some(entry) = self.entries.get_mut(&id) else { return id };
+        if !core::mem::take(&mut entry.may_be_stale) || entry.pending_changes > 0 {
+            return id;
+        }
+        let (key, topic, start) = (entry.key.clone(), entry.topic.clone(), entry.unsaved_start);
+        self.drop_entry(id);
+        self.create(key, topic, leader_epoch, start, starter)
+    }
+
     fn create(
         &mut self,
         key: SharePartitionKey,
-        topic: &TopicName,
+        topic: TopicName,
         leader_epoch: i32,
+        unsaved_start: Option<(i32, i64)>,
         starter: Ticket,
     ) -> EntryId {
         let id = EntryId(self.new_id());
@@ -154,11 +203,14 @@ impl Table {
         self.call(id, key.clone(), state, PendingCall::Load { starter });
         let entry = Entry {
             key,
-            topic: topic.clone(),
+            topic,
             leader_epoch,
             last_leader_epoch: leader_epoch,
             state_epoch: 0,
             state: None,
+            unsaved_start,
+            may_be_stale: false,
+            pending_changes: 0,
             next_fetch_offset: None,
             lock_deadline: None,
             waiters: Waiters::default(),
@@ -228,18 +280,20 @@ impl Table {
     }
 
     pub(super) fn write(&mut self, id: EntryId, write: StateWrite, waiter: Option<Ticket>) {
-        let Some(Entry { key, leader_epoch, state_epoch, .. }) = self.entries.get(&id) else {
+        let Some(entry) = self.entries.get_mut(&id) else {
             return debug_assert!(false, "only a share partition that exists has a write");
         };
+        entry.pending_changes += 1;
         let StateWrite { start_offset, delivery_complete_count, batches, pending } = write;
         let state = ShareState {
-            state_epoch: *state_epoch,
-            leader_epoch: *leader_epoch,
+            state_epoch: entry.state_epoch,
+            leader_epoch: entry.leader_epoch,
             start_offset,
             delivery_complete_count,
             batches,
         };
-        self.call(id, key.clone(), state, PendingCall::Write { write: pending, waiter });
+        let key = entry.key.clone();
+        self.call(id, key, state, PendingCall::Write { write: pending, waiter });
     }
 
     pub(super) fn state_completed(
@@ -291,10 +345,14 @@ impl Table {
         env: &dyn ShareEnv,
     ) {
         use ErrorCode::{GroupIdNotFound, NotLeaderOrFollower, UnknownTopicOrPartition};
+        let succeeded = error == ErrorCode::None;
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.pending_changes -= 1;
+            entry.unsaved_start.take_if(|_| succeeded);
+        }
         if matches!(error, NotLeaderOrFollower | GroupIdNotFound | UnknownTopicOrPartition) {
             self.drop_entry(id);
         } else if let Some(config) = self.config_of(id, env) {
-            let succeeded = error == ErrorCode::None;
             let letters = self.change(id, &config, |it| it.write_completed(write, succeeded));
             self.dead_letter(id, letters.unwrap_or_default(), env);
         }
@@ -310,8 +368,15 @@ impl Table {
         let ShareState { state_epoch, start_offset, batches, .. } = stored;
         let entry = self.entries.get_mut(&id)?;
         entry.state_epoch = state_epoch;
+        entry.unsaved_start.take_if(|(epoch, _)| *epoch != state_epoch || start_offset != -1);
         if start_offset != -1 {
-            return self.load(id, starter, StartOffset::Stored(start_offset), &batches, env);
+            // A reset can store any offset. One below the log moves to its start with the first read.
+            let start = StartOffset::Stored(start_offset.clamp(0, i64::MAX - 1));
+            return self.load(id, starter, start, &batches, env);
+        }
+        // Another lookup of the latest offset would skip what was produced between two sessions.
+        if let Some((_, offset)) = entry.unsaved_start {
+            return self.load(id, starter, StartOffset::Reset(offset), &batches, env);
         }
         let TopicIdPartition { topic_id, partition } = entry.key.partition;
         let partition = TopicPartition::new(entry.topic.clone(), partition);
@@ -359,12 +424,25 @@ impl Table {
                 let start_offset = state.start_offset();
                 info!(key = %entry.key, start_offset, "loaded a share partition");
                 entry.state = Some(state);
+                if let StartOffset::Reset(offset) = start {
+                    entry.unsaved_start = Some((entry.state_epoch, offset));
+                }
                 self.change(id, &config, |_| ());
                 self.dead_letter(id, letters, env);
                 None
             }
             Err(code) => {
-                error!(key = %entry.key, "the stored state of a share partition is invalid");
+                let now = env.now();
+                let is_due = |at| now.millis_since(at) >= INVALID_STATE_LOG_INTERVAL_MS;
+                if self.invalid_state_logged_at.is_none_or(is_due) {
+                    self.invalid_state_logged_at = Some(now);
+                    error!(
+                        key = %entry.key,
+                        ?start,
+                        batches = ?batches.get(..MAX_LOGGED_BATCHES).unwrap_or(batches),
+                        "the stored state batches of a share partition are invalid; reset its offset"
+                    );
+                }
                 self.fail_load(id, starter, code)
             }
         }

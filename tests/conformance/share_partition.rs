@@ -215,7 +215,9 @@ impl Host {
         let (is_limited, read) = (flag(step, "record_limit"), number(step, "read")?);
         let Some(offset) = partition.next_fetch_offset(&self.config) else { return Ok(()) };
         if offset < self.log_start {
-            partition.log_start_moved(self.log_start);
+            // Kafka has no such write, which changes nothing here. `share_sessions` pins it.
+            let write = partition.log_start_moved(self.log_start);
+            assert!(write.is_some_and(|it| it.batches.is_empty()));
             return Ok(());
         }
         let batches: Vec<_> = (self.log.iter().filter(|batch| batch.last_offset >= offset))

@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 pub(crate) const SUITE: VectorSuite =
     VectorSuite { folder: "share_sessions", excluded_files: &[], replay };
@@ -42,6 +43,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
     config.check_all_read()?;
     strings(scenario, "repairs").for_each(pins::report_deviation);
+    let mut closed_groups = BTreeSet::new();
     let (mut connections, line) = (Vec::new(), LINE.take());
     let mut texts = line.split("\"op\":").skip(1);
     each_step_with_optional_expect(scenario, |op, step, kafka| {
@@ -53,9 +55,46 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             connections.len() - 1
         });
         apply(&mut leader, op, (step, texts.next().unwrap_or_default()), connection as u64)?;
-        check_eq("step", &expected.to_string(), &run(&mut leader).to_string())
+        let actual = run(&mut leader);
+        if op == "fetch" || op == "acknowledge" {
+            let group = step.find("group").map_or(Some("g"), Value::as_str).map(str::to_owned);
+            if number::<i32>(step, "epoch")? == -1 {
+                closed_groups.insert(group);
+            } else if closed_groups.contains(&group) && has_further_read(&actual, expected) {
+                pins::report_divergence("reload_after_last_session");
+            }
+        }
+        if pins::has_diverged() {
+            pins::record_output("step", actual);
+            return Ok(());
+        }
+        check_eq("step", &expected.to_string(), &actual.to_string())
     })?;
     Ok(Outcome::MatchesKafka)
+}
+
+/// Whether the crate reads the state of a share partition that Kafka has kept.
+fn has_further_read(actual: &Value, expected: &Value) -> bool {
+    let reads = |step: &Value| step["reads"].as_array().cloned().unwrap_or_default();
+    reads(actual).iter().any(|read| !reads(expected).contains(read))
+}
+
+/// Pins and completes the new writes that only store a start offset which the log has moved. Kafka
+/// has none, and they change nothing else.
+fn complete_log_start_writes(leader: &mut Leader, earlier: usize) {
+    for call in leader.calls.split_off(earlier) {
+        let (request, (id, state)) = (call.request(), &call.request().partitions[0]);
+        if request.operation == ShareStateOperation::Write
+            && state.batches.is_empty()
+            && (1..=state.start_offset).contains(&leader.log(*id).state.start_offset())
+        {
+            pins::report_deviation("log_start_is_written");
+            pins::record_output("start offset", state.start_offset);
+            leader.manager.state_completed(call.complete([Ok(<_>::default())]), &leader.env);
+        } else {
+            leader.calls.push_back(call);
+        }
+    }
 }
 
 fn strings<'a>(fields: &Fields<'a>, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -189,6 +228,7 @@ fn error_name(code: i16) -> &'static str {
 fn run(leader: &mut Leader) -> Value {
     let earlier = leader.calls.len();
     leader.run();
+    complete_log_start_writes(leader, earlier);
     let name = |call: &ShareStateCall| {
         let (request, (id, _)) = (call.request(), &call.request().partitions[0]);
         (request.operation, request.group_id.to_string(), partition_name(id.topic_id, id.partition))

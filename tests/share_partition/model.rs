@@ -324,10 +324,12 @@ impl Model {
         write.letters
     }
 
-    pub(crate) fn log_start_moved(&mut self, offset: i64) {
+    pub(crate) fn log_start_moved(&mut self, offset: i64) -> Option<Write> {
+        let has_moved = offset > self.start;
         self.start = self.start.max(offset);
         self.entries = self.entries.split_off(&offset);
         self.advance();
+        has_moved.then(|| self.stamp(Write::default()))
     }
 
     fn change(

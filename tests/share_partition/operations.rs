@@ -218,8 +218,9 @@ impl World {
     fn read(&mut self, batches: usize) -> Option<Read> {
         let offset = self.leader.partition.next_fetch_offset(&self.config)?;
         if offset < self.log_start {
-            self.leader.partition.log_start_moved(self.log_start);
-            self.leader.model.log_start_moved(self.log_start);
+            let write = self.leader.partition.log_start_moved(self.log_start);
+            let expected = self.leader.model.log_start_moved(self.log_start);
+            self.emit(write, expected);
             return None;
         }
         let log = self.log.iter().filter(|it| it.last_offset >= offset);

@@ -26,6 +26,7 @@ use crate::ErrorCode;
 use crate::share_state::StateBatch;
 use alloc::vec::Vec;
 use runs::{Run, Runs, State, WriteId};
+use write::Changes;
 
 /// The configs of a group that its share partitions use. Each call uses the values that it is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,15 +122,20 @@ impl SharePartition {
         (offset < window.end || window.end - window.start < config.max_locks).then_some(offset)
     }
 
-    /// Takes note that the log now starts at `offset`. Nothing is written.
+    /// Takes note that the log now starts at `offset`.
     ///
     /// Deviation: all below it is forgotten, whatever its state. Kafka keeps such batches, which
     /// hold the start offset and cause writes and errors.
     ///
+    /// Deviation: the new start offset is written. Kafka waits for the next acknowledgement, and
+    /// until then counts the deleted records as lag.
+    ///
     /// Cost: O(log r + the runs that are passed).
-    pub(crate) fn log_start_moved(&mut self, offset: i64) {
+    pub(crate) fn log_start_moved(&mut self, offset: i64) -> Option<StateWrite> {
+        let has_moved = offset > self.start_offset();
         self.runs.advance_to(offset);
         self.advance();
+        has_moved.then(|| Changes::default().into_write(&self.runs))
     }
 
     /// Moves the start offset past what is finished.

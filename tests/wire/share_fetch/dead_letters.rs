@@ -1,9 +1,13 @@
 //! Dead-letter queues.
 
-use super::{REJECT, a, fetch, fill, leader, send, serve, settle, with_ack};
+use super::{
+    REJECT, a, acquired, errors, fetch, fill, leader, leader_with, send, serve, settle, with_ack,
+};
 use crate::events::events;
 use crate::share_leader::{Leader, TIME, topic_id};
+use kafka_coordination::wire::dispatch::ShareManagerConfig;
 use kafka_coordination::{ErrorCode, TopicIdPartition};
+use kafka_protocol::messages::{GroupId, ShareFetchRequest};
 use kafka_protocol::records::{Record, RecordBatchDecoder};
 
 const ARCHIVING: i8 = 3;
@@ -122,4 +126,28 @@ fn share_version_1_has_no_queues() {
     leader.manager.set_share_version(1);
     fill(leader, 2, 1, 2, 10);
     assert_eq!((reject(leader, 1), leader.dead_letters.len()), (vec![ARCHIVED], 0));
+}
+
+#[test]
+fn a_stuck_queue_refuses_only_the_fetches_of_its_own_group() {
+    let mut config = ShareManagerConfig::default();
+    config.max_pending_calls = 8;
+    let leader = &mut leader_with(config);
+    leader.set_topic("dlq.a", 1);
+    leader.env.config.dead_letter_topic = Some("dlq.a".into());
+    fill(leader, 0, 1, 8, 1);
+    serve(leader, fetch("m", 0, &[0]));
+    for (epoch, offset) in (1..).zip(0..8) {
+        serve(leader, with_ack(fetch("m", epoch, &[]), 0, (offset, offset), REJECT));
+    }
+    assert_eq!(leader.dead_letters.len(), 8);
+    assert_eq!(errors(&serve(leader, fetch("m", 9, &[]))), [(0, ErrorCode::OffsetNotAvailable)]);
+
+    // Another group is served, also while it has a dead letter of its own.
+    let other = |it: ShareFetchRequest| it.with_group_id(Some(GroupId("other".into())));
+    assert_eq!(acquired(&serve(leader, other(fetch("m", 0, &[0])))), [(0, 0, 7, 1)]);
+    serve(leader, other(with_ack(fetch("m", 1, &[]), 0, (0, 0), REJECT)));
+    fill(leader, 0, 1, 1, 1);
+    assert_eq!(acquired(&serve(leader, other(fetch("m", 2, &[])))), [(0, 8, 8, 1)]);
+    assert_eq!(errors(&serve(leader, fetch("m", 10, &[]))), [(0, ErrorCode::OffsetNotAvailable)]);
 }

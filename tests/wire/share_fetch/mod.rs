@@ -3,6 +3,7 @@
 mod dead_letters;
 mod invariants;
 mod reads;
+mod stored_state;
 
 use crate::share_leader::{Leader, batch, topic_id};
 use kafka_coordination::broker::{ShareState, ShareStateCall, ShareStateOperation};

@@ -228,7 +228,8 @@ impl SharePartitionManager {
     /// Starts a `ShareAcknowledge`, which needs `READ` on the group and on each topic.
     ///
     /// O(n log n) in the partitions of the request, plus the runs and the types of the
-    /// acknowledgements. Closing a session visits the runs of its share partitions.
+    /// acknowledgements. Closing a session visits the runs of its share partitions. After a group's last
+    /// session, its next fetch reads the stored state again, which an administrator may have reset.
     pub fn acknowledge(
         &mut self,
         id: RequestId,
