@@ -2,7 +2,7 @@
 //! requests into calls to the coordinators.
 
 use crate::access::Requester;
-use crate::coordinator::{Coordinators, is_valid_regex};
+use crate::coordinator::{Coordinators, end_offsets, is_valid_regex};
 use crate::internal::OFFSETS_TOPIC;
 use crate::metadata::MetadataSource;
 use crate::pattern::{Alphabet, Pattern};
@@ -41,7 +41,12 @@ pub(super) async fn respond(
     // A `JoinGroup` may wait for minutes, and must not keep deleted topics in memory meanwhile.
     drop(topics);
     coordinators.run(&mut exchange, priority, requester).await;
-    Some(exchange.into_response(&context(&metadata_source.cache().topics(), requester, header)))
+    let cache = metadata_source.cache();
+    let mut response = exchange.into_response(&context(&cache.topics(), requester, header));
+    if let ResponseKind::DescribeShareGroupOffsets(response) = &mut response {
+        end_offsets::limit_lags(cache, &coordinators.brokers, response).await;
+    }
+    Some(response)
 }
 
 /// On a single node, where clients may skip `FindCoordinator`, tries to create `__consumer_offsets`

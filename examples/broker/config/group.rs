@@ -7,7 +7,7 @@ use super::{BrokerDefaults, ConfigOverrides};
 use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
 use kafka_coordination::log::ConfigDefinition;
-use kafka_coordination::log::ConfigType::{AnyString, Boolean, Int, ListOf, OneOf};
+use kafka_coordination::log::ConfigType::{AnyString, Boolean, Int, ListOf, Long, OneOf};
 use kafka_coordination::wire::dispatch::{ShareOffsetReset, SharePartitionConfig};
 
 pub(super) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
@@ -17,6 +17,8 @@ const OFFSET_RESET: &str = "share.auto.offset.reset";
 const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const REBALANCE_DELAY: &str = "streams.initial.rebalance.delay.ms";
 const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
+const TASK_OFFSET_INTERVAL: &str = "streams.task.offset.interval.ms";
+const RECOVERY_LAG: &str = "streams.acceptable.recovery.lag";
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Kafka's `group.consumer.heartbeat.interval.ms`.
@@ -45,7 +47,7 @@ macro_rules! without_broker_synonym {
     };
 }
 
-/// All group configs, sorted by name.
+/// The public group configs, sorted by name.
 pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     with_group_synonym!(
         "consumer.assignment.interval.ms",
@@ -127,6 +129,16 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     ),
 ];
 
+/// The group configs that are internal in Kafka. The broker applies those that it passes to clients.
+pub(crate) const INTERNAL_DEFINITIONS: &[ConfigDefinition] = &[
+    ConfigDefinition::new("consumer.assignor.offload.enable", Boolean, "true"),
+    ConfigDefinition::new("share.assignor.offload.enable", Boolean, "true"),
+    ConfigDefinition::new(RECOVERY_LAG, Long(0), "10000"),
+    ConfigDefinition::new("streams.assignor.offload.enable", Boolean, "true"),
+    ConfigDefinition::new("streams.num.warmup.replicas", Int(0, 20), "2"),
+    ConfigDefinition::new(TASK_OFFSET_INTERVAL, Int(15_000, i32::MAX), "60000"),
+];
+
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
 
 /// The bounds of a group's heartbeat interval: Kafka's range, widened to include `heartbeat_ms`.
@@ -140,8 +152,9 @@ pub(crate) fn validate(
     overrides: &ConfigOverrides,
 ) -> Result<(), String> {
     for (name, value) in overrides {
-        let definition =
-            find(DEFINITIONS, name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
+        let definition = find(DEFINITIONS, name)
+            .or_else(|| find(INTERNAL_DEFINITIONS, name))
+            .ok_or_else(|| format!("Unknown group config name: {name}"))?;
         let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
         let min_lock_ms = defaults.static_config.get("group.share.min.record.lock.duration.ms");
         let kind = match (name.as_str(), definition.kind) {
@@ -151,7 +164,7 @@ pub(crate) fn validate(
         };
         kind.check(name, value).map_err(|error| match (kind, int_override(overrides, name)) {
             // Kafka has this message for the bounds that it takes from broker configs.
-            (Int(min, max), Some(_)) if name != REBALANCE_DELAY && name != STANDBY_REPLICAS => {
+            (Int(min, max), Some(_)) if max < i32::MAX && !name.starts_with("streams.num.") => {
                 format!("{name} must be in the range {min} to {max} inclusive.")
             }
             _ => error.to_string(),
@@ -193,6 +206,8 @@ pub(crate) fn streams_settings(overrides: &ConfigOverrides) -> StreamsSettings {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
     };
     let mut configs = StreamsSettings::default();
+    configs.acceptable_recovery_lag =
+        overrides.get(RECOVERY_LAG).and_then(|it| it.trim().parse().ok());
     configs.assignment_interval_ms = int_override(overrides, "streams.assignment.interval.ms");
     configs.assignor = overrides.get("streams.assignor.name").map(|name| name.trim().into());
     configs.heartbeat_interval_ms = int_override(overrides, "streams.heartbeat.interval.ms");
@@ -200,6 +215,7 @@ pub(crate) fn streams_settings(overrides: &ConfigOverrides) -> StreamsSettings {
     configs.rack_aware_tags = overrides.get("streams.rack.aware.assignment.tags").map(tags);
     configs.session_timeout_ms = int_override(overrides, "streams.session.timeout.ms");
     configs.standby_replicas = int_override(overrides, STANDBY_REPLICAS);
+    configs.task_offset_interval_ms = int_override(overrides, TASK_OFFSET_INTERVAL);
     configs
 }
 

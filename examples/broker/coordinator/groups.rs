@@ -2,7 +2,7 @@
 
 use super::configs::bytes_per_coordinator;
 use super::descriptions::Descriptions;
-use super::end_offsets;
+use super::end_offsets::{self, Bound};
 use super::persister::Persister;
 use super::plugin::{Plugin, StallPoint};
 use super::regexes;
@@ -205,7 +205,8 @@ fn execute_later(context: Arc<CoordinatorContext<GroupShardState>>, output: Grou
         }),
         GroupOutput::FindEndOffsets { request, partitions } => shared.spawner.spawn(async move {
             let Shared { cache, brokers, .. } = &*context.shared;
-            let offsets = end_offsets::find(cache, brokers, &partitions).await;
+            let offsets =
+                end_offsets::find(cache, brokers, Bound::HighWatermark, &partitions).await;
             context.update(Priority::Normal, |it| it.shard.end_offsets_found(request, offsets));
         }),
         _ => error!(?output, "the group coordinator's output is not executed"),

@@ -18,7 +18,7 @@
 
 mod configs;
 mod descriptions;
-mod end_offsets;
+pub(crate) mod end_offsets;
 mod groups;
 mod markers;
 mod migration;

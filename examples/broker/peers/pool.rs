@@ -25,7 +25,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a request in flight checks whether its broker has been fenced.
 const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const CONNECTIONS_PER_BROKER: usize = 8;
-const LATEST_TIMESTAMP: i64 = -1;
 
 static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
@@ -63,17 +62,18 @@ impl BrokerPool {
         .await
     }
 
-    /// Asks a leader for the high watermarks of its partitions.
-    pub(crate) async fn end_offsets(
+    /// Asks a leader for the offsets of its partitions at a `timestamp` of `ListOffsets`.
+    pub(crate) async fn list_offsets(
         &self,
         node_id: i32,
+        timestamp: i64,
         partitions: &BTreeSet<&TopicPartition>,
     ) -> Result<Vec<(TopicPartition, Result<i64, ErrorCode>)>, ErrorCode> {
         let mut request = ListOffsetsRequest::default().with_replica_id((-1).into());
         for TopicPartition { topic, partition } in partitions {
             let partition = ListOffsetsPartition::default()
                 .with_partition_index(*partition)
-                .with_timestamp(LATEST_TIMESTAMP);
+                .with_timestamp(timestamp);
             match request.topics.last_mut() {
                 Some(last) if last.name.as_str() == topic.as_str() => {
                     last.partitions.push(partition);

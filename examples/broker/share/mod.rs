@@ -17,6 +17,7 @@ use crate::records::Codec;
 use crate::sync::lock;
 use crate::tasks::{Spawner, block_if_large};
 use crate::topics::{MetadataCache, Topics};
+use dead_letters::Permits;
 use env::Env;
 use kafka_coordination::broker::PartitionChange;
 use kafka_coordination::wire::dispatch::{
@@ -27,12 +28,10 @@ use kafka_coordination::{Clock, ErrorCode, Monotonic, RequestId, SystemClock};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 use tracing::error;
-
-const MAX_DEAD_LETTER_REQUESTS: usize = 4;
 
 /// The share sessions and share partitions of the broker.
 #[derive(Debug)]
@@ -45,8 +44,7 @@ pub(crate) struct SharePartitions {
     cache: Arc<MetadataCache>,
     persister: Arc<Persister>,
     brokers: Arc<BrokerPool>,
-    /// Limits the produce requests to dead-letter queues that are in memory at once.
-    dead_letter_permits: Semaphore,
+    dead_letter_permits: Permits,
     codec: Codec,
     spawner: Spawner,
     clock: SystemClock,
@@ -104,7 +102,7 @@ impl SharePartitions {
             cache,
             persister: Arc::clone(&coordinators.persister),
             brokers: Arc::clone(&coordinators.brokers),
-            dead_letter_permits: Semaphore::new(MAX_DEAD_LETTER_REQUESTS),
+            dead_letter_permits: Permits::new(),
             codec,
             spawner,
             clock,

@@ -84,7 +84,12 @@ fn describe(
         }
         GROUP => {
             let overrides = group_configs(topics.image(), name);
-            resource_configs(defaults, group::DEFINITIONS, &overrides, ConfigSource::Group, options)
+            let describe = |definitions| {
+                resource_configs(defaults, definitions, &overrides, ConfigSource::Group, options)
+            };
+            let internal = describe(group::INTERNAL_DEFINITIONS).into_iter();
+            let set = internal.filter(|it| overrides.contains_key(it.name.as_str()));
+            describe(group::DEFINITIONS).into_iter().chain(set).collect()
         }
         CLIENT_METRICS if name.is_empty() => {
             let message = "Client metrics subscription name must not be empty";
