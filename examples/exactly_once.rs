@@ -23,8 +23,9 @@ use kafka_coordination::transaction::{
 };
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::{
-    APIS, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange, FetchSessions,
-    ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator, metadata,
+    APIS, AvailableBytes, BatchRead, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange,
+    FetchSessions, ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator,
+    metadata,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_coordination::{
@@ -115,6 +116,17 @@ impl Storage {
             or_exit(self.disk.append(&self.file, &bytes));
             self.batches.insert(batch.header().last_offset(), bytes.into());
             Ok(())
+        }
+    }
+
+    /// The size of the batches of a read, counted up to its limit.
+    fn available(&self, read: &BatchRead) -> AvailableBytes {
+        let mut sizes = self.batches.range(read.offsets.clone()).map(|(_, bytes)| bytes.len());
+        let first_batch = sizes.next().unwrap_or(0);
+        let add = |total, size| (total <= read.max_bytes).then_some(total + size);
+        AvailableBytes {
+            first_batch,
+            total: sizes.try_fold(first_batch, add).unwrap_or(usize::MAX),
         }
     }
 
@@ -490,12 +502,19 @@ impl Server {
                     continue;
                 };
                 if let Some(read) = fetch.start(&call, state) {
-                    let batches = storage.batches.range(read.offsets.start..);
-                    fetch.complete(&call, state, batches.map(|(_, bytes)| bytes.clone()));
+                    fetch.available(&call, state, storage.available(&read));
                 }
             }
-            let Broker { sessions, random, clock, .. } = &mut *broker;
-            let now = clock.monotonic();
+            let now = broker.clock.monotonic();
+            while let Some((call, read)) = fetch.next_read(now) {
+                let Ok(Log { state, storage, .. }) = broker.log(call.partition()) else {
+                    fetch.fail(&call, ErrorCode::NotLeaderOrFollower);
+                    continue;
+                };
+                let batches = storage.batches.range(read.offsets);
+                fetch.complete(&call, state, batches.map(|(_, bytes)| bytes.clone()));
+            }
+            let Broker { sessions, random, .. } = &mut *broker;
             if fetch.is_ready(now) {
                 return fetch.finish(context, sessions, random, 0, now).into_response();
             }

@@ -200,6 +200,7 @@ impl Broker {
                 fetch.fail(&call, ErrorCode::NotLeaderOrFollower);
                 continue;
             };
+            // No fetch waits here, and no read is concurrent, so the sizes are left out.
             if let Some(read) = fetch.start_replicated(&call, &mut self.replication, log, NOW) {
                 let batches = storage.0.range(read.offsets.start..);
                 fetch.complete(&call, log, batches.map(|(_, batch)| batch.clone()));

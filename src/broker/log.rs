@@ -139,6 +139,9 @@ pub struct PartitionLog {
     /// Changes when compaction removes aborted transactions. Batches that were read in an earlier
     /// generation may not match the transaction index.
     pub(crate) generation: u64,
+    /// The offsets that are known to have no gaps: this log has seen their batches, one after the
+    /// other, since the last compaction.
+    pub(crate) gapless: Range<i64>,
     pub(super) id: LogId,
     pub(super) writes: Writes,
     /// Whether a batch has started above the log end offset.
@@ -188,6 +191,7 @@ impl PartitionLog {
             replayed_end_offset: 0,
             logged: LoggedMistakes::default(),
             generation: 0,
+            gapless: 0..0,
             id: LogId::default(),
             writes: Writes::Direct,
             has_gap: false,
@@ -365,8 +369,11 @@ impl PartitionLog {
 
     /// Removes the aborted transactions for which `keep` returns false. Call it when compaction has
     /// removed their records. O(aborted transactions).
+    ///
+    /// Call this or [`apply_cleaned`](Self::apply_cleaned) whenever batches above the log start offset
+    /// are removed. Otherwise a fetch takes their absence for a fault of the storage.
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
-        self.stored_offsets = None;
+        (self.stored_offsets, self.gapless) = (None, 0..0);
         let count = self.aborted.len();
         self.aborted.retain(keep);
         if self.aborted.len() < count {
@@ -386,7 +393,8 @@ impl PartitionLog {
     /// `read` is called with the offsets that the consumer may read, unless there are none. It
     /// returns stored batches within the host's byte limits, starting with the batch that contains
     /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
-    /// last batch are cut off, without a copy.
+    /// last batch are cut off, without a copy. Missing batches count as compacted, unlike in
+    /// `wire::dispatch::FetchExchange::available`.
     ///
     /// O(batches), O(log n) in the aborted transactions, plus O(1) for each aborted transaction that
     /// is scanned. The scan starts at `offset`, and stops once every transaction that overlaps the
@@ -408,6 +416,7 @@ impl PartitionLog {
             max_bytes: usize::MAX,
             min_one_batch: true,
             max_offsets: i64::MAX,
+            gapless: 0..0,
         };
         let mut records = Bytes::new();
         let selection = limits.select(&self.partition, buffer, |kept| records = kept)?;
@@ -693,6 +702,10 @@ impl PartitionLog {
             *count = count.saturating_add(i64::from(header.last_offset_delta) + 1);
         }
         self.end_offset = append.end_offset().unwrap_or(self.end_offset);
+        if header.base_offset != self.gapless.end {
+            self.gapless.start = header.base_offset;
+        }
+        self.gapless.end = self.end_offset;
         let committed = self.producers.commit(append, now);
         debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");
         while let Some((completed, last_stable_offset)) = self.producers.next_completed() {

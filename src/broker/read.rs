@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use core::ops::Range;
 
+#[cfg(feature = "wire")]
+use super::PartitionLog;
 use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
 use crate::events::error;
@@ -19,6 +21,8 @@ pub(crate) struct ReadLimits {
     pub(crate) min_one_batch: bool,
     /// The maximum distance from the first batch's base offset to the end of the last batch.
     pub(crate) max_offsets: i64,
+    /// The offsets that no batch may skip.
+    pub(crate) gapless: Range<i64>,
 }
 
 /// The batches that [`ReadLimits::select`] has kept.
@@ -30,12 +34,19 @@ pub(crate) struct Selection {
     /// Whether a limit keeps a batch out, or would keep out the next one.
     #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` lets a fetch wait"))]
     pub(crate) is_full: bool,
+    /// Whether no batch begins within the offsets, or before them.
+    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` expects a batch"))]
+    pub(crate) lacks_batch: bool,
 }
 
 /// Why a selection ends.
 #[derive(Debug)]
 enum Stop {
     EndOfRange,
+    /// The next batch begins beyond the offsets.
+    BeyondRange,
+    /// The next batch skips offsets that the log has.
+    Skipped,
     Limit,
     Unreadable(RecordBatchError),
     OutOfOrder,
@@ -46,14 +57,15 @@ impl ReadLimits {
     /// read, and no buffer is taken after the last batch that fits. O(batches).
     ///
     /// The batches before damaged bytes are kept, so the next fetch starts at the damage and gets
-    /// the error, which is `CORRUPT_MESSAGE`. After an error, discard what was kept.
+    /// the error, which is `CORRUPT_MESSAGE`. So are those before missing batches, whose error is
+    /// `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
     pub(crate) fn select(
         &self,
         partition: &TopicPartition,
         buffers: impl IntoIterator<Item = Bytes>,
         mut keep: impl FnMut(Bytes),
     ) -> Result<Selection, ErrorCode> {
-        let selection = Selection { size: 0, end_offset: self.offsets.start, is_full: false };
+        let selection = Selection::empty(self.offsets.start, false);
         let mut scan = Scan { limits: self, selection, max_end_offset: i64::MAX };
         let stop = buffers.into_iter().find_map(|buffer| {
             let (kept, stop) = scan.scan(&buffer);
@@ -66,14 +78,16 @@ impl ReadLimits {
         });
         let Selection { size, end_offset, .. } = scan.selection;
         let has_records = size > 0 || !self.min_one_batch;
+        let lacks_batch = size == 0 && matches!(stop, None | Some(Stop::BeyondRange));
         let is_full = match stop {
-            Some(Stop::EndOfRange) => size >= self.max_bytes.max(1),
+            Some(Stop::EndOfRange | Stop::BeyondRange) => size >= self.max_bytes.max(1),
             Some(Stop::Limit) => true,
             // The host has stopped at a limit or at the end of a segment. If it has found no batch
             // for an empty response, the rest of the range is a gap that compaction has left.
             None => has_records,
             Some(Stop::Unreadable(RecordBatchError::Incomplete { .. })) if has_records => true,
-            Some(Stop::Unreadable(_)) if size > 0 => true,
+            Some(Stop::Unreadable(_) | Stop::Skipped) if size > 0 => true,
+            Some(Stop::Skipped) => return Err(missing_batch(partition, end_offset)),
             Some(Stop::Unreadable(error)) => {
                 error!(%partition, offset = end_offset, %error, "a stored batch is unreadable");
                 return Err(ErrorCode::CorruptMessage);
@@ -83,8 +97,32 @@ impl ReadLimits {
                 return Err(ErrorCode::CorruptMessage);
             }
         };
-        Ok(Selection { size, end_offset, is_full })
+        Ok(Selection { size, end_offset, is_full, lacks_batch })
     }
+}
+
+impl Selection {
+    pub(crate) const fn empty(offset: i64, is_full: bool) -> Self {
+        Self { size: 0, end_offset: offset, is_full, lacks_batch: false }
+    }
+}
+
+#[cfg(feature = "wire")]
+impl PartitionLog {
+    /// Fails if the storage, which has returned no batch from `offset` on, must have one there. A
+    /// batch above the high watermark may still be queued.
+    pub(crate) fn check_gap_at(&self, offset: i64) -> Result<(), ErrorCode> {
+        if self.gapless.contains(&offset) && offset < self.high_watermark {
+            return Err(missing_batch(self.partition(), offset));
+        }
+        Ok(())
+    }
+}
+
+/// Logs that the storage has not returned a batch that the log has, and returns the error.
+fn missing_batch(partition: &TopicPartition, offset: i64) -> ErrorCode {
+    error!(%partition, offset, "the storage lacks a batch, though the log has no gap there");
+    ErrorCode::KafkaStorageError
 }
 
 /// Splits off the first batch. The formats 0 and 1 are served unchanged, as by Kafka.
@@ -141,8 +179,15 @@ impl Scan<'_> {
         } else if base_offset < self.selection.end_offset {
             return Err(Stop::OutOfOrder);
         }
+        let skipped = self.selection.end_offset.max(limits.gapless.start)
+            ..base_offset.min(limits.gapless.end).min(limits.offsets.end);
+        // A message of the formats 0 and 1 does not tell its first offset.
+        if !skipped.is_empty() && batch.base_offset.is_some() {
+            return Err(Stop::Skipped);
+        }
         if end_offset > limits.offsets.end {
-            return Err(Stop::EndOfRange);
+            let is_beyond = batch.base_offset.is_some_and(|it| it >= limits.offsets.end);
+            return Err(if is_beyond { Stop::BeyondRange } else { Stop::EndOfRange });
         }
         let is_too_large = size > limits.max_bytes && !(is_first && limits.min_one_batch);
         if is_too_large || end_offset > self.max_end_offset {

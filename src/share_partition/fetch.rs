@@ -33,6 +33,8 @@ pub(super) struct Waiters {
     log_end: Option<i64>,
     /// Counts the changes of the log.
     log_changes: u64,
+    /// The next fetch offset of the last read with batches, and the bytes that they had below it.
+    skipped: (i64, usize),
 }
 
 impl Waiters {
@@ -72,6 +74,10 @@ enum Stage {
 pub(crate) struct Reads {
     ticket: Ticket,
     pub(crate) min_bytes: usize,
+    /// Whether the try finishes the fetch, whatever it reads.
+    pub(crate) is_last: bool,
+    /// Whether the try has found sizes below `min_bytes`, and so has read no batch.
+    pub(crate) is_deferred: bool,
     /// The part of the request's `max_bytes` that each partition gets.
     pub(crate) partition_max_bytes: usize,
     pub(crate) max_records: i64,
@@ -92,6 +98,8 @@ pub(crate) struct LogRead {
     pub(crate) window_end: i64,
     /// How many further offsets may be locked.
     pub(crate) window_room: i64,
+    /// The bytes of the first batch that are below `offset`, if an earlier read has found that out.
+    pub(crate) skipped_bytes: usize,
 
     /// The end of the readable offsets.
     pub(crate) log_end: Option<i64>,
@@ -224,6 +232,7 @@ impl Manager {
                 return;
             }
             may_finish |= entry.waiters.log_end.is_none_or(|end| offset < end);
+            let (skipped_at, skipped_bytes) = entry.waiters.skipped;
             partitions.push(LogRead {
                 entry: id,
                 log_changes: entry.waiters.log_changes,
@@ -232,6 +241,7 @@ impl Manager {
                 offset,
                 window_end: state.end_offset(),
                 window_room: config.max_locks - (state.end_offset() - state.start_offset()),
+                skipped_bytes: if skipped_at == offset { skipped_bytes } else { 0 },
                 log_end: None,
                 batches: Vec::new(),
                 batch_ends: Vec::new(),
@@ -255,6 +265,8 @@ impl Manager {
         let reads = Reads {
             ticket,
             min_bytes: fetch.min_bytes,
+            is_last: fetch.is_expired,
+            is_deferred: false,
             partition_max_bytes: fetch.max_bytes / partitions.len(),
             max_records: fetch.max_records.into(),
             read_committed: group_config.read_committed,
@@ -273,13 +285,17 @@ impl Manager {
             if entry.waiters.log_changes == read.log_changes {
                 entry.waiters.log_end = read.log_end;
             }
+            if read.size() > 0 {
+                entry.waiters.skipped = (read.offset, read.size() - read.unread_size());
+            }
             self.stop_reading(read.entry, ticket);
         }
         let usable =
             || reads.partitions.iter().filter(|it| self.table.entries.contains_key(&it.entry));
         let is_satisfied = usable().any(|it| it.interruption.is_some())
             || usable().map(LogRead::unread_size).sum::<usize>() >= reads.min_bytes;
-        if is_satisfied || is_expired {
+        // A fetch that has expired since its sizes were taken was woken, and reads once more.
+        if is_satisfied || is_expired && !reads.is_deferred {
             self.acquire(reads, env);
             self.finish_fetch(ticket);
         } else if was_woken {

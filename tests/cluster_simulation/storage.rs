@@ -5,7 +5,7 @@ use crate::scenario::Rng;
 use bytes::Bytes;
 use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
-use kafka_coordination::wire::dispatch::RecordSearch;
+use kafka_coordination::wire::dispatch::{AvailableBytes, BatchRead, RecordSearch};
 use kafka_coordination::{ErrorCode, LeaderEpochs, OffsetAndEpoch, Timestamp};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -92,6 +92,14 @@ impl Storage {
 
     pub(crate) fn batch_at(&self, offset: i64) -> Option<BatchId> {
         self.batches_from(offset).first().map(|it| it.0).filter(|it| it.base_offset <= offset)
+    }
+
+    pub(crate) fn available(&self, read: &BatchRead) -> AvailableBytes {
+        let batches = self.batches_from(read.offsets.start).iter();
+        let within = batches.take_while(|it| it.0.end_offset <= read.offsets.end);
+        let mut sizes = within.map(|it| it.1.len());
+        let first_batch = sizes.next().unwrap_or(0);
+        AvailableBytes { first_batch, total: first_batch + sizes.sum::<usize>() }
     }
 
     /// Reads whole batches up to `max_bytes`, followed by a partial batch, as Kafka does. The first

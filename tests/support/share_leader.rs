@@ -244,6 +244,10 @@ impl Leader {
                 continue;
             };
             let Some(limits) = read.start(&log.state) else { continue };
+            let available = || log.batches.range(limits.offsets.clone()).map(|it| it.1.len()).sum();
+            if !read.needs_batches(available) {
+                continue;
+            }
             let mut size = 0;
             let batches = log.batches.range(limits.offsets.start..).map(|(_, it)| it.clone());
             let within = batches.take_while(|it| {

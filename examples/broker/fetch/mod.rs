@@ -10,7 +10,7 @@ pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
 
 use crate::access::{Requester, mute};
-use crate::log::DiskPermit;
+use crate::log::{DiskPermit, Positions};
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
 use crate::net::server::ConnectionState;
@@ -19,8 +19,8 @@ use crate::stats::{ClientStats, Stats};
 use crate::tasks::block_if_large;
 use crate::topics::MetadataCache;
 use kafka_coordination::fetch::ContextKind;
-use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchOutcome};
-use kafka_coordination::{ErrorCode, TopicIdPartition};
+use kafka_coordination::wire::dispatch::{Context, FetchCall, FetchExchange, FetchOutcome};
+use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition};
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 use sessions::State;
 use std::time::Duration;
@@ -68,8 +68,10 @@ impl FetchHandler<'_> {
                 self.replicas.now(),
             )
         });
+        // Any batch is enough for 1 byte.
+        let positions = (request.min_bytes > 1).then(Positions::default);
         drop(request);
-        peer.response_memory = Some(self.wait(origin, &mut fetch).await);
+        peer.response_memory = Some(self.wait(origin, &mut fetch, positions).await);
         block_if_large(fetch.partition_count() * PARTITION_COST, || {
             let outcome = self.with_sessions(origin, |State { fetches, random, .. }, context| {
                 let throttle_time_ms = if fetch.is_from_follower() {
@@ -98,9 +100,13 @@ impl FetchHandler<'_> {
             .update(|state| call(state, &requester.fetch_context(&self.metadata.topics(), header)))
     }
 
-    /// Reads, and reads again after each change, until the fetch is ready. Returns the memory for
-    /// its response.
-    async fn wait(&self, origin: Origin<'_>, fetch: &mut FetchExchange) -> Reservation {
+    /// Makes a pass after each change, until the fetch is ready. Returns the memory for its response.
+    async fn wait(
+        &self,
+        origin: Origin<'_>,
+        fetch: &mut FetchExchange,
+        mut positions: Option<Positions>,
+    ) -> Reservation {
         let max_wait_ms = fetch.deadline().millis_since(self.replicas.now());
         let deadline = Instant::now() + Duration::from_millis(max_wait_ms.try_into().unwrap_or(0));
         let quota_bytes =
@@ -109,10 +115,11 @@ impl FetchHandler<'_> {
         let (mut delayed, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         let mut permit = DiskPermit::new(&self.network.disk_permits);
         loop {
+            let now = if must_respond { fetch.deadline() } else { self.replicas.now() };
             block_if_large(fetch.partition_count() * PARTITION_COST, || {
-                self.read(fetch, max_bytes, &mut permit);
+                self.pass(fetch, max_bytes, positions.as_mut(), &mut permit, now);
             });
-            must_respond |= fetch.is_ready(self.replicas.now());
+            must_respond |= fetch.is_ready(now);
             if !permit.end_pass() {
                 fetch.release_records();
                 permit.acquire().await;
@@ -126,8 +133,6 @@ impl FetchHandler<'_> {
                 fetch.release_records();
                 reserved = Some(pool.reserve(bytes).await);
             } else {
-                // A wait may be long, and must not keep deleted records in memory.
-                fetch.release_records();
                 let delayed = delayed.get_or_insert_with(|| self.replicas.sessions.watch(fetch));
                 tokio::select! {
                     () = delayed.woken() => {}
@@ -142,15 +147,33 @@ impl FetchHandler<'_> {
         }
     }
 
-    /// Reads the partitions of one pass.
-    fn read(&self, fetch: &mut FetchExchange, max_bytes: usize, permit: &mut DiskPermit<'_>) {
+    /// Takes the sizes of the partitions, and reads them if the fetch does not wait on at `now`.
+    fn pass(
+        &self,
+        fetch: &mut FetchExchange,
+        max_bytes: usize,
+        mut positions: Option<&mut Positions>,
+        permit: &mut DiskPermit<'_>,
+        now: Monotonic,
+    ) {
         let topics = self.metadata.topics();
+        let find = |call: &FetchCall| {
+            topics
+                .partition_by_id(TopicIdPartition::new(call.topic_id(), call.partition().partition))
+        };
         fetch.set_max_bytes(self.network.max_record_bytes().min(max_bytes));
         while let Some(call) = fetch.next_call() {
-            let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
-            match topics.partition_by_id(id) {
-                Some(partition) => partition.fetch(fetch, &call, permit),
+            match find(&call) {
+                Some(partition) => partition.start_fetch(fetch, &call, positions.as_deref_mut()),
                 None => fetch.fail(&call, ErrorCode::NotLeaderOrFollower),
+            }
+        }
+        while !permit.is_denied()
+            && let Some(read) = fetch.next_read(now)
+        {
+            match find(&read.0) {
+                Some(partition) => partition.fetch(fetch, read, permit),
+                None => fetch.fail(&read.0, ErrorCode::NotLeaderOrFollower),
             }
         }
         if fetch.is_from_follower() {

@@ -5,6 +5,7 @@
 //! | file | contains |
 //! | --- | --- |
 //! | [`segments`], [`reader`] | the bytes of the segments and their indexes, and reading them |
+//! | [`sizes`] | how many bytes a waiting fetch could read |
 //! | [`permit`] | the limit on the responses that wait for the disk |
 //! | [`files`] | the folder, and the queue of its renames and deletions |
 //! | [`local`], [`flush`] | appends and rolls; what is fsynced, and when |
@@ -31,6 +32,7 @@ mod recovery;
 mod retention;
 mod scan;
 mod segments;
+mod sizes;
 mod snapshots;
 mod space;
 #[cfg(test)]
@@ -44,6 +46,7 @@ pub(crate) use manager::{LogManager, Replica};
 pub(crate) use permit::{DISK_PERMITS, DiskPermit};
 pub(crate) use reader::{find_timestamp, read_blocking};
 pub(crate) use recovery::{LastShutdown, RecoveryStats, VerifiedLog};
+pub(crate) use sizes::Positions;
 pub(crate) use space::{LogResources, storage_error};
 
 use crate::storage::Priority;

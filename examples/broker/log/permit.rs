@@ -32,6 +32,11 @@ impl<'a> DiskPermit<'a> {
         !self.is_denied
     }
 
+    /// Whether a read of this pass has been denied, so that the rest of the pass is in vain.
+    pub(crate) const fn is_denied(&self) -> bool {
+        self.is_denied
+    }
+
     /// Releases the permit, and returns whether the pass is complete. If it is not, drop its records,
     /// [acquire](Self::acquire) the permit, and repeat the pass.
     pub(crate) fn end_pass(&mut self) -> bool {

@@ -75,6 +75,12 @@ impl SegmentReader for Reader<'_> {
 }
 
 impl Reader<'_> {
+    /// Makes reads fail with `WouldBlock` if they might wait for the disk.
+    pub(super) const fn without_blocking(mut self) -> Self {
+        self.can_block = false;
+        self
+    }
+
     fn read_file(
         &mut self,
         base: i64,

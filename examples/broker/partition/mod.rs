@@ -21,7 +21,7 @@ mod share;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{DiskPermit, Log, read_blocking};
+use crate::log::{DiskPermit, Log, Positions, read_blocking};
 use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -30,7 +30,7 @@ use kafka_coordination::log::TimestampAndOffset;
 use kafka_coordination::partition::{PartitionError, RemovalReason};
 use kafka_coordination::transaction::TransactionMarker;
 use kafka_coordination::wire::dispatch::{
-    BatchRead, FetchCall, FetchExchange, ListOffsetsCall, PreparedAppend, Reply,
+    AvailableBytes, BatchRead, FetchCall, FetchExchange, ListOffsetsCall, PreparedAppend, Reply,
 };
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
@@ -155,43 +155,57 @@ impl Partition {
         Ok(replication_wait)
     }
 
-    /// Serves one partition of a consumer's or a follower's fetch.
-    pub(crate) fn fetch(
+    /// Starts one partition of a consumer's or a follower's fetch, and answers with its size.
+    /// Without `positions` the size is not looked up.
+    pub(crate) fn start_fetch(
         &self,
         fetch: &mut FetchExchange,
         call: &FetchCall,
-        permit: &mut DiskPermit<'_>,
+        positions: Option<&mut Positions>,
     ) {
         let mut log = self.log();
         let read =
             self.replicas.update(|it, now| fetch.start_replicated(call, it, &mut log.state, now));
-        match read.map(|read| self.read_batches(log, read, || permit.try_acquire())) {
-            Some((log, Ok(batches))) => fetch.complete(call, &log.state, [batches]),
-            Some((_, Err(error))) => fetch.fail(call, error),
+        if let Some(read) = read {
+            let bytes = positions.map(|it| it.available(self.id, &log, read.offsets));
+            fetch.available(call, &log.state, bytes.unwrap_or(AvailableBytes::UNKNOWN));
+        }
+    }
+
+    /// Makes one read of a fetch. It stays unanswered if it needs the permit, and is denied.
+    pub(crate) fn fetch(
+        &self,
+        fetch: &mut FetchExchange,
+        (call, read): (FetchCall, BatchRead),
+        permit: &mut DiskPermit<'_>,
+    ) {
+        match self.read_batches(self.log(), read, || permit.try_acquire()) {
+            Some((log, Ok(batches))) => fetch.complete(&call, &log.state, [batches]),
+            Some((_, Err(error))) => fetch.fail(&call, error),
             None => {}
         }
     }
 
     /// Reads stored batches for a response. If they are not in the page cache, the log is unlocked
     /// during the read, and may have changed when it is returned. Unless `may_wait` allows that,
-    /// no batches are returned.
+    /// the result is `None`.
     pub(crate) fn read_batches<'a>(
         &'a self,
         log: MutexGuard<'a, Log>,
         BatchRead { offsets, max_bytes, min_one_batch, .. }: BatchRead,
         may_wait: impl FnOnce() -> bool,
-    ) -> (MutexGuard<'a, Log>, Result<Bytes, ErrorCode>) {
+    ) -> Option<(MutexGuard<'a, Log>, Result<Bytes, ErrorCode>)> {
         let (read, log) = match log.read(offsets.clone(), max_bytes, min_one_batch) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 if !may_wait() {
-                    return (log, Ok(Bytes::new()));
+                    return None;
                 }
                 drop(log);
                 (read_blocking(&self.log, offsets, max_bytes, min_one_batch), self.log())
             }
             read => (read, log),
         };
-        (log, read.map_err(|error| Log::read_error(&error)))
+        Some((log, read.map_err(|error| Log::read_error(&error))))
     }
 
     /// Finds the first record with this timestamp or a later one, or with `None` the first of the

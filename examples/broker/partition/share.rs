@@ -1,16 +1,24 @@
 //! Reads for share groups.
 
 use super::Partition;
-use crate::log::DiskPermit;
+use crate::log::{DiskPermit, Positions};
 use bytes::Bytes;
 use kafka_coordination::wire::dispatch::{DeadLetters, ShareRead};
 
 impl Partition {
     /// Serves one step of a share fetch.
-    pub(crate) fn share_read(&self, read: &mut ShareRead, permit: &mut DiskPermit<'_>) {
+    pub(crate) fn share_read(
+        &self,
+        read: &mut ShareRead,
+        positions: &mut Positions,
+        permit: &mut DiskPermit<'_>,
+    ) {
         let mut log = self.log();
         let batches = self.replicas.inspect(|it| read.start_replicated(it, &mut log.state));
-        match batches.map(|batches| self.read_batches(log, batches, || permit.try_acquire())) {
+        let batches = batches.filter(|it| {
+            read.needs_batches(|| positions.available(self.id, &log, it.offsets.clone()).total)
+        });
+        match batches.and_then(|batches| self.read_batches(log, batches, || permit.try_acquire())) {
             Some((log, Ok(batches))) => read.complete(&log.state, [batches]),
             Some((_, Err(error))) => read.fail(error),
             None => {}
@@ -22,6 +30,6 @@ impl Partition {
         let log = self.log();
         let batches = letters.source_read(&log.state)?;
         // Dead letters have permits of their own.
-        self.read_batches(log, batches, || true).1.ok()
+        self.read_batches(log, batches, || true)?.1.ok()
     }
 }

@@ -10,7 +10,7 @@ mod env;
 use crate::api::find_offset;
 use crate::config::static_config::StaticConfig;
 use crate::coordinator::{Coordinators, Persister};
-use crate::log::DiskPermit;
+use crate::log::{DiskPermit, Positions};
 use crate::net::Network;
 use crate::peers::BrokerPool;
 use crate::records::Codec;
@@ -199,13 +199,13 @@ impl SharePartitions {
         }
     }
 
-    async fn read_logs(&self, read: &mut ShareRead, network: &Network) {
+    async fn read_logs(&self, read: &mut ShareRead, positions: &mut Positions, network: &Network) {
         let mut permit = DiskPermit::new(&network.disk_permits);
         loop {
             let topics = self.cache.topics();
-            while let Some(id) = read.partition() {
+            while let Some(id) = read.partition().filter(|_| !permit.is_denied()) {
                 match topics.partition_by_id(id) {
-                    Some(partition) => partition.share_read(read, &mut permit),
+                    Some(partition) => partition.share_read(read, positions, &mut permit),
                     None => read.fail(ErrorCode::NotLeaderOrFollower),
                 }
             }
@@ -230,19 +230,20 @@ impl PendingRequest<'_> {
         network: &Network,
         max_bytes: usize,
     ) -> Option<ShareOutcome> {
+        let positions = &mut Positions::default();
         loop {
             let read = match self.steps.recv().await? {
                 Step::Respond(outcome) => return Some(outcome),
                 Step::Read(read) => self.read.insert(read),
             };
             read.set_max_bytes(max_bytes.min(network.max_record_bytes()));
-            self.shares.read_logs(read, network).await;
+            self.shares.read_logs(read, positions, network).await;
             let (bytes, pool) = (read.record_bytes(), &network.responses);
             let mut reservation = pool.try_reserve(bytes);
             if reservation.is_none() && bytes > 0 {
                 read.rewind();
                 reservation = Some(pool.reserve(bytes).await);
-                self.shares.read_logs(read, network).await;
+                self.shares.read_logs(read, positions, network).await;
             }
             self.shares.read_completed(self.read.take()?);
             drop(reservation);

@@ -162,6 +162,8 @@ pub(crate) fn read_at(
             Err(error) => return Err(error),
         }
     }
+    #[cfg(test)]
+    injection::BYTES_READ.set(injection::BYTES_READ.get() + filled);
     bytes.truncate(filled);
     Ok(bytes)
 }

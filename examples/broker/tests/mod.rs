@@ -30,6 +30,7 @@ mod small_limits;
 mod topics;
 mod transaction_v2;
 mod versions;
+mod waiting_fetches;
 
 use crate::args::Args;
 use crate::self_test::client::{self, Failure};

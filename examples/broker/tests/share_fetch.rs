@@ -26,7 +26,7 @@ const GROUP_CONFIGS: (i8, &str) = (32, "g");
 /// A member of the group "g", which fetches from partition 0 of one topic.
 pub(super) struct Member {
     client: Client,
-    request: ShareFetchRequest,
+    pub(super) request: ShareFetchRequest,
 }
 
 impl Member {
@@ -82,7 +82,7 @@ async fn create(client: &mut Client, topic: TestTopic) -> TestTopic {
     topic
 }
 
-async fn start(options: &str) -> (TestBroker, Client, TestTopic) {
+pub(super) async fn start(options: &str) -> (TestBroker, Client, TestTopic) {
     let args = Args::parse_from(["broker"].into_iter().chain(options.split_whitespace()));
     let (test_broker, _) = TestBroker::start(args).await.unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();

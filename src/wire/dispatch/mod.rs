@@ -144,7 +144,7 @@ pub(super) use discovery::{add_features, coordinators_response};
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 pub use epochs::offset_for_leader_epoch;
-pub use fetch::{BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
+pub use fetch::{AvailableBytes, BatchRead, FetchCall, FetchExchange, FetchOutcome, FetchSessions};
 pub use list_offsets::{ListOffsetsCall, RecordSearch};
 pub use metadata::metadata;
 #[cfg(feature = "cluster")]

@@ -7,9 +7,10 @@ use crate::checker::Invariant;
 use crate::coverage::RareState;
 use crate::network::Context;
 use crate::protocol::EncodedResponse;
+use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::fetch::ContextKind;
 use kafka_coordination::metadata::BrokerRegistration;
-use kafka_coordination::wire::dispatch::{BatchRead, FetchCall, FetchExchange};
+use kafka_coordination::wire::dispatch::{AvailableBytes, BatchRead, FetchCall, FetchExchange};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, TopicIdPartition};
 use kafka_protocol::messages::FetchRequest;
 
@@ -82,6 +83,7 @@ impl Broker {
             let has_changed = log.is_some_and(|log| log.leader_epoch() != leader_epoch);
             cx.coverage.reach_if(has_changed, RareState::LogChangedDuringRead);
             self.complete_read(&mut fetch.exchange, &call, read, cx);
+            self.start_reads(&mut fetch, cx);
         } else {
             // This abandons the slow reads, whose results still reach the exchange.
             let expects_nothing = woken.is_none() && fetch.slow_reads.is_empty();
@@ -109,6 +111,7 @@ impl Broker {
                 None => self.read(fetch, &call, cx),
             };
         }
+        self.start_reads(fetch, cx);
         fetch.exchange.end_pass_replicated(&mut self.replication, cx.now);
         (calls, has_records)
     }
@@ -128,8 +131,33 @@ impl Broker {
         let Some(read) = exchange.start_replicated(call, &mut self.replication, log, cx.now) else {
             return false;
         };
-        let leader_epoch = log.leader_epoch();
-        cx.coverage.reach_if(leader_epoch.is_none(), RareState::ConsumerReadFromFollower);
+        cx.coverage.reach_if(log.leader_epoch().is_none(), RareState::ConsumerReadFromFollower);
+        // A host may know the sizes or not, or read without them.
+        if cx.rng.percent(10) {
+            self.start_read(fetch, call, read, cx);
+        } else if cx.rng.percent(20) {
+            exchange.available(call, log, AvailableBytes::UNKNOWN);
+        } else {
+            exchange.available(call, log, self.disk.logs[&partition_id(call)].available(&read));
+        }
+        true
+    }
+
+    fn start_reads(&self, fetch: &mut DelayedFetch, cx: &mut Context) {
+        while let Some((call, read)) = fetch.exchange.next_read(cx.now) {
+            self.start_read(fetch, &call, read, cx);
+        }
+    }
+
+    fn start_read(
+        &self,
+        fetch: &mut DelayedFetch,
+        call: &FetchCall,
+        read: BatchRead,
+        cx: &mut Context,
+    ) {
+        let exchange = &mut fetch.exchange;
+        let leader_epoch = self.logs.get(&partition_id(call)).and_then(PartitionLog::leader_epoch);
         let may_be_slow = cx.scenario.has_slow_reads && cx.injects_faults();
         if may_be_slow && cx.now < exchange.deadline() && cx.rng.percent(30) {
             let ends_at = cx.random_time(1, 200);
@@ -137,7 +165,6 @@ impl Broker {
         } else {
             self.complete_read(exchange, call, read, cx);
         }
-        true
     }
 
     fn complete_read(

@@ -220,6 +220,9 @@ impl Broker {
                 continue;
             };
             let Some(batches) = read.start_replicated(&self.replication, log) else { continue };
+            if !read.needs_batches(|| self.disk.logs[&partition].available(&batches).total) {
+                continue;
+            }
             if cx.scenario.has_slow_reads && cx.injects_faults() && cx.rng.percent(30) {
                 let delayed = (cx.random_time(1, 200), Delayed::Batches(id, read, batches));
                 return self.share_partitions.delayed.push(delayed);

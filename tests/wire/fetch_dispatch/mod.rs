@@ -4,6 +4,7 @@
 mod access;
 mod cluster;
 mod host;
+mod sizes;
 mod storage;
 mod waiting;
 

@@ -13,7 +13,7 @@ use kafka_coordination::broker::{Checkpoint, IsolationLevel, LogStorage, Partiti
 use kafka_coordination::producer::RecordBatch;
 use kafka_protocol::messages::FetchResponse;
 
-fn logged_errors(run: impl FnOnce()) -> usize {
+pub(super) fn logged_errors(run: impl FnOnce()) -> usize {
     events(run).iter().filter(|it| it.starts_with("ERROR")).count()
 }
 

@@ -108,6 +108,71 @@ fn waiting_fetches_read_once_for_an_append() {
 }
 
 #[test]
+fn a_fetch_that_waits_for_min_bytes_reads_each_byte_once() {
+    let leader = &mut leader();
+    let header = leader.next_header(a(0));
+    let sizes =
+        (0..500).map(|base_offset| batch(BatchHeader { base_offset, ..header }, 1, 500).len());
+    let size = 2 * sizes.sum::<usize>();
+    let min_bytes = i32::try_from(size).unwrap();
+    send(leader, 1, fetch("m", 0, &[0, 1]).with_min_bytes(min_bytes).with_max_records(1_000));
+    for index in 0..1_000 {
+        settle(leader);
+        assert_eq!(leader.bytes_read, 0);
+        fill(leader, index % 2, 1, 1, 500);
+    }
+    settle(leader);
+    assert_eq!(acquired(&response(leader, 1)), [(0, 0, 499, 1), (1, 0, 499, 1)]);
+    assert_eq!(leader.bytes_read, size);
+}
+
+#[test]
+fn a_fetch_that_waits_inside_a_batch_reads_at_most_twice() {
+    let leader = &mut leader();
+    fill(leader, 0, 1, 100, 100);
+    leader.log(a(0)).state.advance_start_offset(99);
+    send(leader, 1, fetch("m", 0, &[0]).with_min_bytes(5_000));
+    settle(leader);
+    let first_read = leader.bytes_read;
+    for _ in 0..20 {
+        fill(leader, 0, 1, 1, 100);
+        settle(leader);
+    }
+    assert!(first_read > 5_000 && leader.bytes_read == first_read);
+    fill(leader, 0, 1, 1, 2_000);
+    settle(leader);
+    assert_eq!(acquired(&response(leader, 1)), [(0, 99, 120, 1)]);
+}
+
+#[test]
+fn a_fetch_that_expires_while_it_takes_sizes_gets_its_records() {
+    let leader = &mut leader();
+    fill(leader, 0, 1, 3, 1);
+    leader.reads = Some(VecDeque::new());
+    send(leader, 1, fetch("m", 0, &[0]).with_min_bytes(9_999));
+    settle(leader);
+    let mut read = leader.reads.take().unwrap().pop_front().unwrap();
+    leader.read_logs(&mut read);
+    pass(leader, 500);
+    finish(leader, read);
+    assert_eq!(acquired(&response(leader, 1)), [(0, 0, 2, 1)]);
+}
+
+#[test]
+fn a_missing_batch_fails_the_partition_and_is_not_taken_for_compacted() {
+    for (stored, min_bytes) in [(1, 1), (1, 9_999), (2, 1), (2, 9_999)] {
+        let leader = &mut leader();
+        fill(leader, 0, stored, 1, 1);
+        leader.log(a(0)).batches.remove(&0);
+        let request = fetch("m", 0, &[0]).with_min_bytes(min_bytes);
+        let events = events(|| {
+            assert_eq!(errors(&serve(leader, request)), [(0, ErrorCode::KafkaStorageError)]);
+        });
+        assert_eq!(events.iter().filter(|it| it.starts_with("ERROR")).count(), 1);
+    }
+}
+
+#[test]
 fn an_append_during_a_read_causes_another() {
     let leader = &mut leader();
     let mut read = pending_read(leader);

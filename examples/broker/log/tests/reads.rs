@@ -2,13 +2,16 @@
 
 use super::crash::NOW;
 use super::leader::parse;
-use crate::log::{LastShutdown, Log, LogContext, compact, find_timestamp, read_blocking};
+use crate::log::{
+    LastShutdown, Log, LogContext, Positions, compact, find_timestamp, read_blocking,
+};
 use crate::self_test::client::batch;
 use crate::storage::disk::injection::{self, PageCache};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::IsolationLevel;
-use kafka_coordination::{ErrorCode, Random};
+use kafka_coordination::wire::dispatch::AvailableBytes;
+use kafka_coordination::{ErrorCode, Random, TopicId, TopicIdPartition};
 use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
 use std::sync::Mutex;
@@ -121,4 +124,27 @@ fn the_formats_0_and_1_are_recovered_and_served_but_not_decoded() {
     assert_eq!(found, Err(ErrorCode::UnsupportedForMessageFormat));
     assert!(compact(&log, NOW).unwrap_err().to_string().contains(path.to_str().unwrap()));
     assert_eq!(fs::read(path).unwrap(), messages);
+}
+
+/// As for a consumer in a cluster, the readable offsets end before the log does.
+#[test]
+fn the_size_up_to_a_rising_high_watermark_costs_a_header_for_each_batch() {
+    let (directory, mut context) = (Directory::new("sizes").unwrap(), LogContext::default());
+    context.config.topic.segment_bytes = 2 << 20;
+    let (mut log, _) = Log::open(&context, directory.path(), NOW).unwrap();
+    let records = batch(&[1, 2], 500).unwrap();
+    for _ in 0..1_002 {
+        log.produce(&records, NOW).unwrap();
+    }
+    let (id, mut positions) = (TopicIdPartition::new(TopicId::ZERO, 0), Positions::default());
+    injection::PAGE_CACHE.set(PageCache::Opaque);
+    let before = injection::BYTES_READ.get();
+    // One step is too long to follow.
+    for batches in (1..=800).chain([800]).chain(900..=1_001) {
+        let found = positions.available(id, &log, 3..2 + 2 * i64::try_from(batches).unwrap());
+        let first_batch = records.len();
+        assert_eq!(found, AvailableBytes { first_batch, total: batches * first_batch });
+    }
+    let read = injection::BYTES_READ.get() - before;
+    assert!(read < 1_000 * records.len() / 10, "{read} bytes");
 }

@@ -17,6 +17,7 @@ thread_local! {
     /// A directory, and how many blocks its files may take.
     static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
     pub(crate) static PAGE_CACHE: Cell<PageCache> = const { Cell::new(PageCache::Real) };
+    pub(crate) static BYTES_READ: Cell<usize> = const { Cell::new(0) };
     /// Stands in for `FIRST_DISK_FAILURE`, which all tests share.
     pub(crate) static HAS_DISK_FAILED: Cell<bool> = const { Cell::new(false) };
     /// Counts the mutating operations that would hold up an async worker.

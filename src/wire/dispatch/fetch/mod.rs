@@ -3,10 +3,12 @@
 mod read;
 mod response;
 mod sessions;
+mod sizes;
 
 pub use read::{BatchRead, FetchCall};
 pub use response::FetchOutcome;
 pub use sessions::FetchSessions;
+pub use sizes::AvailableBytes;
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -24,21 +26,24 @@ use crate::topic::TopicName;
 use crate::wire::Preamble;
 use crate::wire::fetch::{FetchSender, replica_id, with_request};
 use read::{PartitionState, Progress, failed_read};
+use sizes::Sizes;
 
 /// The state of one in-flight `Fetch` request: Kafka's `handleFetchRequest`, `readFromLog` and
 /// `DelayedFetch`. The host reads stored batches and keeps time.
 ///
 /// A fetch makes *passes* over its partitions until it is [ready](Self::is_ready). In a pass the
-/// host takes each [`FetchCall`], [starts](Self::start) it on the partition's log, reads the
-/// batches, and [completes](Self::complete) it. The exchange borrows nothing between these steps, so
-/// storage may be asynchronous, and each log may have its own lock.
+/// host takes each [`FetchCall`], [starts](Self::start) it on the partition's log, and says how many
+/// bytes are [available](Self::available). Once these suffice, it makes each
+/// [read](Self::next_read), and [completes](Self::complete) it. So a fetch that waits reads nothing,
+/// and no byte is read twice. The exchange borrows nothing between these steps, so the reads may be
+/// asynchronous and concurrent, and each log may have its own lock.
 ///
 /// ```
 /// use kafka_coordination::broker::{LogValidator, PartitionLog};
 /// use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 /// use kafka_coordination::producer::{BatchHeader, encode_records};
 /// use kafka_coordination::wire::bytes::Bytes;
-/// use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchSessions};
+/// use kafka_coordination::wire::dispatch::{AvailableBytes, Context, FetchExchange, FetchSessions};
 /// use kafka_coordination::wire::kafka_protocol::messages::RequestKind;
 /// use kafka_coordination::wire::{decode_fetch_response, decode_request};
 /// use kafka_coordination::{
@@ -80,10 +85,17 @@ use read::{PartitionState, Progress, failed_read};
 ///             continue;
 ///         };
 ///         if let Some(read) = fetch.start(&call, log) {
-///             // The exchange takes only the batches that the response may contain.
-///             let batches = stored.range(read.offsets.start..);
-///             fetch.complete(&call, log, batches.map(|(_, batch)| batch.clone()));
+///             let mut sizes = stored.range(read.offsets).map(|(_, batch)| batch.len());
+///             let first_batch = sizes.next().unwrap_or(0);
+///             let total = first_batch + sizes.sum::<usize>();
+///             fetch.available(&call, log, AvailableBytes { first_batch, total });
 ///         }
+///     }
+///     // A host that awaits its storage collects these reads, and starts them together.
+///     while let Some((call, read)) = fetch.next_read(clock.monotonic()) {
+///         let (log, stored) = &logs[call.partition()];
+///         // The exchange takes only the batches that the response may contain.
+///         fetch.complete(&call, log, stored.range(read.offsets).map(|(_, batch)| batch.clone()));
 ///     }
 ///     if fetch.is_ready(clock.monotonic()) {
 ///         break;
@@ -140,6 +152,7 @@ pub struct FetchExchange {
     record_bytes: usize,
     next_index: usize,
     pending_calls: usize,
+    sizes: Sizes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -247,6 +260,7 @@ impl FetchExchange {
             record_bytes: 0,
             next_index: 0,
             pending_calls: 0,
+            sizes: Sizes::default(),
         };
         fetch.first_rejected = fetch.begin_pass(context, sessions);
         fetch.first_pass = fetch.pass;
@@ -275,10 +289,10 @@ impl FetchExchange {
         self.deadline
     }
 
-    /// Whether to [finish](Self::finish) the fetch. It is ready once all calls of the pass are
-    /// answered, and one of these holds. O(1).
+    /// Whether to [finish](Self::finish) the fetch. It is ready once all calls and
+    /// [reads](Self::next_read) of the pass are answered, and one of these holds. O(1).
     ///
-    /// - The deadline is reached, or `min_bytes` are read.
+    /// - The deadline is reached, or `min_bytes` are available.
     /// - A read has an error, a diverging epoch or a preferred read replica.
     /// - A byte limit or the end of a segment has kept a batch out.
     /// - No partition can be read. Apart from that, partitions that were unknown or denied from the
@@ -290,6 +304,7 @@ impl FetchExchange {
     /// also lets the fetch of a closed session wait.
     pub fn is_ready(&self, now: Monotonic) -> bool {
         self.pending_calls == 0
+            && !self.sizes.has_reads()
             && (self.is_satisfied || self.has_min_bytes() || now >= self.deadline)
     }
 
@@ -312,6 +327,7 @@ impl FetchExchange {
         self.partitions.clear();
         self.reads.clear();
         self.buffers.clear();
+        self.sizes = Sizes::default();
         let visit = sessions.cache.visit(&self.session);
         let capacity = visit.size_hint().1.unwrap_or(0);
         self.partitions.reserve(capacity);
@@ -362,8 +378,12 @@ impl FetchExchange {
         self.request_max_bytes.min(self.broker_max_bytes)
     }
 
+    fn min_bytes(&self) -> usize {
+        self.min_bytes.min(self.max_bytes())
+    }
+
     fn has_min_bytes(&self) -> bool {
-        self.record_bytes >= self.min_bytes.min(self.max_bytes())
+        self.record_bytes >= self.min_bytes()
     }
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-use super::FetchExchange;
+use super::{AvailableBytes, FetchExchange};
 #[cfg(feature = "cluster")]
 use crate::broker::Replication;
 use crate::broker::{AbortedTransaction, IsolationLevel, PartitionLog, ReadLimits, Selection};
@@ -35,11 +35,11 @@ const CURRENT_LEADER_VERSION: i16 = 16;
 #[derive(Clone, Debug)]
 #[must_use = "the fetch is not ready until each call is answered"]
 pub struct FetchCall {
-    pass: u64,
-    index: usize,
-    partition: TopicPartition,
-    topic_id: TopicId,
-    params: FetchParams,
+    pub(super) pass: u64,
+    pub(super) index: usize,
+    pub(super) partition: TopicPartition,
+    pub(super) topic_id: TopicId,
+    pub(super) params: FetchParams,
 }
 
 impl FetchCall {
@@ -83,8 +83,8 @@ pub(super) struct PartitionState {
     /// `None` if the id is unknown.
     pub(super) topic: Option<TopicName>,
     pub(super) index: i32,
-    params: FetchParams,
-    progress: Progress,
+    pub(super) params: FetchParams,
+    pub(super) progress: Progress,
     pub(super) last_stable_offset: i64,
     /// The indexes of its records among the buffers of the pass.
     pub(super) buffers: Range<usize>,
@@ -101,12 +101,18 @@ pub(super) enum Progress {
     Waiting(TopicId),
     /// The host is reading batches.
     Reading(Reading),
+    /// The call is answered with a size, and has no records unless its read is granted.
+    Sized(Reading, AvailableBytes),
     Answered,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Reading {
-    offsets: Range<i64>,
+    /// What the host is asked to read.
+    pub(super) batches: BatchRead,
+    /// The part of the response that a read by size has reserved.
+    pub(super) reserved_bytes: Option<usize>,
+    pub(super) topic_id: TopicId,
     /// The result without records.
     read: PartitionRead,
     /// The log and its generation at the start of the read.
@@ -139,8 +145,8 @@ impl PartitionState {
 impl FetchExchange {
     /// Returns the next partition to read in this pass. O(1).
     ///
-    /// Calls may run concurrently. The response has room for the batches that are completed first,
-    /// so answer them in order to read no more than fits, and to serve partitions in turn.
+    /// Calls may run concurrently. Those that are answered [with a size](Self::available) share the
+    /// response in their order. Otherwise it has room for the batches that are completed first.
     pub fn next_call(&mut self) -> Option<FetchCall> {
         let (pass, index) = (self.pass, self.next_index);
         let state = self.partitions.get(index)?;
@@ -150,8 +156,8 @@ impl FetchExchange {
         Some(FetchCall { pass, index, partition, topic_id, params: state.params })
     }
 
-    /// Starts a call on the log of a partition that has no other replicas. Returns the batches to
-    /// read, or `None` if the call is answered already. O(1).
+    /// Starts a call on the log of a partition that has no other replicas. Returns the batches whose
+    /// size [`available`](Self::available) needs, or `None` if the call is answered already. O(1).
     ///
     /// Such a log has no followers and never diverges, so `last_fetched_epoch` is ignored. A log
     /// that is open in a `Replication` fails the call: use `start_replicated`.
@@ -230,7 +236,7 @@ impl FetchExchange {
     /// idle partitions that its session skips. Does nothing unless the fetch
     /// [is from a follower](Self::is_from_follower). O(log brokers).
     ///
-    /// Call it after all calls of the pass are answered. If the fetch is then ready, its records
+    /// Call it after all calls and reads of the pass are answered. If the fetch is then ready, its records
     /// count against the leader's [throttle](Replication#throttles), at O(partitions) if one is set.
     #[cfg(feature = "cluster")]
     #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
@@ -249,8 +255,12 @@ impl FetchExchange {
         }
     }
 
-    /// Answers a started call with the stored batches that the host has read, in offset order. The
-    /// log need not have stayed locked since the start. O(batches + aborted transactions listed).
+    /// Answers a [read](Self::next_read) with the stored batches, in offset order. The log need not
+    /// have stayed locked since the start. O(batches + aborted transactions listed).
+    ///
+    /// It also answers a call right after its start. Then each pass of a waiting fetch reads again,
+    /// concurrent reads each get the whole response's room, and skipped offsets always count as
+    /// compacted. [`available`](Self::available) avoids all three.
     ///
     /// A buffer holds any number of whole batches, and the last buffer may end in a partial one.
     /// The response shares the buffers. Their headers decide what it contains:
@@ -260,6 +270,7 @@ impl FetchExchange {
     /// | batches before or beyond the [offsets](BatchRead::offsets), or more bytes than fit | These are left out, and no further buffer is taken. |
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
+    /// | no batch for the first offset, or in a read by size a batch that skips offsets | The batches before the gap are returned. If there are none, and the log is [known to have no gap](Self::available) there, the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. |
     ///
     /// Checksums are left to the fetcher. If the log has been truncated or replaced or has lost
     /// aborted transactions since the start, or has another leader epoch, the batches are dropped
@@ -270,20 +281,22 @@ impl FetchExchange {
         log: &PartitionLog,
         buffers: impl IntoIterator<Item = Bytes>,
     ) {
-        let Some(Progress::Reading(reading)) = self.progress(call) else { return };
-        let reading = reading.clone();
-        if !self.check_log(call, log) {
-            return;
+        let Some(reading) = self.current_reading(call, log) else { return };
+        let BatchRead { ref offsets, max_bytes, min_one_batch } = reading.batches;
+        let mut limits = self.limits(call, log, offsets);
+        if reading.reserved_bytes.is_some() {
+            limits =
+                ReadLimits { max_bytes, min_one_batch, gapless: log.gapless.clone(), ..limits };
         }
-        let is_current = reading.epoch.is_current(log)
-            && reading.generation == log.generation
-            && log.start_offset() <= reading.offsets.start
-            && reading.offsets.end <= log.end_offset();
-        if !is_current {
-            return self.answer_without_records(call, log, &reading, true);
-        }
-        let (limits, first) = (self.limits(call, log, &reading.offsets), self.buffers.len());
-        match limits.select(&call.partition, buffers, |buffer| self.buffers.push(buffer)) {
+        let first = self.buffers.len();
+        let selection = limits.select(&call.partition, buffers, |buffer| self.buffers.push(buffer));
+        let selection = selection.and_then(|selection| {
+            if selection.lacks_batch && min_one_batch {
+                log.check_gap_at(offsets.start)?;
+            }
+            Ok(selection)
+        });
+        match selection {
             Ok(selection) => self.answer_with(call, log, &reading, selection, first),
             Err(error) => {
                 self.buffers.truncate(first);
@@ -292,10 +305,31 @@ impl FetchExchange {
         }
     }
 
+    /// The read of a started call. If `log` no longer has its batches, the call is answered.
+    pub(super) fn current_reading(
+        &mut self,
+        call: &FetchCall,
+        log: &PartitionLog,
+    ) -> Option<Reading> {
+        let Progress::Reading(reading) = self.progress(call)? else { return None };
+        let reading = reading.clone();
+        if !self.check_log(call, log) {
+            return None;
+        }
+        let is_current = reading.epoch.is_current(log)
+            && reading.generation == log.generation
+            && log.start_offset() <= reading.batches.offsets.start
+            && reading.batches.offsets.end <= log.end_offset();
+        if !is_current {
+            self.answer_without_records(call, log, &reading, true);
+        }
+        is_current.then_some(reading)
+    }
+
     /// Answers a call with an error, before or after its start: `NOT_LEADER_OR_FOLLOWER` if this
     /// broker has no log for the partition, or `KAFKA_STORAGE_ERROR` if a read has failed. O(1).
     pub fn fail(&mut self, call: &FetchCall, error: ErrorCode) {
-        if matches!(self.progress(call), None | Some(Progress::Answered)) {
+        if matches!(self.progress(call), None | Some(Progress::Sized(..) | Progress::Answered)) {
             return;
         }
         let error = if error == ErrorCode::None { ErrorCode::UnknownServerError } else { error };
@@ -305,7 +339,7 @@ impl FetchExchange {
     }
 
     /// Drops the records that this pass has read, so that a long wait does not keep them in memory.
-    /// The next pass reads them again. O(partitions in the pass).
+    /// The next pass reads them again. A fetch [by sizes](Self::available) waits without records. O(partitions in the pass).
     pub fn release_records(&mut self) {
         self.buffers.clear();
         self.record_bytes = 0;
@@ -378,15 +412,24 @@ impl FetchExchange {
     ) -> Option<BatchRead> {
         let ReadLimits { max_bytes, min_one_batch, .. } = self.limits(call, log, &offsets);
         let (epoch, generation) = (LogEpoch::of(log), log.generation);
-        let reading = Reading { offsets: offsets.clone(), read, epoch, generation };
+        let (has_offsets, topic_id) = (!offsets.is_empty(), call.topic_id);
+        let batches = BatchRead { offsets, max_bytes, min_one_batch };
+        let reading = Reading {
+            batches: batches.clone(),
+            reserved_bytes: None,
+            topic_id,
+            read,
+            epoch,
+            generation,
+        };
         let state = self.partitions.get_mut(call.index)?;
         state.last_stable_offset = log.latest_offset(IsolationLevel::ReadCommitted);
-        if offsets.is_empty() || max_bytes == 0 && !min_one_batch {
-            self.answer_without_records(call, log, &reading, !offsets.is_empty());
+        if !has_offsets || max_bytes == 0 && !min_one_batch {
+            self.answer_without_records(call, log, &reading, has_offsets);
             return None;
         }
         state.progress = Progress::Reading(reading);
-        Some(BatchRead { offsets, max_bytes, min_one_batch })
+        Some(batches)
     }
 
     /// The limits of a partition, given the records that the pass has so far.
@@ -404,17 +447,18 @@ impl FetchExchange {
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
             max_offsets: if is_from_follower { SEGMENT_OFFSETS } else { i64::MAX },
+            gapless: 0..0,
         }
     }
 
-    fn answer_without_records(
+    pub(super) fn answer_without_records(
         &mut self,
         call: &FetchCall,
         log: &PartitionLog,
         reading: &Reading,
         is_full: bool,
     ) {
-        let selection = Selection { size: 0, end_offset: reading.offsets.start, is_full };
+        let selection = Selection::empty(reading.batches.offsets.start, is_full);
         self.answer_with(call, log, reading, selection, self.buffers.len());
     }
 
@@ -431,23 +475,29 @@ impl FetchExchange {
             self.isolation == IsolationLevel::ReadCommitted && !self.is_from_follower();
         let Some(state) = self.partitions.get_mut(call.index) else { return };
         let as_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let offsets = &reading.batches.offsets;
         let mut read = reading.read.with_records(as_u32(selection.size));
-        if selection.end_offset < reading.offsets.end {
+        if selection.end_offset < offsets.end {
             read = read.with_revisit();
         }
         if lists_aborted {
-            let aborted = log.aborted_between(reading.offsets.start, selection.end_offset);
+            let aborted = log.aborted_between(offsets.start, selection.end_offset);
             read = read.with_aborted_transactions(as_u32(aborted.len()));
             state.aborted_transactions = Some(aborted);
         }
         state.buffers = first_buffer..self.buffers.len();
         self.record_bytes += selection.size;
-        self.answer(call.index, read, selection.is_full || self.has_min_bytes());
+        // Sizes may be estimates, and what is read once they suffice is not read again.
+        let is_final = selection.is_full || selection.size > 0 && reading.reserved_bytes.is_some();
+        self.answer(call.index, read, is_final || self.has_min_bytes());
     }
 
     fn answer(&mut self, index: usize, read: PartitionRead, satisfies_fetch: bool) {
         if let Some((state, result)) = self.partitions.get_mut(index).zip(self.reads.get_mut(index))
         {
+            if let Progress::Reading(reading) = &state.progress {
+                self.sizes.release(reading.reserved_bytes.unwrap_or(0));
+            }
             (state.progress, *result) = (Progress::Answered, read);
             self.pending_calls -= 1;
             self.is_satisfied |= satisfies_fetch;

@@ -104,7 +104,7 @@ use crate::wire::fields::{AcquireModeField as _, RenewAckField as _};
 ///         }
 ///         ShareEffect::Read(_, mut read) => {
 ///             while read.partition().is_some() {
-///                 if read.start(log).is_some() {
+///                 if read.start(log).is_some() && read.needs_batches(|| records.len()) {
 ///                     read.complete(log, stored.iter().cloned());
 ///                 }
 ///             }

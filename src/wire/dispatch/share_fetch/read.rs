@@ -19,8 +19,8 @@ use crate::wire::dispatch::call::{LogEpoch, check_log};
 pub(super) const FIRST_READ_BYTES: usize = 128 << 10;
 
 /// The reads of logs that a `ShareFetch` needs, one after the other. While there is a
-/// [partition](Self::partition), [start](Self::start) on its log, read the batches and
-/// [complete](Self::complete) the read. Nothing is borrowed between these steps, so storage may be
+/// [partition](Self::partition), [start](Self::start) on its log. If it [must be
+/// read](Self::needs_batches), read the batches and [complete](Self::complete) the read. Nothing is borrowed between these steps, so storage may be
 /// asynchronous. [`SharePartitionManager`](super::SharePartitionManager) has an example.
 ///
 /// A fetch acquires `max_records`, which is often far less than its `max_bytes`. So a partition is
@@ -41,11 +41,29 @@ pub struct ShareRead {
     record_bytes: usize,
     /// The offsets that the partitions before the current one are sure to acquire.
     records: i64,
+    sizes: Sizes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sizes {
+    /// The host reads without offering sizes.
+    Unused,
+    /// The sum of the sizes so far.
+    Counting(usize),
+    Sufficient,
 }
 
 impl ShareRead {
     pub(super) const fn new(reads: Reads) -> Self {
-        Self { reads, index: 0, log: None, step: None, record_bytes: 0, records: 0 }
+        Self {
+            reads,
+            index: 0,
+            log: None,
+            step: None,
+            record_bytes: 0,
+            records: 0,
+            sizes: Sizes::Unused,
+        }
     }
 
     /// Lowers the limit on the record bytes of the response, for a client with a quota or a broker
@@ -101,6 +119,7 @@ impl ShareRead {
             max_bytes: partition_max_bytes.saturating_sub(read.size()),
             min_one_batch: self.record_bytes == 0,
             max_offsets: i64::MAX,
+            gapless: 0..0,
         };
         if limits.offsets.is_empty() || !wants_more {
             self.advance(None);
@@ -143,23 +162,65 @@ impl ShareRead {
         self.record_bytes < self.reads.min_bytes || records > 0 && is_needed
     }
 
+    /// Returns whether to read the batches of the [start](Self::start). If not, go on with the next
+    /// [partition](Self::partition). O(1), or O(partitions) for the last size.
+    ///
+    /// While the fetch may have to wait for `min_bytes`, it calls `size` for the
+    /// [total](crate::wire::dispatch::AvailableBytes::total) size of the batches. The partitions
+    /// come again to be read once their sizes suffice, so a waiting fetch reads nothing. Only a fetch
+    /// that starts inside a batch may read twice, since the first read shows how much of it counts.
+    ///
+    /// Missing batches are then faults, as in
+    /// [`FetchExchange::available`](crate::wire::dispatch::FetchExchange::available).
+    #[must_use = "the batches must be passed to `complete`"]
+    pub fn needs_batches(&mut self, size: impl FnOnce() -> usize) -> bool {
+        let step = self.step.as_ref().zip(self.reads.partitions.get(self.index));
+        let Some(((limits, _), read)) = step else { return false };
+        let sum = match self.sizes {
+            // Any batch is enough for 1 byte.
+            Sizes::Unused if !self.reads.is_last && self.reads.min_bytes > 1 => 0,
+            Sizes::Counting(sum) => sum,
+            Sizes::Unused | Sizes::Sufficient => {
+                self.sizes = Sizes::Sufficient;
+                return true;
+            }
+        };
+        // A read tells whether offsets without a size are a gap or a fault.
+        let size = Some(size()).filter(|it| (1..=limits.max_bytes).contains(it));
+        let size = size.map_or(usize::MAX, |it| it.saturating_sub(read.skipped_bytes));
+        self.sizes = Sizes::Counting(sum.saturating_add(size));
+        self.reads.is_deferred = true;
+        self.advance(None);
+        false
+    }
+
     /// Passes the stored batches that the host has read since the [start](Self::start), in offset
     /// order. They are treated as in
     /// [`FetchExchange::complete`](crate::wire::dispatch::FetchExchange::complete), and the
     /// response shares the buffers. O(batches + aborted transactions among them).
     ///
-    /// Offsets that the batches skip count as compacted, and are never delivered.
+    /// Offsets that the batches skip count as compacted, and are never delivered. Only with
+    /// [`needs_batches`](Self::needs_batches) does that fail in a log that has no gaps.
     pub fn complete(&mut self, log: &PartitionLog, buffers: impl IntoIterator<Item = Bytes>) {
-        let Some((limits, is_partial)) = self.step.take() else { return };
+        let Some((mut limits, is_partial)) = self.step.take() else { return };
         if let Err(interruption) = self.check(log, true) {
             return self.discard(interruption);
         }
         let Some(read) = self.reads.partitions.get_mut(self.index) else { return };
         let mut kept = Vec::new();
+        if self.sizes != Sizes::Unused {
+            limits.gapless = log.gapless.clone();
+        }
         let selection = match limits.select(&read.partition, buffers, |buffer| kept.push(buffer)) {
             Ok(selection) => selection,
             Err(error) => return self.fail(error),
         };
+        if selection.lacks_batch
+            && limits.min_one_batch
+            && let Err(error) = log.check_gap_at(limits.offsets.start)
+        {
+            return self.fail(error);
+        }
         let mut aborted = BTreeMap::new();
         if self.reads.read_committed {
             let transactions = log.aborted_between(limits.offsets.start, selection.end_offset);
@@ -200,6 +261,7 @@ impl ShareRead {
     pub fn rewind(&mut self) {
         self.reads.partitions.iter_mut().for_each(LogRead::clear);
         (self.index, self.log, self.step, self.record_bytes, self.records) = (0, None, None, 0, 0);
+        (self.sizes, self.reads.is_deferred) = (Sizes::Unused, false);
     }
 
     fn discard(&mut self, interruption: Interruption) {
@@ -221,6 +283,15 @@ impl ShareRead {
             self.records = self.records.saturating_add(new_offsets.min(read.window_room).max(0));
         }
         (self.index, self.log, self.step) = (self.index + 1, None, None);
+        if let Sizes::Counting(sum) = self.sizes
+            && self.partition().is_none()
+        {
+            let is_interrupted = self.reads.partitions.iter().any(|it| it.interruption.is_some());
+            if is_interrupted || sum >= self.reads.min_bytes {
+                self.rewind();
+                self.sizes = Sizes::Sufficient;
+            }
+        }
     }
 }
 
