@@ -5,7 +5,7 @@ use super::config::{QuotaConfig, QuotaConfigError};
 use super::limits::{Client, Limits, QuotaEntity, QuotaType};
 use super::rates::Rates;
 use super::samples::{Usage, Window};
-use crate::events::{debug, info};
+use crate::events::debug;
 #[cfg(feature = "cluster")]
 use crate::metadata::record::MetadataRecord;
 use crate::time::Monotonic;
@@ -119,8 +119,13 @@ impl ClientQuotas {
     /// [size](crate::fetch::FetchCache::response_size).
     ///
     /// If the throttle time is above 0, the bytes are not counted, and the host must send an
-    /// [empty response](crate::fetch::FetchCache::throttle) instead. So, as in Kafka, a consumer
-    /// never gets a batch that exceeds its quota for the whole window.
+    /// [empty response](crate::fetch::FetchCache::throttle) instead. As in Kafka, that goes on while
+    /// other clients leave too little of a shared quota, or while one request per sample exceeds
+    /// the quota on request time.
+    ///
+    /// Deviation: a response above [`max_fetch_bytes`](Self::max_fetch_bytes) is sent and counted if
+    /// the client is within its quotas without it. The client's next fetch is throttled. Kafka
+    /// withholds such a response forever (KAFKA-21397).
     #[must_use = "a throttled fetch gets an empty response"]
     pub fn record_fetch(
         &mut self,
@@ -132,10 +137,13 @@ impl ClientQuotas {
         self.expire(EXPIRATIONS_PER_REQUEST, now);
         let for_time = self.record_time(client, time);
         let is_sent = |for_bytes| for_bytes == 0 && for_time == 0;
-        let for_bytes = self.record(QuotaType::Fetch, client, bytes, is_sent);
-        if for_bytes > 0 && bytes > self.max_fetch_bytes(client).unsigned_abs().into() {
-            let Client { user, client_id } = client;
-            info!(user, client_id, bytes, "a single fetch response exceeds the quota");
+        let mut for_bytes = self.record(QuotaType::Fetch, client, bytes, is_sent);
+        if for_bytes > 0
+            && bytes > self.max_fetch_bytes(client).unsigned_abs().into()
+            && is_sent(self.record(QuotaType::Fetch, client, 0, |_| true))
+        {
+            self.record(QuotaType::Fetch, client, bytes, |_| true);
+            for_bytes = 0;
         }
         self.finish_request(client, for_time.max(for_bytes))
     }

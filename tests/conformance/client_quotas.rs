@@ -149,6 +149,8 @@ impl Host {
     fn record(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let (client, now) = (self.client(step)?, self.broker.now);
         let time = optional_integer(step.value("nanos")?)?.map(Duration::from_nanos);
+        let never_fits = op == "fetch"
+            && step.integer::<u64>("bytes")? > self.quotas.max_fetch_bytes(client) as u64;
         let actual = match (op, time) {
             ("produce", _) => self.quotas.record_produce(client, step.integer("bytes")?, time, now),
             ("fetch", Some(time)) => {
@@ -159,12 +161,16 @@ impl Host {
         };
         self.has_recorded = true;
         let expected: i32 = integer(self.expected(step)?)?;
+        if never_fits && expected > 0 && actual == 0 {
+            pins::report_divergence("a fetch above the quota of a window is sent");
+        }
         // Kafka sums request time as floating-point percentages, and the crate as nanoseconds.
-        if self.limits_time && time.is_some() && expected.abs_diff(actual) == 1 {
+        let is_rounded = self.limits_time && time.is_some() && expected.abs_diff(actual) == 1;
+        if is_rounded && !pins::has_diverged() {
             pins::report_deviation("request time is summed exactly");
             return Ok(());
         }
-        check_eq("throttle time", &expected, &actual)
+        pins::check_eq("throttle time", &expected, &actual)
     }
 
     fn describe(&self, step: &Fields<'_>) -> Result<Value, String> {

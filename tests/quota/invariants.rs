@@ -92,10 +92,14 @@ struct Model {
 }
 
 impl Model {
-    fn record(&mut self, client: Client<'static>, quota_type: QuotaType, amount: i64) -> i32 {
+    /// The limit that applies, and the key of its rate.
+    fn quota(
+        &self,
+        client: Client<'static>,
+        quota_type: QuotaType,
+    ) -> Option<(f64, QuotaEntity<'static>)> {
         use QuotaEntity::{ClientId, User, UserAndClientId as Both};
-        let (user, id, now, count) =
-            (Some(client.user), Some(client.client_id), self.now, self.window_num);
+        let (user, id) = (Some(client.user), Some(client.client_id));
         let mut levels = [
             (Both(user, id), Both(user, id)),
             (Both(user, None), Both(user, id)),
@@ -107,9 +111,12 @@ impl Model {
             (ClientId(None), ClientId(id)),
         ]
         .into_iter();
-        let quota =
-            levels.find_map(|(it, rate)| Some((*self.limits.get(&(quota_type, it))?, rate)));
-        let Some((limit, rate)) = quota else { return 0 };
+        levels.find_map(|(it, rate)| Some((*self.limits.get(&(quota_type, it))?, rate)))
+    }
+
+    fn record(&mut self, client: Client<'static>, quota_type: QuotaType, amount: i64) -> i32 {
+        let Some((limit, rate)) = self.quota(client, quota_type) else { return 0 };
+        let (now, count) = (self.now, self.window_num);
         let new = (now, now, 0);
         let (ring, current) =
             self.rates.entry((quota_type, rate)).or_insert_with(|| (vec![new], 0));
@@ -137,8 +144,15 @@ impl Model {
             Op::Record(client, quota_type, bytes, nanos) => {
                 self.now = self.now.max(now.as_millis());
                 let mut throttle = self.record(client, QuotaType::Request, nanos as i64).min(1_000);
+                let never_fits = self
+                    .quota(client, quota_type)
+                    .is_some_and(|(limit, _)| bytes as f64 > limit * (self.window_num - 1) as f64);
+                let is_exempt = quota_type == QuotaType::Fetch
+                    && never_fits
+                    && throttle.max(self.record(client, quota_type, 0)) == 0;
                 if quota_type != QuotaType::Request {
-                    throttle = throttle.max(self.record(client, quota_type, bytes as i64));
+                    let for_bytes = self.record(client, quota_type, bytes as i64);
+                    throttle = if is_exempt { 0 } else { throttle.max(for_bytes) };
                 }
                 if quota_type == QuotaType::Fetch && throttle > 0 {
                     self.record(client, quota_type, -(bytes as i64));
@@ -228,7 +242,7 @@ proptest! {
     #[test]
     fn invariant_4_a_throttled_fetch_is_not_counted(
         used in 0..10_000_u64,
-        bytes in prop_oneof![0..20_000_u64, any::<u64>()],
+        bytes in 0..20_000_u64,
         seconds in 0..3_u64,
     ) {
         let (mut quotas, now) = (quotas(11, 1), Monotonic::from_millis(0));
@@ -237,8 +251,27 @@ proptest! {
         prop_assert_eq!(quotas.record_fetch(ALICE, used, Duration::ZERO, now), 0);
         let throttle_ms = quotas.record_fetch(ALICE, bytes, Duration::from_secs(seconds), now);
         let total = if throttle_ms > 0 { used } else { used + bytes };
+        quotas.set(QuotaEntity::User(None), QuotaType::Request, None);
         // Beyond 10,000 bytes each byte costs a millisecond, which shows the total.
-        prop_assert_eq!(quotas.record_fetch(ALICE, 20_000, Duration::ZERO, now) as u64, total + 10_000);
+        prop_assert_eq!(quotas.record_fetch(ALICE, 10_000, Duration::ZERO, now) as u64, total);
+    }
+
+    #[test]
+    fn a_consumer_gets_batches_of_any_size_and_is_held_to_its_limit(
+        window_num in select(&[1_u32, 2, 11][..]),
+        bytes in prop_oneof![Just(24_000), 19_990..20_010_u64, 2_000..2_000_000_u64],
+    ) {
+        let (mut quotas, mut now) = (quotas(window_num, 1), Monotonic::from_millis(0));
+        quotas.set(QuotaEntity::User(None), QuotaType::Fetch, Some(2_000.0));
+        let mut batches = 0;
+        // The time for 100 batches at the limit.
+        while now.as_millis() < bytes as i64 * 50 {
+            let throttle_ms = quotas.record_fetch(ALICE, bytes, Duration::ZERO, now);
+            batches += u64::from(throttle_ms == 0);
+            now = now.saturating_add(throttle_ms.max(10).into());
+        }
+        // As in Kafka, the bytes that are withheld lengthen the throttle time too.
+        prop_assert!((30..=115).contains(&batches), "{}", batches);
     }
 
     #[test]

@@ -10,7 +10,6 @@ use kafka_protocol::messages::fetch_response::{EpochEndOffset, LeaderIdAndEpoch,
 use super::read::PartitionState;
 use super::{Context, FetchExchange, FetchSessions};
 use crate::error_code::ErrorCode;
-use crate::events::info;
 use crate::fetch::{ContextKind, PartitionRead};
 use crate::random::Random;
 use crate::time::Monotonic;
@@ -72,11 +71,6 @@ impl FetchExchange {
     ) -> FetchOutcome {
         let (kind, is_from_follower) = (self.session.kind(), self.is_from_follower());
         let top_level = if throttle_time_ms > 0 && !is_from_follower {
-            let (bytes, max_bytes) = (self.record_bytes, self.broker_max_bytes);
-            if bytes > max_bytes {
-                let client = context.client_address;
-                info!(%client, bytes, max_bytes, "a throttled batch exceeds the limit of a fetch");
-            }
             sessions.cache.throttle(self.session, throttle_time_ms)
         } else {
             sessions.cache.finish(self.session, &mut self.reads, random, now)

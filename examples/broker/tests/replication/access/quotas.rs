@@ -83,7 +83,10 @@ async fn a_fetch_is_cut_to_the_quota_and_beyond_it_gets_no_records() {
     let bytes = response.responses[0].partitions[0].records.as_ref().unwrap().len();
     assert_eq!((response.throttle_time_ms, bytes), (0, batch(&[1], 400).unwrap().len()));
 
+    // This batch exceeds the quota of a whole window, so the throttle comes after it.
     let response = client.call(12, &fetch(&topic, 3)).await.unwrap();
+    assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 900_000);
+    let response = client.call(12, &fetch(&topic, 4)).await.unwrap();
     assert!(response.throttle_time_ms > HOUR_MS && response.responses.is_empty(), "{response:?}");
     assert!(metrics::render(&secured.broker).contains("\nkafka_throttled_requests_total 1\n"));
     assert_muted(&secured, client).await;
