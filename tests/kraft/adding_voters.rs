@@ -1,7 +1,7 @@
 //! `AddRaftVoter`: the leader sends `ApiVersions` to the new voter, then appends a `VotersRecord`.
 
 use crate::quorum::{
-    Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, endpoints, key,
+    CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, endpoints, key,
     key_with_directory, listener,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
@@ -52,6 +52,23 @@ fn an_addition_is_committed_by_a_majority_of_the_new_voter_set() {
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
+/// The new voter responds to `ApiVersions`, but has stopped fetching.
+#[test]
+fn an_addition_is_refused_unless_a_majority_of_the_new_voters_is_alive() {
+    let mut quorum = Quorum::caught_up([1]);
+    quorum.catch_up(key(2));
+    quorum.advance(CHECK_QUORUM_MS);
+    let request = quorum.add_replica(key(2));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
+    assert_eq!((quorum.voter_ids(), quorum.has_pending_change()), (vec![1], false));
+
+    quorum.catch_up(key(2));
+    quorum.add_replica(key(2));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
+    assert_eq!(quorum.voter_ids(), [1, 2]);
+}
+
 #[test]
 fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     let mut quorum = with_observer();
@@ -69,7 +86,7 @@ fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     // No other change is accepted until the `VotersRecord` is committed.
     let next = quorum.remove_replica(key(2));
     assert_eq!(quorum.error_code(next), Some(ErrorCode::RequestTimedOut));
-    quorum.catch_up(key(2));
+    quorum.catch_up_all();
     let next = quorum.remove_replica(key(2));
     assert_eq!((quorum.error_code(next), quorum.voter_ids()), (None, vec![1, 3]));
 }
@@ -113,6 +130,7 @@ fn an_addition_without_an_api_versions_response_times_out() {
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     // A late `ApiVersions` response for the earlier addition changes nothing.
     let late = quorum.api_versions_requests.pop().unwrap();
+    quorum.catch_up(key(3));
     let next = quorum.add_replica(key(3));
     assert_eq!(
         quorum.complete_api_versions_with_id(late.id, SUPPORTS_ALL_VERSIONS),
@@ -140,6 +158,7 @@ fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
         quorum.append_data();
         quorum.fetch(key(3), quorum.end_offset - 1);
         quorum.now = quorum.now.saturating_add(elapsed_ms);
+        quorum.catch_up(key(2));
         let request = quorum.add_replica(key(3));
         let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         quorum.error_code(request)

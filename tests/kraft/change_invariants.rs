@@ -36,6 +36,8 @@ enum Step {
         replica: ReplicaKey,
         lag: i64,
     },
+    /// All voters fetch from the end of the log, so that they count as alive.
+    CatchUpAll,
     /// The queued batches are appended and flushed.
     Append,
     AdvanceTime {
@@ -67,6 +69,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0..3_usize, outcome()).prop_map(|(index, outcome)| Step::ApiVersionsResponse { index, outcome }),
         8 => (replica(), 0..2_i64)
             .prop_map(|(replica, lag)| Step::Fetch { replica, lag }),
+        1 => Just(Step::CatchUpAll),
         4 => Just(Step::Append),
         1 => (0..6_000_i64).prop_map(|ms| Step::AdvanceTime { ms }),
     ]
@@ -107,6 +110,7 @@ impl Fixture {
                     quorum.fetch(*replica, quorum.end_offset - lag);
                 }
             }
+            Step::CatchUpAll => quorum.catch_up_all(),
             Step::Append => quorum.append(),
             Step::AdvanceTime { ms } => quorum.advance(*ms),
         }

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 pub(crate) const CLUSTER: &str = "cluster";
 pub(crate) const EPOCH: i32 = 5;
 pub(crate) const FETCH_TIMEOUT_MS: u32 = 2_000;
+pub(crate) const CHECK_QUORUM_MS: i64 = FETCH_TIMEOUT_MS as i64 * 3 / 2;
 pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5_000;
 /// The leader in all of these tests.
 pub(crate) const LEADER: i32 = 1;

@@ -1,6 +1,6 @@
 //! Removing a voter.
 
-use crate::quorum::{Quorum, REQUEST_TIMEOUT_MS, key};
+use crate::quorum::{CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, key, key_with_directory};
 use kafka_coordination::ErrorCode;
 
 /// Kafka's leader never resigns in this case.
@@ -46,4 +46,68 @@ fn a_queued_record_blocks_the_next_change_after_its_timeout() {
     quorum.catch_up(key(2));
     let next = quorum.remove_replica(key(3));
     assert_eq!((quorum.error_code(next), quorum.voter_ids()), (None, vec![1, 2]));
+}
+
+/// The leader of these voters, after a check-quorum interval in which only `live` have fetched.
+fn with_live_followers(voters: &[i32], live: &[i32]) -> Quorum {
+    let mut quorum = Quorum::caught_up(voters.iter().copied());
+    quorum.advance(CHECK_QUORUM_MS);
+    live.iter().for_each(|&id| quorum.catch_up(key(id)));
+    quorum
+}
+
+#[test]
+fn a_removal_is_refused_unless_a_majority_of_the_new_voters_is_alive() {
+    let cases: [(&[i32], &[i32], i32, Option<&str>); 7] = [
+        (&[1, 2, 3], &[2], 2, Some("[3]")),
+        (&[1, 2, 3], &[2], 1, Some("[3]")),
+        (&[1, 2, 3], &[2], 3, None),
+        (&[1, 2, 3], &[2, 3], 1, None),
+        (&[1, 2, 3, 4], &[2, 3], 2, None),
+        (&[1, 2, 3, 4, 5], &[2, 3], 3, Some("[4, 5]")),
+        (&[1, 2, 3, 4, 5], &[2, 3], 5, None),
+    ];
+    for (voters, live, removed, unavailable) in cases {
+        let mut quorum = with_live_followers(voters, live);
+        let request = quorum.remove_replica(key(removed));
+        let Some(unavailable) = unavailable else {
+            live.iter().for_each(|&id| quorum.catch_up(key(id)));
+            assert_eq!(quorum.error_code(request), Some(ErrorCode::None), "{voters:?} {removed}");
+            continue;
+        };
+        assert_eq!((quorum.voter_ids(), quorum.has_pending_change()), (voters.to_vec(), false));
+        let error = quorum.response_to(request).result.clone().unwrap_err();
+        assert_eq!(error.code(), ErrorCode::RequestTimedOut);
+        let message = format!(
+            "no majority of the new voters is alive: {unavailable} have not fetched recently"
+        );
+        assert_eq!(error.to_string(), message);
+    }
+}
+
+#[test]
+fn a_voter_is_alive_for_one_check_quorum_interval_after_its_fetch() {
+    for (ms, voters) in [(CHECK_QUORUM_MS - 1, 2), (CHECK_QUORUM_MS, 3)] {
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
+        quorum.advance(ms);
+        quorum.catch_up(key(2));
+        quorum.remove_replica(key(2));
+        assert_eq!(quorum.voter_ids().len(), voters);
+    }
+}
+
+#[test]
+fn right_after_an_election_only_the_voter_that_has_not_fetched_can_be_removed() {
+    let mut quorum = Quorum::new([1, 2, 3]);
+    quorum.catch_up(key(2));
+    // A replica with another directory id is not that voter.
+    quorum.catch_up(key_with_directory(3, 2));
+    let refused = quorum.remove_replica(key(2));
+    assert_eq!(quorum.error_code(refused), Some(ErrorCode::RequestTimedOut));
+    let accepted = quorum.remove_replica(key(3));
+    quorum.catch_up(key(2));
+    assert_eq!(
+        (quorum.error_code(accepted), quorum.voter_ids()),
+        (Some(ErrorCode::None), vec![1, 2])
+    );
 }

@@ -192,6 +192,7 @@ fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
 fn a_removed_leader_resigns_and_becomes_an_observer() {
     let mut host = Host::leader();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(3, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(1) };
     host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);

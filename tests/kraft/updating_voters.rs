@@ -206,6 +206,7 @@ fn consecutive_updates_block_only_one_removal() {
     let rejected = quorum.remove_replica(key(3));
     assert_eq!(quorum.error_code(rejected), Some(ErrorCode::RequestTimedOut));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
+    quorum.catch_up(key(2));
     quorum.update(&update_voter(key(2)));
     quorum.remove_replica(key(3));
     assert_eq!(quorum.voter_ids(), [1, 2]);

@@ -34,7 +34,8 @@ impl Replica {
                 voters_offset = 0;
             }
             InjectedBug::IgnoresQueuedRecords => pending = PendingChange::No,
-            InjectedBug::None => {}
+            // The checks below do not know which voters have fetched.
+            InjectedBug::IgnoresUnavailableVoters | InjectedBug::None => {}
         }
         let current_voters = voter_set(voters);
         let situation =

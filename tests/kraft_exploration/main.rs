@@ -55,25 +55,25 @@ fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
 #[test]
 fn five_replicas_three_changes_and_a_concurrent_election() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 5, voters: 3, max_epoch: 2, voter_changes: 3, bug }, 165_725);
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 2, voter_changes: 3, bug }, 137_220);
 }
 
 #[test]
 fn five_replicas_two_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 5, voters: 3, max_epoch: 3, voter_changes: 2, bug }, 104_929);
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 3, voter_changes: 2, bug }, 98_643);
 }
 
 #[test]
 fn four_voters_two_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug }, 44_253);
+    explore(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug }, 32_078);
 }
 
 #[test]
 fn three_replicas_three_changes_and_two_concurrent_elections() {
     let bug = InjectedBug::None;
-    explore(Bounds { replicas: 3, voters: 3, max_epoch: 3, voter_changes: 3, bug }, 16_428);
+    explore(Bounds { replicas: 3, voters: 3, max_epoch: 3, voter_changes: 3, bug }, 10_557);
 }
 
 /// The bug in Raft's original description of single-server membership changes.
@@ -100,4 +100,13 @@ fn a_leader_that_ignores_its_queued_record_is_found() {
     let violated =
         violated_invariants(Bounds { replicas: 4, voters: 3, max_epoch: 2, voter_changes: 2, bug });
     assert!(violated.contains("at most one uncommitted voters record"), "{violated:?}");
+}
+
+/// Kafka's leader has this bug.
+#[test]
+fn a_leader_that_ignores_unavailable_voters_is_found() {
+    let bug = InjectedBug::IgnoresUnavailableVoters;
+    let violated =
+        violated_invariants(Bounds { replicas: 3, voters: 3, max_epoch: 1, voter_changes: 1, bug });
+    assert!(violated.contains("a majority of the new voters is alive"), "{violated:?}");
 }

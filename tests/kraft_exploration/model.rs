@@ -29,6 +29,8 @@ pub(crate) enum InjectedBug {
     ChangesUncommittedVoters,
     /// The leader stops tracking a `VotersRecord` that is still queued when its change times out.
     IgnoresQueuedRecords,
+    /// A leader changes voters regardless of which of them have fetched from it.
+    IgnoresUnavailableVoters,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -203,7 +205,7 @@ fn next_epoch(state: &Quorum, granting: u8) -> u8 {
     ids_in_mask(granting).map(|id| state.replicas[id].epoch + 1).max().unwrap()
 }
 
-fn ids_in_mask(bits: u8) -> impl Iterator<Item = usize> {
+pub(crate) fn ids_in_mask(bits: u8) -> impl Iterator<Item = usize> {
     (0..REPLICAS).filter(move |id| bits >> id & 1 == 1)
 }
 

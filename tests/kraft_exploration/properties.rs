@@ -1,7 +1,8 @@
 //! The invariants (`always`) and reachability properties (`sometimes`) of the model.
 
 use crate::fixtures::voter_set;
-use crate::model::{Bounds, Quorum};
+use crate::model::{Bounds, InjectedBug, Quorum, ids_in_mask};
+use crate::replica::{Replica, VoterChange};
 use stateright::{Expectation, Property};
 
 /// The names of the invariants.
@@ -26,6 +27,20 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
         Property::<Bounds>::always("majorities overlap", |_, state| majorities_overlap(state)),
         Property::<Bounds>::always("no committed record is lost", |_, state| {
             !state.has_lost_commit
+        }),
+        Property::<Bounds>::always("a majority of the new voters is alive", |bounds, state| {
+            // The leaders with another bug lack this rule too, and are to break another invariant.
+            !matches!(bounds.bug, InjectedBug::None | InjectedBug::IgnoresUnavailableVoters)
+                || state.leaders().all(|(id, leader)| has_live_majority(id, leader))
+        }),
+        Property::<Bounds>::always("a voter that is down can be removed", |bounds, state| {
+            let removes = |(leader, id): (&Replica, usize)| {
+                leader.clone().start_voter_change(VoterChange::Remove(id))
+            };
+            bounds.bug != InjectedBug::None || removable_voters(state).all(removes)
+        }),
+        Property::<Bounds>::sometimes("a leader may remove a voter that is down", |_, state| {
+            removable_voters(state).next().is_some()
         }),
         Property::<Bounds>::sometimes("all changes are committed", |bounds, state| {
             let changes = state.committed.iter().filter(|entry| entry.voters.is_some());
@@ -55,6 +70,33 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             state.leaders().count() > 1
         }),
     ]
+}
+
+/// Whether a replica has not fetched in the epoch of `leader`. The clock stands still, so the others
+/// are alive.
+fn is_down(id: usize, (leader_id, leader): (usize, &Replica)) -> bool {
+    id != leader_id && leader.replica_end_offset(id).is_none()
+}
+
+/// Whether the voter set that a leader has accepted, if any, can commit its own record.
+fn has_live_majority(leader_id: usize, leader: &Replica) -> bool {
+    leader.leader_state.as_ref().unwrap().queued.is_none_or(|voters| {
+        let live = ids_in_mask(voters).filter(|&id| !is_down(id, (leader_id, leader)));
+        live.count() >= voter_set(voters).majority()
+    })
+}
+
+/// Each leader whose epoch and voters are committed, with each of its voters that is down.
+fn removable_voters(state: &Quorum) -> impl Iterator<Item = (&Replica, usize)> {
+    let ready = state.leaders().filter(|(_, replica)| {
+        let leader_state = replica.leader_state.as_ref().unwrap();
+        leader_state.queued.is_none()
+            && leader_state.leader.high_watermark() > Some(replica.voters().0)
+    });
+    ready.flat_map(|leader| {
+        let down = ids_in_mask(leader.1.voters().1).filter(move |&id| is_down(id, leader));
+        down.map(move |id| (leader.1, id))
+    })
 }
 
 fn has_one_leader_per_epoch(state: &Quorum) -> bool {

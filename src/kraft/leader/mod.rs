@@ -440,6 +440,13 @@ impl Leader {
         state.last_caught_up.is_some() && !state.has_not_fetched_for(CAUGHT_UP_WITHIN_MS, now)
     }
 
+    /// Whether a replica is this leader, or has fetched from it within one check-quorum interval.
+    pub(in crate::kraft) fn is_alive(&self, replica: &ReplicaKey, now: Monotonic) -> bool {
+        let has_fetched =
+            |state: &ReplicaState| !state.has_not_fetched_for(self.check_quorum.period_ms, now);
+        replica.matches(&self.local.key) || self.replica(replica).is_some_and(has_fetched)
+    }
+
     /// When check-quorum or `BeginQuorumEpoch` is due next; `None` if the leader is the only voter.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let due = self.check_quorum.timer.deadline().min(self.begin_quorum.timer.deadline());

@@ -5,6 +5,7 @@ use crate::kraft::voters::{
     KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterChangeError,
 };
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use thiserror::Error;
 
 /// Why a voter change is rejected or aborted. [`code`](Self::code) is the response's error code. If
@@ -163,6 +164,16 @@ pub enum ChangeError {
         /// The length of the string, or of all strings.
         bytes: usize,
     },
+    /// Too few of the voters that an addition or a removal would leave are alive. A voter is alive
+    /// if it is the leader, or has fetched from this leader within one and a half fetch timeouts.
+    ///
+    /// Deviation: Kafka makes the change. The quorum then has no leader, which could undo the
+    /// change, until the missing voters return.
+    #[error("no majority of the new voters is alive: {unavailable:?} have not fetched recently")]
+    NoLiveMajority {
+        /// The ids of the new voters that are not alive.
+        unavailable: Vec<i32>,
+    },
 }
 
 impl ChangeError {
@@ -191,6 +202,7 @@ impl ChangeError {
             | Self::Unreachable { .. }
             | Self::ProbeFailed { .. }
             | Self::NotCaughtUp { .. }
+            | Self::NoLiveMajority { .. }
             | Self::UpgradeUnderWay
             | Self::TimedOut => ErrorCode::RequestTimedOut,
         }

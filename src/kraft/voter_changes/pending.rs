@@ -174,7 +174,8 @@ impl ChangeHandler {
         self.probe(request, None, probed, endpoint, view, sink);
     }
 
-    /// Removes a voter: unless [`decide_remove`] fails, the remaining voters are written.
+    /// Removes a voter: unless [`decide_remove`] or [`check_live_majority`] fails, the remaining
+    /// voters are written.
     pub(in crate::kraft) fn remove(
         &mut self,
         request: RequestId,
@@ -183,7 +184,9 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         self.expire(view.leader, view.now, sink);
-        match decide_remove(&self.validation_state(self.blocking_change(view.now), view), voter) {
+        let situation = self.validation_state(self.blocking_change(view.now), view);
+        let voters = decide_remove(&situation, voter);
+        match voters.and_then(|voters| check_live_majority(voters, view.leader, view.now)) {
             Ok(voters) => {
                 self.preempt(view.leader, sink);
                 let acknowledge = Acknowledge::Committed;
@@ -295,6 +298,7 @@ impl ChangeHandler {
             ProbedChange::Add { voter, endpoints, acknowledge } => {
                 let progress = self.catch_up_progress(&voter, leader, now);
                 let voters = decide_add(log, voter, endpoints, supported, progress)?;
+                let voters = check_live_majority(voters, leader, now)?;
                 self.write_voters(voters, acknowledge, leader, sink);
                 return Ok(());
             }
@@ -535,4 +539,19 @@ impl ChangeHandler {
         let listener = pending.listener.as_ref();
         sink.respond(request, result, listener.map(|it| CurrentLeader::of(leader, it)));
     }
+}
+
+/// Returns `voters` if a majority of them is alive. They take effect once they are appended, so
+/// nothing could be committed otherwise.
+fn check_live_majority(
+    voters: VoterSet,
+    leader: &Leader,
+    now: Monotonic,
+) -> Result<VoterSet, ChangeError> {
+    let unavailable = voters.keys().filter(|key| !leader.is_alive(key, now));
+    let unavailable: Vec<_> = unavailable.map(|key| key.id).collect();
+    if voters.len() - unavailable.len() < voters.majority() {
+        return Err(ChangeError::NoLiveMajority { unavailable });
+    }
+    Ok(voters)
 }

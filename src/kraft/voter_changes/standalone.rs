@@ -360,7 +360,8 @@ impl VoterChanges {
     /// Handles a `RemoveRaftVoter`, which may name the leader. Unless it is rejected, the remaining
     /// voters are written.
     ///
-    /// It is validated like an addition, except that no listener is needed.
+    /// It is validated like an addition, except that no listener is needed. A removal at once, and
+    /// an addition after its probe, may also get [`NoLiveMajority`](ChangeError::NoLiveMajority).
     pub fn remove_voter(
         &mut self,
         request: RequestId,
