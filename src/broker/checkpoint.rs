@@ -34,6 +34,10 @@ const VERSION: i16 = 1;
 /// not replay the batches below that offset.
 ///
 /// It has what Kafka's files have. A host without these takes a [`PendingCheckpoint`] instead.
+///
+/// So it has only the last batch of each producer. A retry of one of the four batches before that
+/// is detected only if recovery reads that batch: restore an older checkpoint, or with the feature
+/// `cluster` pass such batches to `LogStorage::read_from`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "Kafka's producer snapshot and transaction index")]
 pub struct Checkpoint {

@@ -5,6 +5,7 @@ use super::log::{IsolationLevel, PartitionLog};
 use crate::log::{
     BatchSummary, CleanedGroup, CleanerError, CleaningPlan, LastRecord, LogOffsets, OffsetMap,
 };
+use crate::producer::WINDOW;
 
 impl PartitionLog {
     /// The offsets for [retention](crate::log::expired_segments) and for a [`CleaningPlan`]. O(1).
@@ -23,14 +24,20 @@ impl PartitionLog {
     /// Deviation: an abort marker below the log start offset stays while a batch of its transaction
     /// does. Kafka removes it, and a replay of that batch would open the transaction again.
     ///
+    /// Deviation: the headers of all batches in a producer's window stay, so that a replica that
+    /// fetches or replays the log detects each retry. Kafka keeps only the last.
+    ///
     /// # Errors
     /// [`CleanerError::StalePlan`].
     pub fn begin_cleaning(&self, plan: CleaningPlan) -> Result<OffsetMap, CleanerError> {
         let plan = plan.revalidate(self.offsets())?;
-        let producers = self.producers.producers().map(|(producer_id, entry)| LastRecord {
-            producer_id,
-            producer_epoch: entry.epoch(),
-            last_data_offset: entry.window().newest().map(|batch| batch.last_offset),
+        // No client writes to a coordinator's log, so none retries.
+        let batches = if self.is_coordinators() { 1 } else { WINDOW };
+        let producers = self.producers.producers().flat_map(|(producer_id, entry)| {
+            let offsets = entry.window().iter().rev().take(batches).map(|it| Some(it.last_offset));
+            offsets.chain(entry.window().is_empty().then_some(None)).map(move |last_data_offset| {
+                LastRecord { producer_id, producer_epoch: entry.epoch(), last_data_offset }
+            })
         });
         let aborted = self.aborted.iter().copied().collect();
         Ok(OffsetMap::new(plan, aborted, producers).keeping_unindexed_aborts())

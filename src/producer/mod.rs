@@ -317,6 +317,8 @@ mod states;
 mod append;
 mod batch;
 mod config;
+#[cfg(feature = "cluster")]
+mod earlier_batches;
 mod entry;
 mod expiry;
 mod export;
@@ -342,6 +344,8 @@ pub use batch::{
     compare, decrement, encode_marker, follows, increment, last_sequence,
 };
 pub use config::{ExpiryTime, ProducerConfig, ProducerConfigError};
+#[cfg(feature = "cluster")]
+pub(crate) use earlier_batches::EarlierBatches;
 pub use entry::{
     BatchWindow, CachedBatch, ProducerEntry, ProducerEntryError, TransactionChange, WINDOW,
 };

@@ -346,12 +346,29 @@ impl Host {
         for (id, entry) in self.log.producers().producers() {
             let restored = replayed.producers().producer(id).expect("invariant 8");
             assert_eq!(restored.epoch(), entry.epoch(), "invariant 8");
-            if !entry.window().is_empty() {
-                let sequence = entry.window().last_sequence();
-                assert_eq!(restored.window().last_sequence(), sequence, "invariant 8");
-            }
+            // The replay also has the batches from before the producer expired.
+            // A batch that has lost records may have a lower timestamp.
+            let [window, restored] = [entry, restored].map(|entry| {
+                let batches = entry.window().iter();
+                batches
+                    .map(|it| (it.last_sequence, it.last_offset, it.offset_delta))
+                    .collect::<Vec<_>>()
+            });
+            assert!(restored.ends_with(&window), "invariant 8: {restored:?} for {window:?}");
         }
     }
+}
+
+#[test]
+fn a_replay_after_compaction_restores_all_five_batches_of_a_producer() {
+    let (records, compression) = (vec![(Some(0), true)], Compression::None);
+    let produce = Operation::Produce { producer: 0, records, compression, has_append_time: false };
+    let mut operations = vec![produce; 8];
+    let clean = Operation::Clean { keys: 100, has_segments: true };
+    operations.extend([Operation::Roll, Operation::Replicate { lag: 0 }, clean]);
+    let host = Host::run(1_000, &operations, true);
+    let batches = host.batches(ALL).map(|it| (it.header().base_sequence, it.header().count));
+    assert_eq!(batches.collect::<Vec<_>>(), [(3, 0), (4, 0), (5, 0), (6, 0), (7, 1)]);
 }
 
 proptest! {

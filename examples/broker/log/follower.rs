@@ -16,8 +16,9 @@ use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 use std::ops::ControlFlow;
+use tracing::warn;
 
-/// How much more is replayed to restore the batches that producers may retry.
+/// How much is read below the snapshot to restore the batches that producers may retry.
 pub(super) const RETRY_WINDOW_BYTES: u64 = 16 << 20;
 
 /// A [`LocalLog`] borrowed for one call into `kafka_coordination`.
@@ -30,6 +31,8 @@ pub(super) struct LocalLogStorage<'a> {
     pub(super) retry_window_bytes: u64,
     /// The offset of the producer snapshot that `checkpoint` returned last.
     loaded_snapshot: Option<i64>,
+    /// The offset after the last batch of a producer in that snapshot.
+    retries_end: i64,
     pub(super) stats: RecoveryStats,
     /// Why the replay has failed.
     pub(super) error: Option<io::Error>,
@@ -61,6 +64,7 @@ impl<'a> LocalLogStorage<'a> {
             aborted_until: i64::MAX,
             retry_window_bytes: RETRY_WINDOW_BYTES,
             loaded_snapshot: None,
+            retries_end: 0,
             stats: RecoveryStats::default(),
             error: None,
         }
@@ -71,13 +75,15 @@ impl<'a> LocalLogStorage<'a> {
         if let Some(offset) = self.loaded_snapshot.take() {
             self.quarantine_snapshot(offset, "its producers are inconsistent".to_owned());
         }
-        while let Some(offset) = self.local.snapshot_to_load(at_most, self.retry_window_bytes)?
+        while let Some(offset) = self.local.snapshot_to_load(at_most)
             && let Some(files) = &self.local.files
         {
             let bytes = disk::read(&files.path(offset, SNAPSHOT))?.unwrap_or_default();
             match Snapshot::parse(&bytes) {
                 Ok(snapshot) => {
                     self.loaded_snapshot = Some(offset);
+                    let last_offsets = snapshot.iter().map(|it| it.last_offset.min(offset - 1));
+                    self.retries_end = last_offsets.max().map_or(0, |it| it + 1);
                     let (mut producers, aborted) =
                         (snapshot.iter().collect::<Vec<_>>(), self.aborted.clone());
                     if self.local.decided_until(offset)? > offset {
@@ -148,6 +154,10 @@ impl LogStorage for LocalLogStorage<'_> {
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
         self.stats.snapshots_loaded = self.loaded_snapshot.is_some().into();
+        let end = self.retries_end.min(offset);
+        if let Err(error) = self.local.read_for_retries(end, self.retry_window_bytes, each) {
+            warn!("{error}. Only the last batch of some producers is recognized in a retry");
+        }
         if self.error.is_none() {
             self.error = self.replay(offset, each).err();
         }

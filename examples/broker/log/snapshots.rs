@@ -2,11 +2,14 @@
 
 use super::LocalLog;
 use super::files::{Operation, SNAPSHOT};
+use crate::records::compression::invalid;
 use crate::storage::{Priority, disk};
 use crate::tasks::block;
 use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::producer::RecordBatch;
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::ControlFlow;
 
 /// The bytes between two snapshots. It bounds the replay after a restart or a truncation.
 const SNAPSHOT_INTERVAL_BYTES: u64 = 8 << 20;
@@ -74,28 +77,45 @@ impl LocalLog {
     }
 
     /// The offset of the snapshot to rebuild the producers from; `None` to replay the whole log.
-    ///
-    /// A snapshot has only the last batch of a producer, but a client may retry its last five. So
-    /// the one before the newest is preferred, if the replay then has at most `max_extra_bytes` more.
-    pub(super) fn snapshot_to_load(
+    pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
+        let newest = self.snapshots.offsets.range(..=at_most).next_back().copied();
+        newest.filter(|it| *it >= self.segments.first_base().max(1))
+    }
+
+    /// Passes the batches of the last `max_bytes` below `end` to `each`. A snapshot has only the
+    /// last batch of a producer, but a client may retry its last five.
+    pub(super) fn read_for_retries(
         &self,
-        at_most: i64,
-        max_extra_bytes: u64,
-    ) -> io::Result<Option<i64>> {
-        let first = self.segments.first_base();
-        let usable = self.snapshots.offsets.range(..=at_most).rev();
-        let mut usable = usable.copied().take_while(|it| *it >= first);
-        let Some(newest) = usable.next() else { return Ok(None) };
-        // No snapshot is taken at offset 0, where there are no producers.
-        let previous = usable.next().or_else(|| (first == 0).then_some(0));
-        // Below the log start offset, Kafka's cleaner leaves aborted batches without their markers.
-        let is_cleaned = self.cleaner.first_dirty_offset.is_some();
-        let Some(previous) = previous.filter(|it| !is_cleaned || *it >= self.start_offset) else {
-            return Ok(Some(newest));
-        };
-        let extra_bytes =
-            self.segments.bytes_from(previous)?.saturating_sub(self.segments.bytes_from(newest)?);
-        Ok(Some(if extra_bytes <= max_extra_bytes { previous } else { newest })
-            .filter(|it| *it > 0))
+        end: i64,
+        max_bytes: u64,
+        each: &mut dyn FnMut(&RecordBatch<'_>),
+    ) -> io::Result<()> {
+        let mut starts = self.segments.first_base()..end;
+        if starts.is_empty() {
+            return Ok(());
+        }
+        let max_bytes = self.segments.bytes_from(end)? + max_bytes;
+        // Most logs are short, so the binary search begins with the first offset.
+        let mut start = starts.start;
+        while !starts.is_empty() {
+            if self.segments.bytes_from(start)? <= max_bytes {
+                starts.end = start;
+            } else {
+                starts.start = start + 1;
+            }
+            start = starts.start.midpoint(starts.end);
+        }
+        self.segments.for_each_batch(start, |summary, bytes| {
+            if summary.last_offset >= end {
+                return Ok(ControlFlow::Break(()));
+            }
+            // The formats 0 and 1 have no producers.
+            if summary.base_offset.is_some() {
+                let batch = RecordBatch::read(bytes).map_err(invalid)?;
+                batch.check_checksum().map_err(invalid)?;
+                each(&batch);
+            }
+            Ok(ControlFlow::Continue(()))
+        })
     }
 }

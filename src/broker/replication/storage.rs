@@ -10,6 +10,7 @@ use crate::error_code::ErrorCode;
 use crate::events::{debug, warn};
 use crate::leader_epoch::EpochEntry;
 use crate::partition::{LogOperation, LogUpdate, RemovalReason, ReplicaManager};
+use crate::producer::EarlierBatches;
 use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicIdPartition, TopicName};
 use core::mem;
@@ -48,13 +49,17 @@ pub trait LogStorage {
     /// checkpoint must still be stored.
     ///
     /// Keep a checkpoint at the first stored batch, or the producer state of deleted batches is
-    /// lost. A checkpoint has only the last batch of each producer, so replaying from an older
-    /// checkpoint detects more duplicates. A checkpoint's aborted transactions are used only at
-    /// startup.
+    /// lost. A checkpoint's aborted transactions are used only at startup.
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint>;
 
     /// Calls `each` with the stored batches from this offset on, in order, including any below the
     /// log start offset.
+    ///
+    /// Begin some megabytes earlier if you can. A checkpoint has only the last batch of each
+    /// producer, and a client may retry five. Batches below `offset` restore the other four, and
+    /// change nothing else.
+    ///
+    /// Deviation: Kafka reads nothing below its snapshot, so such a retry is written a second time.
     ///
     /// # Errors
     /// The storage has failed.
@@ -154,9 +159,20 @@ impl PartitionLog {
         let high_watermark = high_watermark.max(start_offset);
         let mut log = self.restore_from(storage, high_watermark, now);
         let mut replay_result = Ok(());
-        let read_result = storage.read_from(log.end_offset(), &mut |batch| {
+        let (checkpoint_offset, mut earlier) = (log.end_offset(), EarlierBatches::default());
+        let mut replay = |batch: &RecordBatch<'_>| {
+            if log.end_offset() > checkpoint_offset
+                || batch.header().last_offset() >= checkpoint_offset
+            {
+                return log.replay(batch, now);
+            }
+            batch.check_checksum()?;
+            earlier.push(&batch.producer_batch()?, &mut log.producers);
+            Ok(())
+        };
+        let read_result = storage.read_from(checkpoint_offset, &mut |batch| {
             if replay_result.is_ok() {
-                replay_result = log.replay(batch, now);
+                replay_result = replay(batch);
             }
         });
         read_result.map_err(|code| LogError::Storage { code }).and(replay_result)?;

@@ -27,7 +27,7 @@ use crate::time::Timestamp;
 /// | a record | it is aborted, has no key, or a later record has its key |
 /// | a tombstone | its *delete horizon* has passed, `delete.retention.ms` after the first round that kept it |
 /// | a marker | likewise, after the first round that found no batch of its transaction |
-/// | a batch without records | unless it is the last of an active producer, or ends at the high watermark |
+/// | a batch without records | unless it is a [`LastRecord`](super::LastRecord) of an active producer, or ends at the high watermark |
 #[derive(Debug)]
 #[must_use]
 pub struct Cleaner {

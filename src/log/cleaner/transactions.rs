@@ -8,6 +8,9 @@ use crate::log::transaction_index::AbortedTransaction;
 
 /// An active producer. Compaction keeps the header of its last batch, so that a replay of the log
 /// restores its epoch and its sequence number.
+///
+/// Pass one for each batch in the producer's window. With only the last, as in Kafka, a replay
+/// detects no retry of an earlier batch whose records were removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct LastRecord {
@@ -22,7 +25,7 @@ pub struct LastRecord {
 /// Kafka: `CleanedTransactionMetadata`.
 #[derive(Debug)]
 pub(super) struct Transactions {
-    /// Sorted by producer id.
+    /// Sorted by producer id and offset.
     producers: Vec<LastRecord>,
     /// The log's transaction index, sorted by producer id and offset.
     index: Vec<AbortedTransaction>,
@@ -41,7 +44,7 @@ pub(super) struct Transactions {
 impl Transactions {
     pub(super) fn new(mut index: Vec<AbortedTransaction>, mut producers: Vec<LastRecord>) -> Self {
         index.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
-        producers.sort_unstable_by_key(|it| it.producer_id);
+        producers.sort_unstable_by_key(|it| (it.producer_id, it.last_data_offset));
         Self {
             producers,
             index,
@@ -98,11 +101,13 @@ impl Transactions {
 
     /// Whether the batch holds the sequence number or the epoch of an active producer.
     pub(super) fn is_last_of_producer(&self, batch: &BatchHeader) -> bool {
-        let index = self.producers.binary_search_by_key(&batch.producer_id, |it| it.producer_id);
-        let producer = index.ok().and_then(|index| self.producers.get(index));
-        producer.is_some_and(|producer| match producer.last_data_offset {
-            Some(offset) => batch.last_offset() == offset,
-            None => batch.is_control && batch.producer_epoch == producer.producer_epoch,
-        })
+        let find = |offset| {
+            let key = |it: &LastRecord| (it.producer_id, it.last_data_offset);
+            self.producers
+                .get(self.producers.binary_search_by_key(&(batch.producer_id, offset), key).ok()?)
+        };
+        find(Some(batch.last_offset())).is_some()
+            || batch.is_control
+                && find(None).is_some_and(|it| it.producer_epoch == batch.producer_epoch)
     }
 }

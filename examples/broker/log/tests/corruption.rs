@@ -110,7 +110,7 @@ fn a_corrupt_snapshot_is_quarantined() {
     fixture.log.shut_down().unwrap();
     fixture.files = fixture.directory.contents();
     // The one that is loaded.
-    for path in fixture.directory.files("snapshot").unwrap().into_iter().rev().skip(1).take(1) {
+    for path in fixture.directory.files("snapshot").unwrap().into_iter().rev().take(1) {
         let original_bytes = &fixture.files[&path];
         for bit in (0..original_bytes.len() * 8).step_by(9) {
             flip(&path, original_bytes, bit);

@@ -89,10 +89,8 @@ pub(super) fn observed_state(log: &Log) -> ObservedState {
 /// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
 fn assert_cached_batches(reopened: &Log, original: &Log) {
     for (id, entry) in original.state.producers().producers() {
-        let all: Vec<_> = entry.window().iter().collect();
         let restored = reopened.state.producers().producer(id).unwrap();
-        let restored: Vec<_> = restored.window().iter().collect();
-        assert!(all.ends_with(&restored) && restored.is_empty() == all.is_empty(), "producer {id}");
+        assert_eq!(restored.window(), entry.window(), "producer {id}");
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod leader;
 mod reads;
 mod replica;
 mod retention;
+mod retries;
 mod search;
 #[path = "../../../../tests/support/seed.rs"]
 mod seed;
