@@ -162,6 +162,7 @@ impl PartitionLog {
         if let Some(bytes) = checkpoint {
             log.decode(&mut Reader::new(bytes))?;
         }
+        log.check_invariants();
         Ok(log)
     }
 
@@ -293,6 +294,7 @@ impl PartitionLog {
         log.aborted.extend(aborted_transactions.into_iter().filter(|it| it.last_offset < offset));
         (log.end_offset, log.high_watermark, log.replayed_end_offset) = (offset, offset, offset);
         log.stored_offsets = None;
+        log.check_invariants();
         Ok(log)
     }
 

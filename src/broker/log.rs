@@ -214,7 +214,9 @@ impl PartitionLog {
 
     /// Removes producers that have expired, as [`ProducerStates::expire`] does.
     pub fn expire_producers(&mut self, now: Timestamp) -> usize {
-        self.producers.expire(now)
+        let expired = self.producers.expire(now);
+        self.check_invariants();
+        expired
     }
 
     /// Changes the producer state config, as [`ProducerStates::reconfigure`] does.
@@ -334,6 +336,7 @@ impl PartitionLog {
     pub(super) fn raise_high_watermark(&mut self, offset: i64) {
         self.high_watermark = self.high_watermark.max(offset.min(self.end_offset));
         self.producers.on_high_watermark(self.high_watermark);
+        self.check_invariants();
     }
 
     /// Raises the log start offset: the records below it are committed and deleted. An offset above
@@ -719,6 +722,7 @@ impl PartitionLog {
             }
             self.producers.confirm_completed();
         }
+        self.check_invariants();
     }
 }
 

@@ -150,6 +150,7 @@ mod cleaning;
 mod groups;
 mod identity;
 mod internal_topics;
+mod invariants;
 mod live_records;
 mod load;
 mod log;

@@ -117,6 +117,18 @@ impl FetchCache {
         names: &impl TopicNames,
         now: Monotonic,
     ) -> FetchContext {
+        let context = self.apply_request(request, names, now);
+        self.check_invariants(request.metadata.session_id);
+        context
+    }
+
+    #[inline]
+    fn apply_request(
+        &mut self,
+        request: &FetchRequest<'_>,
+        names: &impl TopicNames,
+        now: Monotonic,
+    ) -> FetchContext {
         let session_key = self.sessions.find(request.metadata.session_id);
         if request.metadata.is_full() {
             let closed_table = session_key.and_then(|key| self.remove(key, RemovalReason::Closed));
@@ -290,7 +302,7 @@ impl FetchCache {
         random: &mut impl Random,
         now: Monotonic,
     ) -> FetchAnswer {
-        match context.fetch {
+        let response = match context.fetch {
             FetchState::Cached(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
                 Some(session) => {
                     let unchanged_count = session.apply_reads(reads, self.mark_all_count);
@@ -302,7 +314,9 @@ impl FetchCache {
                 None => self.finish_stale_fetch(&pending, reads),
             },
             FetchState::Uncached(uncached) => self.finish_uncached(uncached, reads, random, now),
-        }
+        };
+        self.check_invariants(response.session_id);
+        response
     }
 
     /// Finishes a request whose session was removed or has accepted a later request.
@@ -371,6 +385,7 @@ impl FetchCache {
                 error = ErrorCode::InvalidFetchSessionEpoch;
             }
         }
+        self.check_invariants(context.session_id());
         FetchAnswer { throttle_time_ms, ..FetchAnswer::new(error, context.session_id()) }
     }
 

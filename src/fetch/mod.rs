@@ -132,6 +132,7 @@ mod context;
 mod dirty_list;
 mod eviction;
 mod fetcher;
+mod invariants;
 mod order;
 mod read;
 mod request;

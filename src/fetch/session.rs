@@ -215,6 +215,10 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
+    pub(super) const fn len(&self) -> usize {
+        self.ids.len
+    }
+
     /// The key of the session with this id.
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {

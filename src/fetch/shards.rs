@@ -254,6 +254,7 @@ impl FetchCache {
         if let Some(key) = self.sessions.find(session_id) {
             self.remove(key, RemovalReason::Closed);
         }
+        self.check_invariants(session_id);
     }
 
     /// Removes a session. Returns its table, unless a pending fetch still needs the table.

@@ -240,6 +240,9 @@ impl FetchCache {
         if partitions > max {
             return Err(StateError::CachedPartitions { partitions, max });
         }
+        for session in &state.sessions {
+            self.check_invariants(session.id);
+        }
         Ok(self)
     }
 

@@ -36,6 +36,7 @@ impl ProducerStates {
             }
             self.table.remove_where(is_expired, expired);
             self.revision += 1;
+            self.check_invariants(self.producer_ids());
         }
         // The heap is rebuilt if the limit is reached again.
         self.eviction_heap = None;

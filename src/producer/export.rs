@@ -183,6 +183,7 @@ impl ProducerStates {
         states.map_end_offset = state.map_end_offset;
         states.snapshots.set_offsets(state.snapshots.iter().copied());
         states.snapshots.set_last_taken(state.last_snapshot_offset);
+        states.check_invariants(states.producer_ids());
         Ok(states)
     }
 }

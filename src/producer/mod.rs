@@ -324,6 +324,7 @@ mod expiry;
 mod export;
 mod ids;
 mod index;
+mod invariants;
 mod recovery;
 mod snapshot;
 mod stats;

@@ -143,6 +143,7 @@ impl ProducerStates {
         }
         self.advance_map_end_offset();
         self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
+        self.check_invariants(None);
     }
 
     /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive. As in
@@ -184,6 +185,7 @@ impl ProducerStates {
         self.pending_map_end_offset = end_offset;
         self.advance_map_end_offset();
         self.revision += 1;
+        self.check_invariants(None);
     }
 
     /// The snapshot to load after [`truncate`](Self::truncate); `None` if the log is to be replayed
@@ -260,6 +262,7 @@ impl ProducerStates {
         }
         self.evict_for(0);
         self.snapshots.set_last_taken(offset);
+        self.check_invariants(self.producer_ids());
         Ok(expired)
     }
 }

@@ -331,9 +331,11 @@ impl ProducerStates {
         if append.revision != self.revision {
             return Err(CommitError);
         }
+        let mut producer_id = None;
         match &append.pending {
             PendingChanges::Empty => {}
             PendingChanges::SingleBatch(packed) => {
+                producer_id = Some(packed.producer_id);
                 self.commit_single_batch(packed, now)?;
                 self.revision += 1;
             }
@@ -350,6 +352,7 @@ impl ProducerStates {
             self.pending_map_end_offset = append.end_offset;
         }
         self.advance_map_end_offset();
+        self.check_invariants(producer_id);
         Ok(())
     }
 
@@ -438,6 +441,7 @@ impl ProducerStates {
         for completed in buffer.completed_transactions.drain(..) {
             self.transactions.add_completed(completed);
         }
+        self.check_invariants(buffer.producers.iter().map(|updated| updated.id));
         buffer.clear();
         self.spare_buffer = Some(buffer);
         Ok(())
@@ -496,6 +500,7 @@ impl ProducerStates {
     pub fn set_map_end_offset(&mut self, offset: i64) {
         self.pending_map_end_offset = offset;
         self.advance_map_end_offset();
+        self.check_invariants(None);
     }
 
     /// The config.

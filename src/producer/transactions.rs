@@ -101,6 +101,7 @@ impl ProducerStates {
     pub fn confirm_completed(&mut self) {
         self.transactions.confirm_oldest();
         self.advance_map_end_offset();
+        self.check_invariants(None);
     }
 
     /// Removes the unreplicated transactions whose marker is below the high watermark, so that the
@@ -108,6 +109,7 @@ impl ProducerStates {
     #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.transactions.remove_with_marker_below(high_watermark);
+        self.check_invariants(None);
     }
 
     /// The last stable offset, the exclusive limit for `read_committed` consumers: the first
@@ -258,6 +260,19 @@ impl Transactions {
     /// Removes the unreplicated transactions whose marker is below this offset. O(removed).
     pub(super) fn remove_with_marker_below(&mut self, offset: i64) {
         self.unreplicated.remove_with_marker_below(offset);
+    }
+
+    /// Whether the structures that give the first unstable offset agree at their ends. O(1).
+    pub(super) fn is_consistent(&self) -> bool {
+        let UnreplicatedQueue { by_marker_offset: all, min_queue, first_offsets } =
+            &self.unreplicated;
+        let (ongoing, lowest) = (&self.ongoing.slots, min_queue.front());
+        ongoing.front().into_iter().chain(ongoing.back()).all(|(_, slot)| slot.is_some())
+            && ongoing.is_empty() == (self.ongoing.len == 0)
+            && first_offsets.len() == all.len()
+            && min_queue.back() == all.back()
+            && lowest.is_none_or(|it| first_offsets.contains(&it.first_offset))
+            && lowest.map(|it| it.first_offset) <= all.front().map(|it| it.first_offset)
     }
 
     /// The ongoing transaction with the lowest first offset.

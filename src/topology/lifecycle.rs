@@ -108,6 +108,7 @@ impl TopologyManager {
                 self.abort(id, operation.kind);
             }
         }
+        self.check_invariants(self.operations.keys().copied());
     }
 
     /// Cancels a plugin call whose effect was not polled yet.

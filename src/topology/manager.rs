@@ -186,6 +186,7 @@ impl TopologyManager {
         }
         trace!(operation = id.0, "operation on topology descriptions begun");
         self.operations.insert(id, operation);
+        self.check_invariants(Some(id));
     }
 
     /// Sets the group's progress to [`DeleteProgress::Superseded`] in the deletion that unlocked

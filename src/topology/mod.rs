@@ -241,6 +241,7 @@ mod state;
 
 mod backoff;
 mod config;
+mod invariants;
 mod plugin;
 mod stored_epoch;
 

@@ -441,6 +441,8 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
+        // A repeated result may end the operation before its last write is polled.
+        self.unlock_finalizing_groups(operation);
         let Some(entry) = self.operations.remove(&operation) else {
             return;
         };
@@ -456,6 +458,7 @@ impl TopologyManager {
         };
         let next = next.map(|kind| Operation { kind, is_shard_unloaded });
         self.continue_or_end_operation(operation, next, &locked_groups);
+        self.check_invariants(Some(operation));
     }
 
     /// Reports the result of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
@@ -576,6 +579,7 @@ impl TopologyManager {
             // `MarkUncertain` makes no plugin call.
             OperationKind::MarkUncertain(_) => {}
         }
+        self.check_invariants(Some(id));
     }
 
     /// Stores `next` if the operation continues. Otherwise ends the operation and unlocks its

@@ -319,6 +319,7 @@ impl TopologyManager {
         }
         manager.cleanup_cycle = state.cycle;
         manager.counters = state.counters;
+        manager.check_invariants(manager.operations.keys().copied());
         Ok(manager)
     }
 }

@@ -47,6 +47,18 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
 }
 
 #[test]
+fn a_repeated_write_result_before_the_last_write_is_polled_leaves_no_lock() {
+    let (mut manager, now) = (manager(Fencing::Tokens, None), at_ms(0));
+    let mut group = SingleGroup::new(-1, Life::Live);
+    let push = manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, now);
+    let call = drain(&mut manager, &mut group, now).set_calls.remove(0);
+    manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, now);
+    manager.written(push, Ok(()), &group, &mut ZeroRandom, now);
+    drain(&mut manager, &mut group, now);
+    assert_eq!((manager.is_busy("g"), manager.operation_count()), (false, 0));
+}
+
+#[test]
 fn without_fencing_no_call_is_made_until_old_calls_have_expired() {
     let mut manager = manager(Fencing::Lifetime { lifetime_ms: 5_000 }, None);
     let mut group = SingleGroup::new(-2, Life::Live);

@@ -256,6 +256,7 @@ impl PartitionLog {
                 .map_err(|error| UpdateOutcome::Failed(error.code()))?;
             // The last batch may end below `end_offset`, as in a compacted log.
             (self.aborted, self.end_offset) = (aborted, end_offset);
+            self.check_invariants();
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ mod voter_changes;
 
 mod stats;
 
+mod invariants;
+
 pub use lifecycle::{ResignError, StartReplicaError, Storage};
 pub use stats::ReplicaStats;
 pub use writes::ReplicaAppendError;

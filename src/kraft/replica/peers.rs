@@ -536,11 +536,12 @@ impl Replica {
         if self.fatal.is_some() {
             return;
         }
-        let mut context = Context { now, random };
+        let (mut context, before) = (Context { now, random }, self.progress());
         if let Err(fatal) = handler(self, &mut context) {
             error!(%fatal, "the replica stops");
             self.fatal = Some(fatal);
         }
+        self.check_invariants(before);
     }
 }
 

@@ -197,8 +197,10 @@ impl Replica {
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let is_allowed = self.may_make_snapshot(snapshot);
         if is_allowed {
+            let before = self.progress();
             self.log.add_snapshot(snapshot);
             self.control_log.on_snapshot(snapshot.offset);
+            self.check_invariants(before);
         }
         is_allowed
     }
@@ -208,6 +210,9 @@ impl Replica {
     /// is `true`, the replica treats those records and snapshots as deleted.
     #[doc(alias = "deleteBeforeSnapshot")]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
-        self.log.delete_before(snapshot)
+        let before = self.progress();
+        let is_allowed = self.log.delete_before(snapshot);
+        self.check_invariants(before);
+        is_allowed
     }
 }
