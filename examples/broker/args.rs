@@ -3,6 +3,7 @@
 mod file;
 
 use crate::api::Probability;
+use crate::config::access::FileValues;
 use crate::config::file::ConfigFile;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
@@ -224,6 +225,8 @@ pub(crate) struct ClusterArgs {
     /// Set if the config file has `authorizer.class.name`.
     #[arg(skip)]
     pub(crate) authorizer: Option<AuthorizerConfig>,
+    #[arg(skip)]
+    pub(crate) file_values: FileValues,
 }
 
 /// Where an option requires another, the config file may stand in for that one.

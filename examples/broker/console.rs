@@ -50,8 +50,18 @@ impl Stream {
         Self(sender)
     }
 
-    fn send(&self, bytes: impl Into<Vec<u8>>) {
-        let _dropped = self.0.try_send(Message::Bytes(bytes.into()));
+    /// Queues one line. It may have strings from clients or metadata, which must not start another.
+    fn send(&self, line: impl AsRef<[u8]>) {
+        let (line, mut escaped) = (String::from_utf8_lossy(line.as_ref()), String::new());
+        for char in line.strip_suffix('\n').unwrap_or(&line).chars() {
+            if char.is_control() || matches!(char, '\u{2028}' | '\u{2029}') {
+                escaped.extend(char.escape_default());
+            } else {
+                escaped.push(char);
+            }
+        }
+        escaped.push('\n');
+        let _dropped = self.0.try_send(Message::Bytes(escaped.into()));
     }
 }
 
@@ -136,5 +146,22 @@ impl RateLimitedWarning {
             *last_logged_at = Some(Instant::now());
             warn!("{line}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+
+    #[test]
+    fn an_event_is_one_line() {
+        let (mut reader, writer) = io::pipe().unwrap();
+        let stream = Stream::new(writer);
+        (&stream).write_all("a\nWARN b\r\u{85}\u{2028}\u{1b}é\n".as_bytes()).unwrap();
+        drop(stream);
+        let mut written = String::new();
+        reader.read_to_string(&mut written).unwrap();
+        assert_eq!(written, concat!(r"a\nWARN b\r\u{85}\u{2028}\u{1b}é", "\n"));
     }
 }

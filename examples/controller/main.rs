@@ -96,7 +96,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("{error}");
+            eprintln!("{}", one_line(&error.to_string()));
             ExitCode::FAILURE
         }
     }
@@ -146,5 +146,10 @@ async fn serve(args: Args) -> Result<bool, Failure> {
 
 /// Prints a line, and ignores a closed standard output.
 fn print_line(line: &str) {
-    drop(writeln!(io::stdout(), "{line}"));
+    drop(writeln!(io::stdout(), "{}", one_line(line)));
+}
+
+/// Replaces control characters and line separators, so that no string from a peer starts a line.
+fn one_line(text: &str) -> String {
+    text.replace(|it: char| it.is_control() || matches!(it, '\u{2028}' | '\u{2029}'), "\u{fffd}")
 }

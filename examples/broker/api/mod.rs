@@ -38,6 +38,7 @@ pub(crate) use faults::{Probability, ResponseFaults};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::access::{Operation, Permissions, Resource};
 use kafka_coordination::wire::dispatch::ProduceOutcome;
+use kafka_coordination::wire::fetch::replica_id;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
 use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind, ResponseKind};
@@ -152,6 +153,9 @@ async fn decode_and_respond(
     let needs_codec = memory::needs_compression_codec(&broker.cache, &request);
     let bytes = if needs_codec { usize::MAX } else { bytes };
     if let RequestKind::Fetch(request) = request {
+        if !requester.listener.admission.admits_clients() && replica_id(&request, version) < 0 {
+            return RequestOutcome::Close;
+        }
         let encode = |outcome: &dispatch::FetchOutcome| {
             let errors = error_codes::of_fetch(outcome.without_records());
             broker.stats.requests.add_errors(api_key, errors);

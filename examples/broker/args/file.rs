@@ -2,12 +2,14 @@
 //! the file, and `--config` overrides both.
 
 use super::{Args, parse_controller, parse_listener_name};
+use crate::config::access::{FileValues, blocks_connections};
 use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Setting};
 use crate::config::static_config;
 use crate::net::Listeners;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use kafka_coordination::access::AuthorizerConfig;
+use kafka_coordination::log;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -101,6 +103,8 @@ impl Args {
             let message = "clients with delegation tokens cannot authenticate to this broker";
             file.warn(secret.key, message);
         }
+        file.check_continued_lines()?;
+        self.cluster.file_values = FileValues::of(&file);
         self.warnings = file.into_warnings();
         Ok(())
     }
@@ -185,13 +189,13 @@ impl Args {
             return Err(class.error(NEEDS_CLUSTER));
         }
         let allow = file.get("allow.everyone.if.no.acl.found").map(Setting::boolean).transpose()?;
+        let super_users = file.get("super.users");
         let config = AuthorizerConfig::default()
-            .with_super_users(file.get("super.users").map_or("", |it| it.value))
+            .with_super_users(super_users.map_or("", |it| it.value))
             .with_allow_everyone_if_no_acl_found(allow.unwrap_or(false));
-        config.validate().map_err(|error| {
-            let message = error.to_string();
-            ConfigError::new("super.users", message.trim_start_matches("super.users: "))
-        })?;
+        if let Some(users) = super_users.filter(|_| config.validate().is_err()) {
+            return Err(users.error("expected entries of the form Type:name, such as User:alice"));
+        }
         self.cluster.authorizer = Some(config);
         Ok(())
     }
@@ -201,7 +205,10 @@ impl Args {
 fn static_configs(file: &ConfigFile) -> Result<Vec<(String, String)>, ConfigError> {
     let supported = file.settings().filter(|it| static_config::is_supported(it.key));
     let validate = |it: Setting<'_>| {
-        static_config::validate(it.key, it.value).map_err(|error| it.error(error))
+        static_config::validate(it.key, it.value).map_err(|error| match error {
+            log::ConfigError::InvalidValue { reason, .. } => it.error(reason),
+            error => it.error(error),
+        })
     };
     supported.filter_map(|it| file.get(it.key)).map(validate).collect()
 }
@@ -232,17 +239,9 @@ fn check_plugins(file: &ConfigFile) -> Result<(), ConfigError> {
 /// Refuses a limit of 0 connections, with which Kafka keeps addresses out. Other limits are only
 /// named as keys without effect.
 fn check_blocked_addresses(file: &ConfigFile) -> Result<(), ConfigError> {
-    let is_zero = |item: &str| item.rsplit(':').next().is_some_and(|it| it.trim() == "0");
-    for setting in file.settings() {
-        if matches!(setting.key, "max.connections.per.ip" | "max.connections.per.ip.overrides")
-            && setting.items().any(is_zero)
-        {
-            return Err(
-                setting.error("addresses cannot be blocked. Use a firewall, and remove this key")
-            );
-        }
-    }
-    Ok(())
+    file.settings().find(|it| blocks_connections(it.key, it.value)).map_or(Ok(()), |setting| {
+        Err(setting.error("connections cannot be blocked. Use a firewall, and remove this key"))
+    })
 }
 
 /// Refuses the keys whose neglect would lose records.

@@ -4,6 +4,7 @@
 //! defaults or none. So one invalid default would block all later ones, and the broker forwards only
 //! what it can validate.
 
+use super::access::blocks_connections;
 use super::alter::AlterConfigOp;
 use super::definitions::DEFINITIONS;
 use super::static_config::{BROKER_CONFIGS, is_ignored_topic_config};
@@ -103,6 +104,9 @@ pub(crate) fn validate(
     for (name, kind) in written {
         let value = configs.get(name).map_or("", String::as_str);
         kind.check(name, value).map_err(|error| invalid(error.to_string()))?;
+        if blocks_connections(name, value) {
+            return Err(invalid(format!("{name}=0 would keep all clients out")));
+        }
         if name == CORDONED {
             check_cordoned(defaults, image, value)?;
         } else {

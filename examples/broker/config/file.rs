@@ -11,7 +11,12 @@ pub(crate) const NO_PLUGINS: &str = "Java plugins cannot be loaded";
 pub(crate) const NEEDS_CLUSTER: &str =
     "needs a cluster: ACLs and SCRAM credentials come from the metadata log";
 
-/// A key that stops the start. The message must not quote a password, a key or a JAAS line.
+/// How the keys end whose values are secret.
+const SECRET_KEYS: &[&str] =
+    &[".jaas.config", ".keystore.key", ".password", ".secret", ".secret.key"];
+
+/// A key that stops the start. The message must not quote a value: after a stray backslash, any
+/// value includes the next line, which may have a password.
 #[derive(Debug, Error)]
 #[error("{key}: {message}")]
 pub(crate) struct ConfigError {
@@ -36,6 +41,14 @@ struct Entry {
     /// `None` for a key from the command line.
     line: Option<usize>,
     is_read: Cell<bool>,
+    /// Whether the key may be a password whose line lacks a backslash.
+    follows_empty_secret: bool,
+}
+
+impl Entry {
+    fn setting<'a>(&'a self, key: &'a str) -> Setting<'a> {
+        Setting { key, value: &self.value, line: self.line }
+    }
 }
 
 /// A key that is set, with its value.
@@ -43,6 +56,8 @@ struct Entry {
 pub(crate) struct Setting<'a> {
     pub(crate) key: &'a str,
     pub(crate) value: &'a str,
+    /// `None` unless it is from the file.
+    pub(crate) line: Option<usize>,
 }
 
 /// The keys of one listener: `listener.name.NAME.KEY` overrides `KEY`.
@@ -58,6 +73,10 @@ impl<'a> ListenerConfig<'a> {
 
     pub(crate) fn get(&self, key: &str) -> Option<Setting<'a>> {
         self.prefixed(key).or_else(|| self.file.get(key))
+    }
+
+    pub(crate) fn get_or(&self, key: &'a str, default: &'a str) -> Setting<'a> {
+        self.get(key).unwrap_or(Setting { key, value: default, line: None })
     }
 
     pub(crate) fn non_empty(&self, key: &str) -> Option<Setting<'a>> {
@@ -77,21 +96,26 @@ impl<'a> ListenerConfig<'a> {
 impl ConfigFile {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, MalformedEscape> {
         let mut file = Self { entries: BTreeMap::new(), warnings: RefCell::default() };
+        let mut follows_empty_secret = false;
         for Property { key, value, line } in properties::parse(bytes)? {
-            file.insert(&key, &value, Some(line));
+            file.insert(&key, &value, Some(line), follows_empty_secret);
+            follows_empty_secret = is_secret(&key) && value.is_empty();
         }
         Ok(file)
     }
 
     /// Overrides a key with a value from the command line.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
-        self.insert(key, value, None);
+        self.insert(key, value, None, false);
     }
 
-    fn insert(&mut self, key: &str, value: &str, line: Option<usize>) {
+    fn insert(&mut self, key: &str, value: &str, line: Option<usize>, follows_empty_secret: bool) {
         // Java's `trim`.
         let value = value.trim_matches(|it| it <= ' ').to_owned();
-        self.entries.insert(key.to_owned(), Entry { value, line, is_read: Cell::new(false) });
+        self.entries.insert(
+            key.to_owned(),
+            Entry { value, line, is_read: Cell::new(false), follows_empty_secret },
+        );
     }
 
     pub(crate) fn remove(&mut self, key: &str) {
@@ -102,7 +126,7 @@ impl ConfigFile {
     pub(crate) fn get(&self, key: &str) -> Option<Setting<'_>> {
         let (key, entry) = self.entries.get_key_value(key)?;
         entry.is_read.set(true);
-        Some(Setting { key, value: &entry.value })
+        Some(entry.setting(key))
     }
 
     /// Like [`get`](Self::get), for a key whose empty value means that it is not set.
@@ -112,7 +136,7 @@ impl ConfigFile {
 
     /// All keys. This does not count as reading them.
     pub(crate) fn settings(&self) -> impl Iterator<Item = Setting<'_>> {
-        self.entries.iter().map(|(key, entry)| Setting { key, value: &entry.value })
+        self.entries.iter().map(|(key, entry)| entry.setting(key))
     }
 
     /// Adds a warning for the start of the broker, unless it is a repeat.
@@ -123,12 +147,34 @@ impl ConfigFile {
         }
     }
 
+    /// Refuses a value that was read and includes the line of a secret, after a stray backslash. A
+    /// path or a rack is shown in the log and to clients.
+    pub(crate) fn check_continued_lines(&self) -> Result<(), ConfigError> {
+        let has_secret = |value: &str| {
+            let mut rests = SECRET_KEYS.iter().flat_map(|it| value.split(it).skip(1));
+            rests.any(|rest| rest.trim_start().starts_with(['=', ':']))
+        };
+        let mut entries =
+            self.entries.iter().filter(|(key, it)| it.is_read.get() && !is_secret(key));
+        entries.find(|(_, it)| has_secret(&it.value)).map_or(Ok(()), |(key, entry)| {
+            Err(entry
+                .setting(key)
+                .error("it runs into the next key. Remove the backslash between them"))
+        })
+    }
+
     /// The warnings, the last of which names the keys that were not read.
     pub(crate) fn into_warnings(self) -> Vec<String> {
         let unread = self.entries.iter().filter(|(_, entry)| !entry.is_read.get());
         let names = unread.map(|(key, entry)| match entry.line {
-            // After a forgotten backslash, a line of a private key is read as a key.
-            Some(line) if !is_config_name(key) => format!("line {line}"),
+            // After a forgotten backslash, a password or a line of a private key is read as a key.
+            Some(line)
+                if !is_config_name(key)
+                    || entry.follows_empty_secret
+                    || entry.value.is_empty() && !is_secret(key) =>
+            {
+                format!("line {line}")
+            }
             _ => key.clone(),
         });
         let names = names.collect::<Vec<_>>().join(", ");
@@ -140,13 +186,20 @@ impl ConfigFile {
     }
 }
 
+fn is_secret(key: &str) -> bool {
+    SECRET_KEYS.iter().any(|it| key.ends_with(it))
+}
+
 fn is_config_name(key: &str) -> bool {
     key.contains('.') && key.bytes().all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
 }
 
 impl<'a> Setting<'a> {
     pub(crate) fn error(self, message: impl Display) -> ConfigError {
-        ConfigError::new(self.key, message)
+        match self.line {
+            Some(line) => ConfigError::new(self.key, format_args!("line {line}: {message}")),
+            None => ConfigError::new(self.key, message),
+        }
     }
 
     /// The items of a list, without empty ones.
@@ -154,13 +207,15 @@ impl<'a> Setting<'a> {
         self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 
-    /// Parses each item of a list. An error quotes the item.
+    /// Parses each item of a list. An error has the position of the item.
     pub(crate) fn parse_items<T, E: Display>(
         self,
         parse: impl Fn(&'a str) -> Result<T, E>,
     ) -> Result<Vec<T>, ConfigError> {
-        let parse = |item| parse(item).map_err(|it| self.error(format_args!("{item}: {it}")));
-        self.items().map(parse).collect()
+        let parse = |(item, position): (_, usize)| {
+            parse(item).map_err(|it| self.error(format_args!("item {position}: {it}")))
+        };
+        self.items().zip(1..).map(parse).collect()
     }
 
     pub(crate) fn number<T: FromStr + Default + PartialOrd>(self) -> Result<T, ConfigError> {

@@ -4,6 +4,7 @@
 //! enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
 //! [`group`] has the group configs, and [`static_config`] and [`dynamic_broker`] those of the broker.
 
+pub(crate) mod access;
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;

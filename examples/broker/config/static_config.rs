@@ -9,10 +9,10 @@ use super::group::heartbeat_bounds;
 use kafka_coordination::group::share::ShareGroupConfig;
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
-use kafka_coordination::log::ConfigDefinition;
 use kafka_coordination::log::ConfigType::{
     self, Boolean, Int, Long, OneOf, OneOfIgnoreCase, Short,
 };
+use kafka_coordination::log::{ConfigDefinition, ConfigError};
 use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
 use kafka_coordination::producer::{ProducerConfig, ProducerConfigError};
 use kafka_coordination::transaction::TransactionConfig;
@@ -167,7 +167,7 @@ fn config_type(name: &str) -> Option<ConfigType> {
 pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let pair = argument.split_once('=').filter(|(name, _)| !name.trim().is_empty());
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
-    validate(name.trim(), value)
+    validate(name.trim(), value).map_err(|error| error.to_string())
 }
 
 /// Whether the config has an effect.
@@ -176,14 +176,14 @@ pub(crate) fn is_supported(name: &str) -> bool {
 }
 
 /// Validates a config, and returns it with its canonical value.
-pub(crate) fn validate(name: &str, value: &str) -> Result<(String, String), String> {
+pub(crate) fn validate(name: &str, value: &str) -> Result<(String, String), ConfigError> {
     // The value of an ignored config is discarded, since it may be a password.
     let Some(kind) = config_type(name) else { return Ok((name.to_owned(), String::new())) };
     // For a broker, unlike for a topic, Kafka takes any negative retention as no limit.
     let is_unlimited =
         name == "log.retention.ms" && value.trim().parse().is_ok_and(i64::is_negative);
     let value = if is_unlimited { "-1" } else { value };
-    kind.check(name, value).map_err(|error| error.to_string())?;
+    kind.check(name, value)?;
     Ok((name.to_owned(), kind.canonical(value)))
 }
 

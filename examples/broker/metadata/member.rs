@@ -18,6 +18,7 @@ use super::membership_error::{
     MembershipError, check_acls, check_cluster, check_disk, check_missing_listeners,
 };
 use super::{Quorum, observer, requests};
+use crate::config::access::UnenforcedConfig;
 use crate::console::RateLimitedWarning;
 use crate::random::SystemRandom;
 use crate::storage::disk;
@@ -27,7 +28,9 @@ use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,
 };
-use kafka_coordination::metadata::{BrokerRegistration, ConfigResourceType, ImageUpdate};
+use kafka_coordination::metadata::{
+    BrokerRegistration, ClusterImage, ConfigResourceType, ImageUpdate,
+};
 use kafka_coordination::{ErrorCode, LogDirectoryId, Monotonic};
 use std::convert::Infallible;
 use std::future::pending;
@@ -162,11 +165,29 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
         let leader = state.borrow().leader.clone();
         if let (true, Some(update), Some(leader)) = (is_caught_up, update, leader) {
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
-            return check_cluster(&quorum.args, &config.registration, update.image(), leader);
+            check_cluster(&quorum.args, &config.registration, update.image(), leader)?;
+            let unenforced = unenforced_configs(quorum, update.image()).into_iter().next();
+            return unenforced.map_or(Ok(()), |config| Err(config.into()));
         }
         timeout(registration_timeout, quorum.metadata_loaded.notified())
             .await
             .map_err(unreachable)?;
+    }
+}
+
+fn unenforced_configs(quorum: &Quorum, image: &ClusterImage) -> Vec<UnenforcedConfig> {
+    let node = quorum.node();
+    quorum.args.file_values.unenforced(image, node.id, &node.listeners)
+}
+
+/// Closes the listeners whose dynamic configs are not enforced, and opens the others again. Leaving
+/// the cluster instead would let one cluster-wide config stop all of its brokers of this kind.
+fn close_listeners(quorum: &Quorum, image: &ClusterImage) {
+    let configs = unenforced_configs(quorum, image);
+    let concerned: Vec<_> = configs.iter().flat_map(|it| &it.listeners).collect();
+    let closed_listeners = quorum.node().listeners.close_to_clients(&concerned);
+    for config in &configs {
+        error!(?closed_listeners, "the next start will fail: {config}");
     }
 }
 
@@ -299,6 +320,9 @@ impl LifecycleManager {
         );
         if let Err(fatal) = check_acls(&self.quorum.args, update.image()) {
             self.fail(fatal, Shutdown::Controlled);
+        }
+        if update.configs().any(|(kind, _)| kind == ConfigResourceType::BROKER) {
+            close_listeners(&self.quorum, update.image());
         }
         // Unlike an ACL, a new listener is no reason to leave: that would also hurt the clients of
         // the listeners that this broker has.

@@ -2,6 +2,7 @@
 //! the remedy.
 
 use super::ClusterArgs;
+use crate::config::access::UnenforcedConfig;
 use crate::net::protocol_name;
 use crate::storage::disk;
 use kafka_coordination::ErrorCode;
@@ -46,6 +47,8 @@ pub(crate) enum MembershipError {
          the ACLs with `kafka-acls.sh --remove`, or accept that with --ignore-acls"
     )]
     Acls,
+    #[error(transparent)]
+    Config(#[from] UnenforcedConfig),
     #[error(
         "the cluster has {name} {level}, which this broker does not support. \
          `kafka-features.sh --bootstrap-controller {address} describe` lists the levels, and its \

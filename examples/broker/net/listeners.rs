@@ -2,6 +2,7 @@
 //! keys in `--config-file`, or else from `--listen`, `--advertised` and `--listener`.
 
 use super::Stream;
+use super::admission::Admission;
 use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
@@ -50,6 +51,7 @@ pub(crate) struct Listener {
     is_registered: bool,
     pub(super) tls: Option<TlsServer>,
     pub(super) sasl: Option<SaslServer>,
+    pub(crate) admission: Admission,
 }
 
 /// How the broker connects to one listener of its peers.
@@ -64,7 +66,15 @@ pub(crate) struct Connector {
 impl Listener {
     /// Whether a connection starts with TLS or SASL.
     pub(super) const fn is_secured(&self) -> bool {
-        self.tls.is_some() || self.sasl.is_some()
+        self.has_tls() || self.has_sasl()
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    pub(crate) const fn has_sasl(&self) -> bool {
+        self.sasl.is_some()
     }
 }
 
@@ -110,6 +120,7 @@ impl Listeners {
             is_registered: true,
             tls: None,
             sasl: None,
+            admission: Admission::default(),
         };
         Self {
             all: vec![Arc::new(listener)],
@@ -159,6 +170,7 @@ impl Listeners {
                 protocol,
                 tls: tls.transpose()?,
                 sasl: sasl.transpose()?,
+                admission: Admission::default(),
                 address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
                 source: if is_overridden { "--listen" } else { LISTENERS },
                 is_registered: advertised.is_none() || for_clients.is_some(),

@@ -3,6 +3,7 @@
 //! A request or response holds memory until its transfer ends, so each has a reservation in a
 //! [`MemoryPool`]. While other connections wait for that memory, slow peers are disconnected.
 
+mod admission;
 mod bound_socket;
 mod connections;
 mod credentials;

@@ -158,6 +158,9 @@ impl<H: Handler> Server<H> {
                     continue;
                 }
             };
+            if listener.admission.is_closed() {
+                continue;
+            }
             let id = NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
             let slots = if listener.is_secured() { handshakes } else { connections };
             let Some(connection) = slots.admit(id, false).await else { return };
@@ -256,13 +259,19 @@ impl<H: Handler> Server<H> {
         } else {
             (Stream::Plaintext(socket), None)
         };
+        let listener = Arc::clone(&peer.listener);
+        let mut closed = Box::pin(listener.admission.closed());
         loop {
             let muted_until = peer.muted_until.take();
             let request = async {
                 if let Some(deadline) = muted_until {
                     sleep_until(deadline).await;
                 }
-                self.network.read(&mut stream).await
+                tokio::select! {
+                    biased;
+                    () = &mut closed => Ok(None),
+                    request = self.network.read(&mut stream) => request,
+                }
             };
             let Some((request, request_reservation)) =
                 connection.next_request(request).await.transpose()?.flatten()
@@ -284,6 +293,9 @@ impl<H: Handler> Server<H> {
                 Box::pin(self.handle_sasl(&peer, &mut stream, renewed, request)).await?;
                 continue;
             }
+            if !listener.admission.admits_api(api_key) {
+                return Ok(());
+            }
             // A `Produce` request is completed even if the peer disconnects right after sending it.
             let is_produce = api_key == ApiKey::Produce as i16;
             let reply = tokio::select! {
@@ -292,6 +304,7 @@ impl<H: Handler> Server<H> {
                 reply = Box::pin(self.handler.handle(&mut peer, request, request_reservation)) => reply,
                 // Dropping the request's future aborts a waiting fetch.
                 () = disconnected(stream.socket()), if !is_produce => return Ok(()),
+                () = &mut closed, if !is_produce => return Ok(()),
             };
             let reservation = peer.response_memory.take();
             match reply {

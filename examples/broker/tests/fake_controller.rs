@@ -9,12 +9,15 @@ use crate::metadata::{MetadataSource, Quorum};
 use bytes::{Bytes, BytesMut};
 use clap::Parser;
 use kafka_coordination::kraft::message::Node;
+use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
     BrokerRegistrationResponse, CreateTopicsRequest, CreateTopicsResponse, DescribeQuorumResponse,
-    EnvelopeRequest, EnvelopeResponse, ResponseHeader, ResponseKind,
+    EnvelopeRequest, EnvelopeResponse, IncrementalAlterConfigsResponse, RequestKind,
+    ResponseHeader, ResponseKind,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, decode_request_header_from_buffer};
 use std::io::{self, Read, Write};
@@ -143,8 +146,20 @@ fn serve(
     }
 }
 
-/// The response to version 7 of `CreateTopics`, without topics. A broker takes it for any API.
-fn forwarded_response(request: &[u8]) -> Bytes {
+/// Accepts each resource of `IncrementalAlterConfigs`. Any other API gets the response to version 7
+/// of `CreateTopics`, without topics.
+fn forwarded_response(request: &Bytes) -> Bytes {
+    if let Ok((_, RequestKind::IncrementalAlterConfigs(decoded))) = decode_request(request.clone())
+    {
+        let results = decoded.resources.into_iter().map(|it| {
+            let result = AlterConfigsResourceResponse::default();
+            result.with_resource_type(it.resource_type).with_resource_name(it.resource_name)
+        });
+        let response = IncrementalAlterConfigsResponse::default().with_responses(results.collect());
+        let mut bytes = BytesMut::new();
+        encode_response(Preamble::read(request).unwrap(), &response.into(), &mut bytes).unwrap();
+        return bytes.freeze();
+    }
     let is_throttled = contains(request, FakeController::THROTTLED_TOPIC.as_bytes());
     let throttle_time_ms = if is_throttled { i32::MAX } else { 0 };
     let correlation_id = &request[4..8];

@@ -23,7 +23,7 @@ mod resource_exhaustion;
 mod resource_limits;
 mod restart;
 mod retention;
-mod security;
+pub(crate) mod security;
 mod share_fetch;
 mod share_state;
 mod small_limits;

@@ -3,6 +3,7 @@
 pub(super) mod alter;
 pub(super) mod describe;
 pub(super) mod list;
+pub(super) mod preprocess;
 
 use crate::config::ConfigSource;
 use kafka_protocol::protocol::StrBytes;

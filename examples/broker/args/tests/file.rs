@@ -1,6 +1,7 @@
 //! Tests what `--config-file` sets, and which files are refused.
 
 use crate::args::{Args, Endpoint};
+use crate::tests::security::certificates::Identity;
 use kafka_coordination::access::AuthorizerConfig;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -137,9 +138,9 @@ fn the_authorizer_has_the_super_users_of_the_file() {
         .with_allow_everyone_if_no_acl_found(true);
     assert_eq!(member(keys, "").unwrap().cluster.authorizer, Some(expected));
     let error = member(&format!("{keys}\nsuper.users=a"), "").unwrap_err().to_string();
-    assert!(error.starts_with("error: super.users: \"a\" is not"), "{error}");
+    assert!(error.starts_with("error: super.users: line 17: expected entries"), "{error}");
     let error = Args::with_properties(keys, "").unwrap_err().to_string();
-    assert!(error.contains("authorizer.class.name: needs a cluster"), "{error}");
+    assert!(error.contains("authorizer.class.name: line 1: needs a cluster"), "{error}");
 }
 
 #[test]
@@ -147,13 +148,13 @@ fn a_refusal_names_the_key_and_the_fix() {
     for (line, expected) in [
         ("process.roles=broker,controller", "only a broker"),
         ("controller.quorum.bootstrap.servers=", "missing"),
-        ("controller.quorum.voters=1@c", "1@c: expected HOST:PORT"),
+        ("controller.quorum.voters=1@c", "line 14: item 1: expected HOST:PORT"),
         ("node.id=-1", "missing"),
         ("node.id=two", "expected a number"),
         ("broker.id=3", "differs from node.id"),
         ("log.dirs=,", "expected a directory"),
-        ("log.retention.hours=a week", "log.retention.hours"),
-        ("log.cleanup.policy=compacted", "compacted"),
+        ("log.retention.hours=a week", "line 14: Not a number"),
+        ("log.cleanup.policy=compacted", "one of"),
         ("log.cleaner.enable=false", "cannot be turned off"),
         ("remote.log.storage.system.enable=True", "tiered storage"),
         ("listeners=INNER:9092", "expected NAME://HOST:PORT"),
@@ -175,6 +176,8 @@ fn a_refusal_names_the_key_and_the_fix() {
         ("security.providers=a.B", "Java plugins"),
         ("max.connections.per.ip=0", "Use a firewall"),
         ("max.connections.per.ip.overrides=a:10,b:0", "Use a firewall"),
+        ("max.connections=0", "Use a firewall"),
+        ("listener.name.outer.max.connections=00", "Use a firewall"),
         ("super.users=${env:USERS}\nconfig.providers=file,env", "config.providers"),
     ] {
         let error = member(line, "").unwrap_err();
@@ -197,4 +200,54 @@ fn a_line_that_is_no_key_is_named_by_its_number() {
     assert!(args.warnings[0].contains("delegation tokens cannot authenticate"));
     assert!(args.warnings[1].ends_with(": line 15, num.network.threads, ssl.keystore.key"));
     assert!(!format!("{args:?}").contains("MIIE"));
+}
+
+#[test]
+fn a_stray_backslash_shows_nothing_of_the_next_line() {
+    const AUTHORIZER: &str =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    const SASL: &str =
+        "listener.security.protocol.map=QUORUM:PLAINTEXT,INNER:PLAINTEXT,OUTER:SASL_PLAINTEXT";
+    let identity = Identity::new("a", None).key_store();
+    let tls = SASL.replace("SASL_PLAINTEXT", "SSL") + "\n" + &identity;
+    let mut shown = Vec::new();
+    for (line, others) in [
+        ("listeners=INNER://:1,", ""),
+        ("advertised.listeners=INNER://h:1", ""),
+        ("listener.security.protocol.map=", ""),
+        ("controller.quorum.bootstrap.servers=c:1,", ""),
+        ("controller.listener.names=QUORUM", ""),
+        ("num.partitions=3", ""),
+        ("log.cleanup.policy=delete,", ""),
+        ("log.dirs=/a", ""),
+        ("broker.rack=north", ""),
+        ("super.users=User:a;", AUTHORIZER),
+        ("sasl.enabled.mechanisms=", SASL),
+        ("sasl.enabled.mechanisms=SCRAM-SHA-256,", SASL),
+        ("ssl.principal.mapping.rules=RULE:(", &tls),
+    ] {
+        for next in ["ssl.key.password = hunter2//", "a.sasl.jaas.config=M required b=\"hunter2\";"]
+        {
+            let loaded = member(&format!("{line}\\\n{next}\n{others}"), "");
+            let text = loaded.map_or_else(|it| it.to_string(), |args| format!("{args:?}"));
+            let place = format!("{}: line 14: ", line.split('=').next().unwrap());
+            if text.contains("hunter2") || !text.contains(&place) {
+                shown.push(line);
+            }
+        }
+    }
+    assert_eq!(shown, [""; 0]);
+}
+
+#[test]
+fn a_password_on_a_line_of_its_own_is_named_by_its_number() {
+    for more in [
+        "ssl.keystore.password=\nhunter.2",
+        "ssl.keystore.password=\nhunter.2=a",
+        "ssl.keystore.password=a\nhunter.2",
+    ] {
+        let expected = "these configs have no effect on this broker: line 15, num.network.threads, \
+                        ssl.keystore.password";
+        assert_eq!(member(more, "").unwrap().warnings, [expected]);
+    }
 }

@@ -1,5 +1,7 @@
 //! The lifecycle of a broker, against a controller that accepts everything.
 
+mod access_configs;
+
 use super::*;
 use crate::args::Args;
 use crate::metadata::MetadataSource;

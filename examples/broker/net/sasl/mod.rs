@@ -58,6 +58,11 @@ impl Mechanism {
         let all = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512)];
         let found = all.into_iter().find(|it| it.name() == name);
         found.ok_or_else(|| {
+            let name = if ["GSSAPI", "OAUTHBEARER"].contains(&name) {
+                name
+            } else {
+                "an unknown mechanism"
+            };
             format!("{name} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
         })
     }
@@ -91,7 +96,8 @@ impl SaslServer {
         is_clustered: bool,
     ) -> Result<Self, ConfigError> {
         let key = "sasl.enabled.mechanisms";
-        let enabled = config.non_empty(key).unwrap_or(Setting { key, value: DEFAULT_MECHANISM });
+        let enabled =
+            config.non_empty(key).unwrap_or(Setting { key, value: DEFAULT_MECHANISM, line: None });
         let (mut mechanisms, mut password_digests) = (Vec::new(), BTreeMap::new());
         let mut error = "expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned();
         for name in enabled.items() {

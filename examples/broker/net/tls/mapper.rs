@@ -69,8 +69,7 @@ impl PrincipalMapper {
                     _ => (str::to_owned as _, rest),
                 };
                 let rule = Rule::new(pattern, replacement, change_case);
-                rules
-                    .push(Some(rule.map_err(|it| format!("RULE:{pattern}/{replacement}/: {it}"))?));
+                rules.push(Some(rule.map_err(|it| format!("rule {}: {it}", rules.len() + 1))?));
             }
             if text.trim_start().is_empty() {
                 return Ok(Self(rules));

@@ -3,6 +3,8 @@
 pub(crate) mod mapper;
 mod stores;
 pub(crate) mod subject;
+mod trust;
+mod verifier;
 
 use super::{Stream, crypto};
 use crate::config::file::{ConfigError, ListenerConfig};
@@ -11,34 +13,34 @@ use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
-    self, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-    SupportedProtocolVersion,
+    self, CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use verifier::{ClientVerifier, ServerVerifier};
 use webpki::EndEntityCert;
 
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// What the errors of `rustls` mean, for certificates that Java accepts or that are mixed up.
-const EXPLANATIONS: [(&str, &str); 5] = [
+const EXPLANATIONS: [(&str, &str); 6] = [
     (
         "UnsupportedCertVersion",
         "It is an X.509 version 1 certificate. Issue it again with extensions",
     ),
     ("not valid for", "The host must be a subject alternative name; the common name is not used"),
-    ("CaUsedAsEndEntity", "It is the certificate of a CA. Issue one with CA:FALSE"),
+    (
+        "CaUsedAsEndEntity",
+        "It is the certificate of a CA. Issue one with CA:FALSE, or put it into the trust store",
+    ),
+    (
+        "UnknownIssuer",
+        "Neither it nor its issuer is in the trust store. An issuer needs CA:TRUE and keyCertSign",
+    ),
     ("KeyMismatch", "The first certificate of the chain must be that of the key"),
     ("InvalidContentType", "The peer does not use TLS"),
 ];
@@ -65,13 +67,12 @@ impl TlsServer {
         let verifier = match client_auth.map(|it| (it, it.value.to_ascii_lowercase())) {
             None => WebPkiClientVerifier::no_client_auth(),
             Some((_, mode)) if mode == "none" => WebPkiClientVerifier::no_client_auth(),
-            Some((setting, mode)) if mode == "requested" || mode == "required" => {
-                let roots = stores::trust_store(config)?;
-                let builder =
-                    WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-                let builder =
-                    if mode == "requested" { builder.allow_unauthenticated() } else { builder };
-                builder.build().map_err(|error| setting.error(error))?
+            Some((_, mode)) if mode == "requested" || mode == "required" => {
+                Arc::new(ClientVerifier {
+                    store: stores::trust_store(config)?,
+                    algorithms: provider.signature_verification_algorithms,
+                    is_required: mode == "required",
+                })
             }
             Some((setting, _)) => return Err(setting.error("expected none, requested or required")),
         };
@@ -81,9 +82,8 @@ impl TlsServer {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(key);
         let mapper = (!has_sasl).then(|| {
-            let key = "ssl.principal.mapping.rules";
-            let (key, rules) = config.get(key).map_or((key, "DEFAULT"), |it| (it.key, it.value));
-            PrincipalMapper::parse(rules).map_err(|error| ConfigError::new(key, error))
+            let rules = config.get_or("ssl.principal.mapping.rules", "DEFAULT");
+            PrincipalMapper::parse(rules.value).map_err(|error| rules.error(error))
         });
         Ok(Self { acceptor: Arc::new(server).into(), mapper: mapper.transpose()? })
     }
@@ -108,20 +108,18 @@ impl TlsServer {
 impl TlsClient {
     pub(super) fn new(config: &ListenerConfig<'_>) -> Result<Self, ConfigError> {
         let (provider, versions) = (crypto::tls_provider(), versions(config)?);
-        let (key, roots) = (stores::key_store(config, &provider)?, stores::trust_store(config)?);
+        let (key, store) = (stores::key_store(config, &provider)?, stores::trust_store(config)?);
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&versions)
             .map_err(|error| ConfigError::new(PROTOCOLS, error))?;
-        let builder = match config.get("ssl.endpoint.identification.algorithm") {
-            Some(it) if it.value.is_empty() => builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyName { roots, algorithms })),
-            Some(it) if !it.value.eq_ignore_ascii_case("https") => {
-                return Err(it.error("expected https, or an empty value"));
-            }
-            _ => builder.with_root_certificates(roots),
-        };
+        let algorithm = config.get_or("ssl.endpoint.identification.algorithm", "https");
+        let checks_name = !algorithm.value.is_empty();
+        if checks_name && !algorithm.value.eq_ignore_ascii_case("https") {
+            return Err(algorithm.error("expected https, or an empty value"));
+        }
+        let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let client = match key {
             Some(key) => builder.with_client_cert_resolver(key),
             None => builder.with_no_client_auth(),
@@ -165,58 +163,11 @@ fn explain(error: &impl Display) -> String {
 /// Explains an error of TLS. A disconnect keeps only its kind.
 fn handshake_error(error: io::Error) -> io::Error {
     match error.downcast::<rustls::Error>() {
+        Ok(rustls::Error::InvalidCertificate(CertificateError::Other(error))) => {
+            io::Error::other(format!("TLS: invalid peer certificate: {}", explain(&error)))
+        }
         Ok(error) => io::Error::other(format!("TLS: {}", explain(&error))),
         Err(error) => error.kind().into(),
-    }
-}
-
-/// Verifies the chain of a server, but not its name.
-#[derive(Debug)]
-struct AnyName {
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &self.roots,
-            intermediates,
-            now,
-            algorithms,
-        )
-        .map(|()| ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
     }
 }
 

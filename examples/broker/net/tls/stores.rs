@@ -1,10 +1,10 @@
 //! The key store and the trust store of a listener, in PEM files or in the config itself.
 
 use super::explain;
+use super::trust::TrustStore;
 use crate::config::file::{ConfigError, ListenerConfig, Setting};
 use std::fs;
 use std::sync::Arc;
-use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -44,18 +44,18 @@ pub(super) fn key_store(
     Ok(Some(Arc::new(certified.map_err(|it| key.setting.error(explain(&it)))?.into())))
 }
 
-/// The certificates that the certificate of a peer must be signed with.
-pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<Arc<RootCertStore>, ConfigError> {
+/// The certificates that the certificate of a peer must be, or be signed with.
+pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, ConfigError> {
     let Some(pem) = Pem::of(config, "ssl.truststore", "certificates")? else {
         return Err(
             config.missing("ssl.truststore.location", "The system's trust store is not used")
         );
     };
-    let mut roots = RootCertStore::empty();
+    let mut store = TrustStore::default();
     for certificate in pem.certificates()? {
-        roots.add(certificate).map_err(|it| pem.setting.error(explain(&it)))?;
+        store.add(certificate).map_err(|it| pem.setting.error(explain(&it)))?;
     }
-    Ok(Arc::new(roots))
+    Ok(store)
 }
 
 impl<'a> Pem<'a> {

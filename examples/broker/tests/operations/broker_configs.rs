@@ -86,6 +86,7 @@ async fn a_broker_config_that_kafka_might_reject_is_not_forwarded() {
         ("", "log.dirs=/data", "Cannot update these configs dynamically"),
         ("", "node.id=3", "Cannot update these configs dynamically"),
         ("", "group.share.session.timeout.ms=50000", "Cannot update these configs dynamically"),
+        ("", "max.connections=0", "would keep all clients out"),
         ("", "log.retention.ms=soon", "Invalid value soon"),
         ("", "log.retention.ms=0", "must be unlimited (-1) or"),
         ("", "log.preallocate=yes", "either true or false"),

@@ -11,18 +11,35 @@ use tokio_rustls::rustls::sign::SigningKey;
 
 /// The `AlgorithmIdentifier` of Ed25519.
 const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
+const NEVER: &[u8] = b"\x18\x0f99991231235959Z";
 
-pub(super) struct Identity {
+#[derive(Clone)]
+pub(crate) struct Identity {
     name: Vec<u8>,
     key: Arc<dyn SigningKey>,
     pub(super) key_pem: String,
     pub(super) certificate_pem: String,
 }
 
-fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(super) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let (content, mut buffer) = (parts.concat(), [0; 1_024]);
     let any = AnyRef::new(Tag::OctetString, &content).unwrap();
     [&[tag], &any.encode_to_slice(&mut buffer).unwrap()[1..]].concat()
+}
+
+/// The extension with the OID 2.5.29.`id`.
+pub(super) fn extension(id: u8, is_critical: bool, value: &[u8]) -> Vec<u8> {
+    let critical: &[u8] = if is_critical { b"\x01\x01\xff" } else { b"" };
+    tlv(0x30, &[&[6, 3, 0x55, 0x1d, id], critical, &tlv(4, &[value])])
+}
+
+/// `CA:TRUE`.
+pub(super) fn authority() -> Vec<u8> {
+    extension(19, true, b"\x30\x03\x01\x01\xff")
+}
+
+pub(super) fn key_usage(bits: u8) -> Vec<u8> {
+    extension(15, true, &[3, 2, bits.trailing_zeros().try_into().unwrap(), bits])
 }
 
 /// PEM whose line breaks are spaces, as in a config.
@@ -31,12 +48,39 @@ fn pem(label: &str, der: &[u8]) -> String {
 }
 
 impl Identity {
-    /// `CN=NAME,O=Example` for the host 127.0.0.1. Without an issuer it signs itself.
-    pub(super) fn new(name: &str, issuer: Option<&Self>) -> Self {
-        Self::with_version(name, issuer, 3)
+    /// `CN=NAME,O=Example` for the host 127.0.0.1. Without an issuer it is a root CA.
+    pub(crate) fn new(name: &str, issuer: Option<&Self>) -> Self {
+        Self::with(name, issuer, issuer.is_none().then(authority).as_slice())
+    }
+
+    /// With these extensions besides the host. Without an issuer it signs itself.
+    pub(super) fn with(name: &str, issuer: Option<&Self>, extensions: &[Vec<u8>]) -> Self {
+        Self::issue(name, issuer, 3, extensions, NEVER)
     }
 
     pub(super) fn with_version(name: &str, issuer: Option<&Self>, version: u8) -> Self {
+        Self::issue(name, issuer, version, &[], NEVER)
+    }
+
+    pub(super) fn expired(name: &str) -> Self {
+        Self::issue(name, None, 3, &[], b"\x17\x0d210101000000Z")
+    }
+
+    /// Adds the certificate of the issuer to the chain.
+    pub(super) fn followed_by(self, issuer: &Self) -> Self {
+        Self {
+            certificate_pem: format!("{} {}", self.certificate_pem, issuer.certificate_pem),
+            ..self
+        }
+    }
+
+    fn issue(
+        name: &str,
+        issuer: Option<&Self>,
+        version: u8,
+        extensions: &[Vec<u8>],
+        expiry: &[u8],
+    ) -> Self {
         let seed = tlv(4, &[&tlv(4, &[&crypto::random::<32>().unwrap()])]);
         let pkcs8 = tlv(0x30, &[b"\x02\x01\x00", ED25519, &seed]);
         let der = PrivatePkcs8KeyDer::from(pkcs8.clone()).into();
@@ -44,15 +88,17 @@ impl Identity {
         let rdn = |kind, value: &str| {
             tlv(0x31, &[&tlv(0x30, &[&[6, 3, 0x55, 4, kind], &tlv(0x0c, &[value.as_bytes()])])])
         };
-        let name = tlv(0x30, &[&rdn(10, "Example"), &rdn(3, name)]);
+        let rdns =
+            if name.is_empty() { Vec::new() } else { [rdn(10, "Example"), rdn(3, name)].concat() };
+        let name = tlv(0x30, &[&rdns]);
         let (issuer_name, issuer_key) = issuer.map_or((&name, &key), |it| (&it.name, &it.key));
-        let validity = tlv(0x30, &[b"\x17\x0d200101000000Z", b"\x18\x0f99991231235959Z"]);
+        let validity = tlv(0x30, &[b"\x17\x0d200101000000Z", expiry]);
         let alternative_name = b"\x06\x03\x55\x1d\x11\x04\x08\x30\x06\x87\x04\x7f\x00\x00\x01";
         let (version, extensions) = match version {
             1 => (Vec::new(), Vec::new()),
             _ => (
                 tlv(0xa0, &[&[2, 1, 2]]),
-                tlv(0xa3, &[&tlv(0x30, &[&tlv(0x30, &[alternative_name])])]),
+                tlv(0xa3, &[&tlv(0x30, &[&tlv(0x30, &[alternative_name]), &extensions.concat()])]),
             ),
         };
         let public_key = key.public_key().unwrap().to_vec();
@@ -76,7 +122,7 @@ impl Identity {
     }
 
     /// The keys that make this the broker's identity.
-    pub(super) fn key_store(&self) -> String {
+    pub(crate) fn key_store(&self) -> String {
         let Self { key_pem, certificate_pem, .. } = self;
         format!(
             "ssl.keystore.type=PEM\nssl.keystore.key={key_pem}\nssl.keystore.certificate.chain={certificate_pem}\n"
@@ -84,7 +130,7 @@ impl Identity {
     }
 
     /// The keys that make this the only trusted issuer.
-    pub(super) fn trust_store(&self) -> String {
+    pub(crate) fn trust_store(&self) -> String {
         format!("ssl.truststore.type=PEM\nssl.truststore.certificates={}\n", self.certificate_pem)
     }
 }

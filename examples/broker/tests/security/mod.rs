@@ -1,6 +1,7 @@
 //! Listeners, TLS and SASL, against a server that responds with the principal of the connection.
 
-mod certificates;
+pub(crate) mod certificates;
+mod chains;
 mod parsers;
 mod sasl;
 mod tls;

@@ -4,6 +4,7 @@
 #[path = "../../../../../tests/wire/dispatch/denials/debug_json.rs"]
 mod debug_json;
 mod denials;
+mod forwarded_configs;
 mod quotas;
 mod requests;
 
