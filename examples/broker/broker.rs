@@ -21,7 +21,7 @@ use crate::scheduler::Scheduler;
 use crate::share::SharePartitions;
 use crate::stats::{GroupAndSessionStats, Stats};
 use crate::storage::Store;
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, propagate_panic};
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::broker::Replication;
 use kafka_coordination::{Clock, SystemClock};
@@ -29,6 +29,7 @@ use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 /// The components of the broker. Kafka: `BrokerServer`.
 #[derive(Debug)]
@@ -126,13 +127,13 @@ impl Broker {
 
     /// Runs the replication timer and the background tasks.
     pub(crate) async fn run_tasks(self: Arc<Self>) {
-        let persister = self.coordinators.run_persister(&self.metadata_source);
-        tokio::join!(
-            self.replicas.run_timer(),
-            self.shares.run_timer(),
-            self.tasks.run(),
-            persister
-        );
+        // The persister may wait for the disk, when it creates its topic.
+        let (coordinators, source) = (Arc::clone(&self.coordinators), self.metadata_source.clone());
+        let mut persister = JoinSet::new();
+        persister.spawn(async move { coordinators.run_persister(&source).await });
+        tokio::join!(self.replicas.run_timer(), self.shares.run_timer(), self.tasks.run(), async {
+            persister.join_next().await.map(propagate_panic)
+        });
     }
 
     /// Serves clients, with a socket for each listener. The ports are closed before a shutdown

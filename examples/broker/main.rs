@@ -89,7 +89,10 @@ fn main() -> ExitCode {
     panics::abort_on_panic();
     let args = Args::load(std::env::args_os()).unwrap_or_else(|error| error.exit());
     memory::configure_allocator(&args);
-    let result = run(args);
+    let result = match tasks::runtime_builder().build() {
+        Ok(runtime) => runtime.block_on(run(args)),
+        Err(error) => Err(error.into()),
+    };
     if let Err(error) = &result {
         console::fatal(error);
     }
@@ -97,7 +100,6 @@ fn main() -> ExitCode {
     result.unwrap_or(ExitCode::FAILURE)
 }
 
-#[tokio::main]
 async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     if args.self_test {
         let has_passed = self_test::run().await?;
@@ -234,8 +236,8 @@ fn log_start(broker: &Broker) {
     );
 }
 
-/// Prints the counters for `--stats`, `--stats-json` and SIGUSR1, until the process gets SIGINT or
-/// SIGTERM.
+/// Prints the counters for `--stats`, `--stats-json` and SIGUSR1, until a signal requests the
+/// shutdown.
 async fn print_stats_until_shutdown(broker: &Broker, signals: &mut Signals) {
     let mut stats_interval = interval(Duration::from_secs(1));
     stats_interval.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -1,8 +1,28 @@
 //! Locking.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use crate::tasks::block;
+use std::hint::spin_loop;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
-/// Locks a mutex. Only a test can poison one: otherwise a panic [aborts](crate::panics) the process.
+/// Enough attempts to outlast a holder that only updates memory.
+const ATTEMPTS: usize = 100;
+
+/// Locks a mutex. Its holder may be waiting for the disk, so the wait is in [`block`].
+///
+/// Only a test can poison a mutex: otherwise a panic [aborts](crate::panics) the process.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    try_lock(mutex)
+        .unwrap_or_else(|| block(|| mutex.lock().unwrap_or_else(PoisonError::into_inner)))
+}
+
+/// Locks a mutex, unless it stays locked for some microseconds.
+pub(crate) fn try_lock<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
+    for _ in 0..ATTEMPTS {
+        match mutex.try_lock() {
+            Ok(guard) => return Some(guard),
+            Err(TryLockError::Poisoned(poisoned)) => return Some(poisoned.into_inner()),
+            Err(TryLockError::WouldBlock) => spin_loop(),
+        }
+    }
+    None
 }

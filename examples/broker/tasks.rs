@@ -1,7 +1,13 @@
 //! Background tasks that end with the server, tasks with a thread of their own, and work that blocks
 //! its thread.
+//!
+//! No async worker waits for the disk. It would strand the tasks that only it can run, and while the
+//! other workers are parked, no socket or timer would be polled. So each file operation that can
+//! wait, and each wait for a [lock](crate::sync::lock), is in [`block`]. That still stalls the
+//! calling task, so a task that serves several logs spawns the work for each.
 
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::{io, panic, thread};
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -10,11 +16,16 @@ use tokio::task::{JoinError, JoinSet, block_in_place};
 
 /// Work on this many bytes takes a millisecond or more.
 const LARGE_WORK_BYTES: usize = 256 << 10;
+/// Each task in [`block`] has a thread, and a worker that finds no other thread stops. The limits on
+/// connections and transactions bound those tasks, so this limit is never reached.
+const MAX_BLOCKING_THREADS: usize = 1 << 24;
 
 #[cfg(test)]
 thread_local! {
     /// Whether this thread runs work for which a multi-threaded runtime would replace it.
     pub(crate) static IS_BLOCKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    /// How often such a runtime would have replaced this thread.
+    pub(crate) static HANDOFFS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -52,6 +63,13 @@ impl Tasks {
     }
 }
 
+/// The runtime of the broker.
+pub(crate) fn runtime_builder() -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().max_blocking_threads(MAX_BLOCKING_THREADS);
+    builder
+}
+
 /// Continues the panic of a task that has ended. A task that was aborted is no error.
 pub(crate) fn propagate_panic(ended: Result<(), JoinError>) {
     if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
@@ -86,6 +104,7 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     #[cfg(test)]
     let work = || {
         let was_blocking = IS_BLOCKING.replace(IS_BLOCKING.get() || bytes >= LARGE_WORK_BYTES);
+        HANDOFFS.set(HANDOFFS.get() + usize::from(IS_BLOCKING.get() && !was_blocking));
         let result = work();
         IS_BLOCKING.set(was_blocking);
         result
@@ -99,8 +118,17 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 }
 
 /// Runs `work`, which may wait for the disk, without holding up the other tasks of this thread.
+///
+/// The worker is handed to another thread, which costs a wakeup. Nested calls are free, so wrap a
+/// series of file operations in one call.
 pub(crate) fn block<T>(work: impl FnOnce() -> T) -> T {
     block_if_large(usize::MAX, work)
+}
+
+/// Like [`block_if_large`], for each poll of a future.
+pub(crate) async fn poll_blocking_if_large<T>(bytes: usize, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    poll_fn(|context| block_if_large(bytes, || work.as_mut().poll(context))).await
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
+use tokio::task::yield_now;
 
 /// The first version of `FindCoordinator` that looks up a batch of keys (KIP-699).
 const FIRST_VERSION_WITH_BATCHED_KEYS: i16 = 4;
@@ -39,7 +40,7 @@ impl ClusterHandler<'_> {
         view
     }
 
-    pub(super) fn metadata(
+    pub(super) async fn metadata(
         &self,
         peer: &ConnectionState,
         header: &RequestHeader,
@@ -50,12 +51,17 @@ impl ClusterHandler<'_> {
             || self.view(&self.metadata_source.cache().topics()).metadata(request, version);
         let (mut response, missing) = respond();
         if !missing.is_empty() {
+            // A single node now waits for its controller. Yielding releases the permit for queries.
+            drop(response);
+            yield_now().await;
             let client = self.requester.forwarded(header);
             let create = |name| {
                 Some((name, self.metadata_source.ensure_topic_for(name, Some(&client)).err()?))
             };
             let errors: HashMap<_, _> =
                 missing.iter().map(TopicName::as_str).filter_map(create).collect();
+            // Back on a worker, the number of workers bounds the responses that are being built.
+            yield_now().await;
             response = respond().0;
             for topic in &mut response.topics {
                 if let Some(error) = topic.name.as_ref().and_then(|name| errors.get(name.as_str()))

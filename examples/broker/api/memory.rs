@@ -6,7 +6,7 @@
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
-use crate::net::memory_pool::{Reservation, SMALL_RESERVATION_BYTES};
+use crate::net::memory_pool::{MemoryPool, Reservation, SMALL_RESERVATION_BYTES};
 use crate::net::server::{ConnectionState, Handler, RequestOutcome};
 use crate::net::{Credentials, Network, QUERY_PERMIT};
 use crate::topics::MetadataCache;
@@ -17,6 +17,7 @@ use kafka_coordination::wire::{Preamble, request_elements};
 use kafka_protocol::messages::{ApiKey, RequestKind};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The special `ListOffsets` timestamp that selects the record with the largest timestamp.
@@ -44,27 +45,29 @@ const fn element_bytes(key: Option<ApiKey>) -> usize {
     }
 }
 
-/// Whether the API is a read-only query: its response grows with the state of the broker, and the
-/// request is safe to re-execute.
-const fn is_read_only_query(key: ApiKey) -> bool {
-    matches!(
-        key,
+/// The permit that a request needs if it is a read-only query: its response grows with the state of
+/// the broker, and the request is safe to re-execute.
+fn query_permits<'a>(network: &'a Network, frame: &[u8]) -> Option<&'a Arc<MemoryPool>> {
+    if is_streams_describe(frame) {
+        return Some(&network.coordinator_queries);
+    }
+    match api_key(frame)? {
+        ApiKey::DescribeAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::DescribeConfigs
+        | ApiKey::DescribeTopicPartitions
+        | ApiKey::DescribeUserScramCredentials
+        | ApiKey::ListConfigResources
+        | ApiKey::Metadata => Some(&network.queries),
+        ApiKey::DescribeLogDirs | ApiKey::DescribeProducers => Some(&network.log_queries),
         ApiKey::ConsumerGroupDescribe
-            | ApiKey::DescribeAcls
-            | ApiKey::DescribeClientQuotas
-            | ApiKey::DescribeConfigs
-            | ApiKey::DescribeGroups
-            | ApiKey::DescribeLogDirs
-            | ApiKey::DescribeProducers
-            | ApiKey::DescribeTopicPartitions
-            | ApiKey::DescribeTransactions
-            | ApiKey::DescribeUserScramCredentials
-            | ApiKey::ListConfigResources
-            | ApiKey::ListGroups
-            | ApiKey::ListTransactions
-            | ApiKey::Metadata
-            | ApiKey::OffsetFetch
-    )
+        | ApiKey::DescribeGroups
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListGroups
+        | ApiKey::ListTransactions
+        | ApiKey::OffsetFetch => Some(&network.coordinator_queries),
+        _ => None,
+    }
 }
 
 impl Handler for Broker {
@@ -86,8 +89,8 @@ impl Handler for Broker {
         let mut working_memory =
             Some(network.working_memory.reserve(decoded_bytes + copies * frame.len()).await);
         drop(request_reservation);
-        if key.is_some_and(is_read_only_query) || is_streams_describe(&frame) {
-            return handle_query(self, peer, &frame).await;
+        if let Some(permits) = query_permits(network, &frame) {
+            return handle_query(self, peer, &frame, permits).await;
         }
         let outcome = if key == Some(ApiKey::Produce) {
             peer.working_memory =
@@ -134,24 +137,26 @@ impl Handler for Broker {
     }
 }
 
-/// Handles a [query](is_read_only_query). Only one query runs at a time. If no memory can be
+/// Handles a [query](query_permits). Only one of its kind runs at a time. If no memory can be
 /// reserved for the response, the response is dropped, and rebuilt once memory is reserved.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication, and a `StreamsGroupDescribe` for the
-/// topic of topology descriptions. They must not block `Metadata` requests meanwhile, which clients
-/// need most when a replica has failed.
+/// topic of topology descriptions. A `Metadata` request that creates a topic waits for the disk.
+/// They must not block other queries meanwhile.
 async fn handle_query(
     broker: &Broker,
     peer: &mut ConnectionState,
     frame: &Bytes,
+    permits: &Arc<MemoryPool>,
 ) -> RequestOutcome {
     let arrived = Instant::now();
-    let may_wait = broker.metadata_source.controller().is_some()
-        && (api_key(frame) == Some(ApiKey::OffsetFetch) || is_streams_describe(frame));
+    let may_wait = api_key(frame) == Some(ApiKey::Metadata)
+        || broker.metadata_source.controller().is_some()
+            && (api_key(frame) == Some(ApiKey::OffsetFetch) || is_streams_describe(frame));
     loop {
         // A request that already holds memory for its response queues as the newest waiter, which
         // is served first.
-        let mut permit = Some(broker.network.queries.reserve(QUERY_PERMIT).await);
+        let mut permit = Some(permits.reserve(QUERY_PERMIT).await);
         let outcome = {
             let mut outcome = pin!(super::route(broker, peer, frame.clone()));
             poll_fn(|context| {

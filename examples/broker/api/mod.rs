@@ -246,6 +246,7 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
         decompression_permits,
         codec: Codec(limits.decompression),
         codec_memory: &broker.logs.user_topic_resources.codec_memory,
+        has_files: broker.logs.store.is_some(),
     }
 }
 
@@ -270,7 +271,7 @@ async fn respond(
         RequestKind::ApiVersions(request) => {
             api_versions::handle(cluster, stats, peer, version, &request).into()
         }
-        RequestKind::Metadata(request) => cluster.metadata(peer, header, &request).into(),
+        RequestKind::Metadata(request) => cluster.metadata(peer, header, &request).await.into(),
         RequestKind::DescribeCluster(request) => cluster.describe(peer, &request).into(),
         RequestKind::FindCoordinator(request) => {
             cluster.find_coordinator(peer, version, &request).into()

@@ -9,7 +9,7 @@ use crate::net::server::ConnectionState;
 use crate::partition::{AppendResult, Replicas, ReplicationWait};
 use crate::records::{Codec, ReservingCodec};
 use crate::stats::{ClientStats, Stats};
-use crate::tasks::block_if_large;
+use crate::tasks::poll_blocking_if_large;
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::dispatch::{
@@ -28,6 +28,7 @@ pub(super) struct ProduceHandler<'a> {
     pub(super) decompression_permits: &'a Semaphore,
     pub(super) codec: Codec,
     pub(super) codec_memory: &'a CodecMemory,
+    pub(super) has_files: bool,
 }
 
 impl ProduceHandler<'_> {
@@ -44,24 +45,27 @@ impl ProduceHandler<'_> {
     ) -> ProduceOutcome {
         let (topics, mut waits) = (self.cache.topics(), Vec::new());
         let has_response = request.acks != 0;
-        let mut exchange = block_if_large(cost, || {
-            ProduceExchange::new(request, &requester.context(&topics, header))
-        });
-        while let Some((id, call)) = exchange.next_call() {
-            let reply = match call {
-                Call::Append(call) => {
-                    let permits = self.decompression_permits;
-                    let permit = if needs_codec { permits.acquire().await.ok() } else { None };
-                    let (reply, wait) =
-                        block_if_large(cost, || self.append(&topics, &peer.client, call, permit));
-                    waits.extend(wait.map(|wait| (id, wait)));
-                    reply
-                }
-                Call::Admission(call) => self.coordinators.verify(call).await,
-                _ => ErrorCode::UnknownServerError.into(),
-            };
-            exchange.complete(id, reply);
-        }
+        // All batches of a request share one `block_in_place`, which begins before any log is locked.
+        let cost = if self.has_files { usize::MAX } else { cost };
+        let appends = async {
+            let mut exchange = ProduceExchange::new(request, &requester.context(&topics, header));
+            while let Some((id, call)) = exchange.next_call() {
+                let reply = match call {
+                    Call::Append(call) => {
+                        let permits = self.decompression_permits;
+                        let permit = if needs_codec { permits.acquire().await.ok() } else { None };
+                        let (reply, wait) = self.append(&topics, &peer.client, call, permit);
+                        waits.extend(wait.map(|wait| (id, wait)));
+                        reply
+                    }
+                    Call::Admission(call) => self.coordinators.verify(call).await,
+                    _ => ErrorCode::UnknownServerError.into(),
+                };
+                exchange.complete(id, reply);
+            }
+            exchange
+        };
+        let mut exchange = poll_blocking_if_large(cost, appends).await;
         drop(topics);
         if !waits.is_empty() {
             // Follower fetches must not wait for memory that this request no longer needs.

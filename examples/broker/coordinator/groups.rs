@@ -199,8 +199,11 @@ fn execute_later(context: Arc<CoordinatorContext<GroupShardState>>, output: Grou
     match output {
         // The records that follow complete a change that has begun, so they may use the reserve.
         GroupOutput::ShareState(call) => shared.persister.call(call, move |result| {
-            context.update(Priority::Cleanup, |state| {
-                state.with_env(|shard, env| shard.share_state_completed(result, env));
+            // The persister serves all coordinators, and must not wait for this one's log.
+            context.shared.spawner.clone().spawn(async move {
+                context.update(Priority::Cleanup, |state| {
+                    state.with_env(|shard, env| shard.share_state_completed(result, env));
+                });
             });
         }),
         GroupOutput::FindEndOffsets { request, partitions } => shared.spawner.spawn(async move {

@@ -6,10 +6,10 @@ use super::runtime::{Coordinator as _, CoordinatorContext, CoordinatorRuntime};
 use super::transactions::TransactionShardState;
 use crate::peers::{MarkerResult, MarkerSource, TransactionChannels};
 use crate::storage::Priority;
-use crate::tasks::Spawner;
+use crate::tasks::{Spawner, block};
 use crate::topics::MetadataCache;
 use kafka_coordination::metadata::PartitionRegistration;
-use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionOutput};
+use kafka_coordination::transaction::{MarkId, MarkOutcome, TransactionMarker, TransactionOutput};
 use kafka_coordination::wire::dispatch::Call;
 use kafka_coordination::{ErrorCode, TopicPartition};
 use std::collections::BTreeMap;
@@ -34,6 +34,7 @@ pub(super) struct MarkerRouter {
     pub(super) cache: Arc<MetadataCache>,
     pub(super) groups: Arc<CoordinatorRuntime<GroupShardState>>,
     pub(super) channels: Arc<TransactionChannels<CoordinatorRef>>,
+    pub(super) is_clustered: bool,
     pub(super) spawner: Spawner,
 }
 
@@ -41,6 +42,9 @@ impl MarkerRouter {
     /// Appends the markers of the partitions that this broker leads, and queues the other markers
     /// for their leaders. Reports the results that are known immediately to the coordinator, and
     /// returns its new outputs.
+    ///
+    /// In a cluster the caller may serve other transactions, which must not wait for these logs. So
+    /// each transaction gets a task for its appends.
     pub(super) fn send(
         &self,
         context: &Arc<CoordinatorContext<TransactionShardState>>,
@@ -49,6 +53,7 @@ impl MarkerRouter {
         let (topics, coordinator) = (self.cache.topics(), CoordinatorRef(Arc::downgrade(context)));
         let (mut results, mut pending_markers) = (Vec::new(), Vec::new());
         let mut remote_markers: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        let mut local_markers = Vec::new();
         for output in outputs {
             let TransactionOutput::WriteMarker { mark, marker, partition } = output else {
                 error!(?output, "the transaction coordinator's output is not executed");
@@ -63,6 +68,7 @@ impl MarkerRouter {
                 Some(Some(leader_id)) if leader_id != self.cache.node.id => {
                     remote_markers.entry(leader_id).or_default().push((mark, marker, partition));
                 }
+                Some(Some(_)) if self.is_clustered => local_markers.push((mark, marker, partition)),
                 Some(Some(_)) => {
                     let call = Call::write_marker(marker, partition.clone());
                     match PendingReply::start(&self.groups, &topics, call, Priority::Cleanup)
@@ -77,11 +83,32 @@ impl MarkerRouter {
         for (leader_id, markers) in remote_markers {
             self.channels.send_markers(leader_id, &coordinator, markers);
         }
+        for markers in local_markers.chunk_by(|one, next| one.0 == next.0) {
+            self.spawn_appends(coordinator.clone(), markers.to_vec());
+        }
         if !pending_markers.is_empty() {
             self.spawner.spawn(coordinator.clone().await_markers(pending_markers));
         }
         self.delay_failures(&coordinator, &mut results);
         report(context, &results)
+    }
+
+    fn spawn_appends(
+        &self,
+        coordinator: CoordinatorRef,
+        markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
+    ) {
+        let (cache, groups) = (Arc::clone(&self.cache), Arc::clone(&self.groups));
+        self.spawner.spawn(async move {
+            let started = markers.into_iter().map(|(mark, marker, partition)| {
+                let call = Call::write_marker(marker, partition.clone());
+                let pending =
+                    PendingReply::start(&groups, &cache.topics(), call, Priority::Cleanup);
+                (mark, partition, pending)
+            });
+            let pending_markers = block(|| started.collect());
+            coordinator.await_markers(pending_markers).await;
+        });
     }
 
     /// Removes the failures from `results`, and reports them after the backoff.

@@ -116,6 +116,7 @@ impl Coordinators {
                 cache: Arc::clone(&cache),
                 groups: Arc::clone(&groups),
                 channels: Arc::clone(&channels),
+                is_clustered: args.is_clustered(),
                 spawner: spawner.clone(),
             },
         };

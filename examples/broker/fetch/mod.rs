@@ -24,6 +24,7 @@ use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition};
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 use sessions::State;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 /// The estimated cost of processing a partition, as an equivalent number of record bytes.
@@ -71,7 +72,8 @@ impl FetchHandler<'_> {
         // Any batch is enough for 1 byte.
         let positions = (request.min_bytes > 1).then(Positions::default);
         drop(request);
-        peer.response_memory = Some(self.wait(origin, &mut fetch, positions).await);
+        peer.response_memory =
+            Some(self.wait(origin, &mut fetch, positions, &peer.half_closed).await);
         block_if_large(fetch.partition_count() * PARTITION_COST, || {
             let outcome = self.with_sessions(origin, |State { fetches, random, .. }, context| {
                 let throttle_time_ms = if fetch.is_from_follower() {
@@ -106,6 +108,7 @@ impl FetchHandler<'_> {
         origin: Origin<'_>,
         fetch: &mut FetchExchange,
         mut positions: Option<Positions>,
+        half_closed: &Notify,
     ) -> Reservation {
         let max_wait_ms = fetch.deadline().millis_since(self.replicas.now());
         let deadline = Instant::now() + Duration::from_millis(max_wait_ms.try_into().unwrap_or(0));
@@ -138,6 +141,7 @@ impl FetchHandler<'_> {
                     () = delayed.woken() => {}
                     // Other requests need the memory that this fetch holds.
                     () = self.network.working_memory.reservation_failed() => must_respond = true,
+                    () = half_closed.notified() => must_respond = true,
                     () = sleep_until(deadline) => must_respond = true,
                 }
             }

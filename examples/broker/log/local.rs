@@ -8,7 +8,7 @@ use super::snapshots::Snapshots;
 use super::space::{DirtyAppends, ResourceUsage, storage_error};
 use super::{LogConfig, LogContext, LogResources};
 use crate::storage::{Priority, disk};
-use crate::tasks::block_if_large;
+use crate::tasks::{block, block_if_large};
 use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::log::{self, BatchSummary, Segment};
 use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch};
@@ -153,10 +153,12 @@ impl LocalLog {
     fn write(&mut self, parts: [&[u8]; 2], bytes: usize, priority: Priority) -> io::Result<()> {
         let (segments, open_files) = (&mut self.segments, &self.resources.open_files);
         let Some(files) = &self.files else { return segments.write(parts, open_files) };
-        if segments.has_full_index_block() {
-            segments.write_entries(files, priority)?;
-        }
-        files.write(priority, bytes, || segments.write(parts, open_files))
+        block(|| {
+            if segments.has_full_index_block() {
+                segments.write_entries(files, priority)?;
+            }
+            files.write(priority, bytes, || segments.write(parts, open_files))
+        })
     }
 
     /// The topic's configs, with the size at which a segment is rolled here. An index has 31 bits

@@ -2,12 +2,14 @@
 //!
 //! Records are read before the memory for their response is reserved. The number of async workers
 //! bounds that memory for reads from the page cache. A read from the disk leaves its worker, so it
-//! needs a permit.
+//! needs a permit. So does a wait for a log's lock, once the pass has read records.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// How many responses may wait for the disk at a time.
 pub(crate) const DISK_PERMITS: usize = 16;
+/// A pass may wait for a lock with this many bytes, and no permit.
+const FREE_BYTES: usize = 8 << 10;
 
 /// Lets one pass over the partitions of a request wait for the disk. It is acquired by the first
 /// read that needs it, so that reads from the page cache never queue.
@@ -30,6 +32,11 @@ impl<'a> DiskPermit<'a> {
             self.is_denied = self.held.is_none();
         }
         !self.is_denied
+    }
+
+    /// Whether a pass that has read `bytes` may keep them while it waits for a log's lock.
+    pub(crate) fn try_acquire_for(&mut self, bytes: usize) -> bool {
+        bytes <= FREE_BYTES || self.try_acquire()
     }
 
     /// Whether a read of this pass has been denied, so that the rest of the pass is in vain.

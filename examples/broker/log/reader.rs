@@ -102,7 +102,7 @@ impl Reader<'_> {
             (None, Some((open_key, open))) if *open_key == key => open,
             (None, open) => {
                 let Some(path) = segments.path(base, file) else { return Ok(Vec::new()) };
-                &open.insert((key, File::open(path).map_err(named)?)).1
+                &open.insert((key, disk::open_for(&path, mode).map_err(named)?)).1
             }
         };
         disk::read_at(handle, at, len, mode).map_err(named)

@@ -65,9 +65,12 @@ pub(crate) struct Network {
     pub(crate) decompression_permits: Semaphore,
     /// One permit for each response whose records may be read from the disk concurrently.
     pub(crate) disk_permits: Semaphore,
-    /// Has capacity for one [`QUERY_PERMIT`], which is held while building a response whose size
-    /// grows with the state of the broker.
+    /// Each has capacity for one [`QUERY_PERMIT`], which is held while building a response whose size
+    /// grows with the state of the broker. A slow disk stalls only the queries that lock logs or
+    /// coordinators.
     pub(crate) queries: Arc<MemoryPool>,
+    pub(crate) log_queries: Arc<MemoryPool>,
+    pub(crate) coordinator_queries: Arc<MemoryPool>,
 }
 
 /// One request or response in flight.
@@ -90,6 +93,8 @@ impl Network {
             decompression_permits: Semaphore::new(limits.decompression_permits()),
             disk_permits: Semaphore::new(DISK_PERMITS),
             queries: MemoryPool::new(QUERY_PERMIT, 0),
+            log_queries: MemoryPool::new(QUERY_PERMIT, 0),
+            coordinator_queries: MemoryPool::new(QUERY_PERMIT, 0),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::stats::{ClientStats, Stats};
 use bytes::{Buf, Bytes};
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
@@ -53,6 +54,8 @@ pub(crate) struct ConnectionState {
     pub(crate) response_memory: Option<Reservation>,
     /// The working memory of the current request, and how many of its bytes are not for records.
     pub(crate) working_memory: Option<(Reservation, usize)>,
+    /// Notified during a request, once the client has closed its side of the connection.
+    pub(crate) half_closed: Arc<Notify>,
     muted_until: Option<Instant>,
 }
 
@@ -242,6 +245,7 @@ impl<H: Handler> Server<H> {
             client: self.stats.client("", ""),
             response_memory: None,
             working_memory: None,
+            half_closed: Arc::default(),
             muted_until: None,
         };
         let (mut stream, mut session) = if peer.listener.is_secured() {
@@ -261,6 +265,7 @@ impl<H: Handler> Server<H> {
         };
         let listener = Arc::clone(&peer.listener);
         let mut closed = Box::pin(listener.admission.closed());
+        let (half_closed, mut has_skipped_response) = (Arc::clone(&peer.half_closed), false);
         loop {
             let muted_until = peer.muted_until.take();
             let request = async {
@@ -296,24 +301,26 @@ impl<H: Handler> Server<H> {
             if !listener.admission.admits_api(api_key) {
                 return Ok(());
             }
-            // A `Produce` request is completed even if the peer disconnects right after sending it.
+            // A `Produce` request is completed even if the listener is closed meanwhile.
             let is_produce = api_key == ApiKey::Produce as i16;
             let reply = tokio::select! {
                 biased;
                 // Boxed, so that the future of an idle connection is small.
                 reply = Box::pin(self.handler.handle(&mut peer, request, request_reservation)) => reply,
-                // Dropping the request's future aborts a waiting fetch.
-                () = disconnected(stream.socket()), if !is_produce => return Ok(()),
                 () = &mut closed, if !is_produce => return Ok(()),
+                () = abandoned(stream.socket(), api_key, &half_closed) => {
+                    has_skipped_response = true;
+                    RequestOutcome::NoResponse
+                }
             };
             let reservation = peer.response_memory.take();
             match reply {
-                RequestOutcome::Reply(frame) => {
+                RequestOutcome::Reply(frame) if !has_skipped_response => {
                     let reservation = reservation.ok_or(io::ErrorKind::OutOfMemory)?;
                     counters.bytes_sent.add(frame.remaining());
                     write(&mut stream, frame, reservation).await?;
                 }
-                RequestOutcome::NoResponse => {}
+                RequestOutcome::Reply(_) | RequestOutcome::NoResponse => {}
                 RequestOutcome::Disconnect => return Ok(()),
                 RequestOutcome::Close => return Err(io::ErrorKind::InvalidData.into()),
             }
@@ -340,6 +347,22 @@ fn authenticated<T>(
 /// A socket for both IP versions reports an IPv4 address as mapped into IPv6.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Completes if a waiting request is to be dropped without a response.
+///
+/// A client that has closed its side of the connection may still read, or may be gone. So its
+/// requests are served, but a `Fetch` stops waiting, and a `ShareFetch` acquires no records.
+async fn abandoned(stream: &TcpStream, api_key: i16, half_closed: &Notify) {
+    match ApiKey::try_from(api_key) {
+        Ok(ApiKey::ShareFetch) => return disconnected(stream).await,
+        Ok(ApiKey::Fetch) => {
+            disconnected(stream).await;
+            half_closed.notify_one();
+        }
+        _ => {}
+    }
+    pending::<()>().await;
 }
 
 /// Completes when the peer has closed the connection. It reads nothing: pipelined requests stay in

@@ -23,7 +23,7 @@ pub(crate) use replicas::{Replicas, ReplicationWait};
 
 use crate::log::{DiskPermit, Log, Positions, read_blocking};
 use crate::storage::Priority;
-use crate::sync::lock;
+use crate::sync::{lock, try_lock};
 use bytes::Bytes;
 use kafka_coordination::broker::{Appended, PartitionLog, ReplicaChange};
 use kafka_coordination::log::TimestampAndOffset;
@@ -179,7 +179,9 @@ impl Partition {
         (call, read): (FetchCall, BatchRead),
         permit: &mut DiskPermit<'_>,
     ) {
-        match self.read_batches(self.log(), read, || permit.try_acquire()) {
+        let wait = || permit.try_acquire_for(fetch.max_response_bytes()).then(|| self.log());
+        let Some(log) = try_lock(&self.log).or_else(wait) else { return };
+        match self.read_batches(log, read, || permit.try_acquire()) {
             Some((log, Ok(batches))) => fetch.complete(&call, &log.state, [batches]),
             Some((_, Err(error))) => fetch.fail(&call, error),
             None => {}

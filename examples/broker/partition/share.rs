@@ -2,18 +2,20 @@
 
 use super::Partition;
 use crate::log::{DiskPermit, Positions};
+use crate::sync::try_lock;
 use bytes::Bytes;
 use kafka_coordination::wire::dispatch::{DeadLetters, ShareRead};
 
 impl Partition {
-    /// Serves one step of a share fetch.
+    /// Serves one step of a share fetch, unless the permit is denied.
     pub(crate) fn share_read(
         &self,
         read: &mut ShareRead,
         positions: &mut Positions,
         permit: &mut DiskPermit<'_>,
     ) {
-        let mut log = self.log();
+        let wait = || permit.try_acquire_for(read.record_bytes()).then(|| self.log());
+        let Some(mut log) = try_lock(&self.log).or_else(wait) else { return };
         let batches = self.replicas.inspect(|it| read.start_replicated(it, &mut log.state));
         let batches = batches.filter(|it| {
             read.needs_batches(|| positions.available(self.id, &log, it.offsets.clone()).total)

@@ -79,7 +79,10 @@ impl Replicator {
                     let _ =
                         leaders.entry(id).or_insert_with(|| spawn(id)).list_offsets.send(request);
                 }
-                ReplicationEffect::UpdateLog(update) => truncate(&self.cache, update),
+                ReplicationEffect::UpdateLog(update) => {
+                    let cache = Arc::clone(&self.cache);
+                    tasks.spawn(async move { truncate(&cache, update) });
+                }
                 ReplicationEffect::AlterPartition(request) => {
                     tasks.spawn(alter_partition(
                         Arc::clone(&self.replicas),
@@ -99,12 +102,12 @@ fn truncate(cache: &MetadataCache, update: FollowerUpdate<'_>) {
     }
 }
 
-/// The estimated cost of handling a response, as an equivalent number of record bytes. A truncation
-/// deletes files and replays the log, so it always counts as large.
+/// The estimated cost of handling a response, as an equivalent number of record bytes. Appends and
+/// truncations wait for the disk, so they count as large, and share one `block_in_place`.
 fn cost(response: &FetchResponse) -> usize {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let costs = partitions.map(|data| match data.diverging_epoch.epoch {
-        -1 => PARTITION_COST + data.records.as_ref().map_or(0, Bytes::len),
+        -1 if data.records.as_ref().is_none_or(Bytes::is_empty) => PARTITION_COST,
         _ => usize::MAX,
     });
     costs.fold(0, usize::saturating_add)

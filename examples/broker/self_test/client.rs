@@ -87,6 +87,12 @@ impl Client {
         Ok(self.stream.write_all(bytes).await?)
     }
 
+    /// Shuts the socket down for writing.
+    #[cfg(test)]
+    pub(crate) async fn shut_down(&mut self) -> Result<(), Failure> {
+        Ok(self.stream.shutdown().await?)
+    }
+
     /// Waits for the next frame; `None` if the broker disconnects instead.
     pub(crate) async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         match frame::read(&mut self.stream, MAX_RESPONSE_BYTES).await {

@@ -2,8 +2,11 @@
 //! inject failures and crashes.
 
 #[cfg(test)]
+pub(crate) mod hold;
+#[cfg(test)]
 pub(crate) mod injection;
 
+use crate::tasks::block;
 use std::cmp::Ordering;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
@@ -80,27 +83,31 @@ pub(crate) fn corrupt_file_error(path: &Path, reason: impl Display) -> io::Error
 
 /// Runs one mutating file operation. Tests inject failures here.
 pub(crate) fn mutate<T>(operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    #[cfg(test)]
-    injection::check()?;
-    operation()
+    block(|| {
+        #[cfg(test)]
+        injection::check()?;
+        operation()
+    })
 }
 
 /// Writes all bytes, normally with one system call. A failure may leave some of them in the file.
 pub(crate) fn write_all<const N: usize>(mut file: &File, parts: [&[u8]; N]) -> io::Result<()> {
-    #[cfg(test)]
-    injection::check_write(file, &parts.concat())?;
-    let mut slices = parts.map(IoSlice::new);
-    let mut rest = slices.as_mut_slice();
-    IoSlice::advance_slices(&mut rest, 0);
-    while !rest.is_empty() {
-        match file.write_vectored(rest) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => IoSlice::advance_slices(&mut rest, written),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+    block(|| {
+        #[cfg(test)]
+        injection::check_write(file, &parts.concat())?;
+        let mut slices = parts.map(IoSlice::new);
+        let mut rest = slices.as_mut_slice();
+        IoSlice::advance_slices(&mut rest, 0);
+        while !rest.is_empty() {
+            match file.write_vectored(rest) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(written) => IoSlice::advance_slices(&mut rest, written),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Creates a directory, which must not exist.
@@ -144,6 +151,23 @@ pub(crate) enum ReadMode {
     Cached,
     /// For bytes that were just written: it fails only if the system can tell that they are not.
     Recent,
+}
+
+/// Opens a file for reads in this mode. Looking its path up may need the disk too.
+pub(crate) fn open_for(path: &Path, mode: ReadMode) -> io::Result<File> {
+    if mode == ReadMode::Blocking {
+        return File::open(path);
+    }
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        // After any error, a blocking attempt finds out whether the file can be opened.
+        if let Ok(file) = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED) {
+            return Ok(file.into());
+        }
+    }
+    Err(io::ErrorKind::WouldBlock.into())
 }
 
 /// Reads `len` bytes from `position` on, or fewer at the end of the file.
@@ -282,9 +306,9 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
     let Some(file) = opened else { return Ok(()) };
     // The tests simulate power failures, and would wait for thousands of fsyncs.
     #[cfg(test)]
-    let synced = if_found(injection::record_flush(path)).map(|_| drop(file));
+    let synced = if_found(block(|| injection::record_flush(path))).map(|_| drop(file));
     #[cfg(not(test))]
-    let synced = file.sync_all();
+    let synced = block(|| file.sync_all());
     synced.inspect_err(|error| record_failure(path, error)).map_err(with_path(path))
 }
 

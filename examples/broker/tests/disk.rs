@@ -16,6 +16,7 @@ use crate::log::DISK_PERMITS;
 use crate::scheduler;
 use crate::storage::disk::injection::{self, Loss, OPERATIONS_ON_WORKER, PAGE_CACHE, PageCache};
 use crate::storage::{check_mode, disk};
+use crate::tasks::HANDOFFS;
 use kafka_coordination::ErrorCode;
 use std::fs;
 use std::pin::pin;
@@ -159,7 +160,7 @@ async fn a_topic_option_that_is_refused_changes_no_file() {
 }
 
 #[tokio::test]
-async fn an_async_worker_only_opens_and_appends_to_the_active_segment() {
+async fn an_async_worker_changes_no_file() {
     let directory = Directory::new("on-worker").unwrap();
     let (_test_broker, mut client) = start(&directory).await;
     OPERATIONS_ON_WORKER.set(0);
@@ -168,13 +169,30 @@ async fn an_async_worker_only_opens_and_appends_to_the_active_segment() {
     assert_eq!(OPERATIONS_ON_WORKER.get(), 0, "the journal");
     // The produced batches are small, since a large request leaves the worker anyway.
     assert_eq!(client.produce(&topic, 0, nth_batch(id, 0, 0).unwrap()).await.unwrap().0, 0);
-    assert_eq!(OPERATIONS_ON_WORKER.get(), 2, "the folder, its first files and the reserve");
+    assert_eq!(OPERATIONS_ON_WORKER.get(), 0, "the folder, its first files and the reserve");
     let records = batch(&[1], 50_000).unwrap();
     for _ in 0..200 {
         assert_eq!(client.produce(&topic, 0, records.clone()).await.unwrap().0, 0);
     }
     assert_eq!(directory.files("snapshot").unwrap().len(), 2, "one by size, and one of a roll");
-    assert_eq!(OPERATIONS_ON_WORKER.get(), 2 + 200 + 1);
+    assert_eq!(OPERATIONS_ON_WORKER.get(), 0);
+}
+
+#[tokio::test]
+async fn a_produce_request_leaves_its_worker_once_and_in_memory_never() {
+    let directory = Directory::new("handoffs").unwrap();
+    for (args, expected) in [(args(&directory), 1), (Args::default(), 0)] {
+        let (test_broker, _server) = TestBroker::start(args).await.unwrap();
+        let mut client = Client::connect(test_broker.address).await.unwrap();
+        let topic = client.create("t", 10).await.unwrap();
+        let mut request = super::client::produce(&topic, 0, batch(&[1], 10).unwrap());
+        let partitions = &mut request.topic_data[0].partition_data;
+        *partitions = (0..10).map(|index| partitions[0].clone().with_index(index)).collect();
+        HANDOFFS.set(0);
+        client.call(12, &request).await.unwrap();
+        let appended = test_broker.broker.stats.records_appended.value();
+        assert_eq!((appended, HANDOFFS.get()), (10, expected));
+    }
 }
 
 /// Runs a fetch from a cold page cache, and checks that it waits while others have all permits.

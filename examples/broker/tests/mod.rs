@@ -11,6 +11,7 @@ mod failed_disk;
 pub(crate) mod fake_controller;
 mod full_disk;
 mod groups;
+mod half_close;
 mod locks;
 mod malformed;
 mod malformed_configs;

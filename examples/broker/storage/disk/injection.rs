@@ -1,7 +1,7 @@
 //! Fault injection for the file operations of the current thread: failures, crashes, a full disk, a
 //! cold page cache, and power failures.
 
-use super::DISK_BLOCK_BYTES;
+use super::{DISK_BLOCK_BYTES, hold};
 use crate::tasks::IS_BLOCKING;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -28,6 +28,7 @@ thread_local! {
 
 /// Fails if a failure is due, after writing half of `bytes`, or if they would exceed the capacity.
 pub(super) fn check_write(mut file: &File, bytes: &[u8]) -> io::Result<()> {
+    hold::wait(file.metadata());
     check().or_else(|error| file.write_all(&bytes[..bytes.len() / 2]).and(Err(error)))?;
     let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
     let len = file.metadata()?.len();
@@ -199,6 +200,7 @@ pub(super) fn record_flush(path: &Path) -> io::Result<()> {
     if FAILS_NEXT_FSYNC.take() {
         return Err(io::ErrorKind::StorageFull.into());
     }
+    hold::wait(fs::metadata(path));
     FLUSHED.with_borrow_mut(|flushed| match flushed {
         Some(flushed) if path.starts_with(&flushed.root) => flushed.flush(path),
         _ => Ok(()),

@@ -26,11 +26,11 @@ use tokio::time::{sleep, timeout};
 const GROUP: StrBytes = StrBytes::from_static_str("billing");
 const OFFSETS: TestTopic =
     TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(OFFSETS_TOPIC) };
-const TRANSACTION_STATE: TestTopic = TestTopic {
+pub(super) const TRANSACTION_STATE: TestTopic = TestTopic {
     id: TopicId::from_u128(9),
     name: StrBytes::from_static_str(TRANSACTION_STATE_TOPIC),
 };
-const PAYMENTS: TestTopic =
+pub(super) const PAYMENTS: TestTopic =
     TestTopic { id: TopicId::from_u128(10), name: StrBytes::from_static_str("payments") };
 
 /// Kafka's `add.partitions.to.txn.retry.backoff.max.ms`.

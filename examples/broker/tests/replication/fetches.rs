@@ -1,10 +1,15 @@
 //! What a leader's `Fetch` response contains, and when it is sent. Kafka's follower appends the
 //! records of a partition to one segment, and stops fetching if they do not fit.
 
-use super::cluster::{Cluster, Node, log_bytes, orders_topic, partition_change, topic_records};
+use super::cluster::{
+    Cluster, Node, log_bytes, orders_topic, partition_change, topic_records, wait_until,
+};
+use super::coordinators::PAYMENTS;
 use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, record, send};
+use crate::log::DISK_PERMITS;
 use crate::records::batch_fields;
 use crate::self_test::client::{TestTopic, batch};
+use crate::storage::disk::injection::{self, PAGE_CACHE, PageCache};
 use bytes::Bytes;
 use kafka_coordination::metadata::record::{ConfigRecord, MetadataRecord, Secret};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
@@ -245,7 +250,7 @@ async fn a_fetch_does_not_wait_for_bytes_that_its_limits_keep_out() {
     let (offsets, ()) = tokio::join!(fetch(node, &below_limits), async {
         let reads = || node.broker.stats.partitions_read.value();
         let before = reads();
-        super::wait_until("the fetch has read", || reads() > before).await;
+        wait_until("the fetch has read", || reads() > before).await;
         produce_batches(node, &topic, 1, 1_000).await;
     });
     assert_eq!(offsets, [3, 4]);
@@ -323,4 +328,31 @@ async fn a_throttle_holds_back_only_a_follower_outside_the_isr() {
     assert_eq!(fetch(&cluster.nodes[0], &request).await, [0; 0]);
     cluster.commit_metadata(&[config((4, "0"), rate, "1000000")]);
     assert_eq!(fetch(&cluster.nodes[0], &request).await, [0, 1]);
+}
+
+#[tokio::test]
+async fn a_throttle_counts_the_records_that_have_waited_for_a_disk_permit() {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let cold = cluster.create(BOTH_REPLICAS, &[("leader.replication.throttled.replicas", "0:0")]);
+    cluster.commit_metadata(&topic_records(&PAYMENTS, BOTH_REPLICAS, &[]));
+    cluster.commit_metadata(&partition_change(&cold, None, BOTH_REPLICAS, &[0]));
+    cluster.commit_metadata(&[config((4, "0"), "leader.replication.throttled.rate", "1")]);
+    let leader = &cluster.nodes[0];
+    for topic in [&PAYMENTS, &cold] {
+        assert_eq!(send(&mut leader.client().await, topic, record(), None).await, (0, 0));
+    }
+    // Only a log whose file is open counts as cached.
+    PAGE_CACHE.set(PageCache::Opaque);
+    (0..2).try_for_each(|_| leader.replica().log().release_if_idle()).unwrap();
+
+    let permits = &leader.broker.network.disk_permits;
+    let others = permits.try_acquire_many(DISK_PERMITS.try_into().unwrap()).unwrap();
+    let request = request(&[&PAYMENTS, &cold], 0, MIB).with_replica_id(1.into());
+    let release = async {
+        wait_until("the first pass", || leader.broker.stats.partitions_read.value() > 0).await;
+        drop(others);
+    };
+    assert_eq!(tokio::join!(fetch(leader, &request), release).0, [0, 0]);
+    assert_eq!(fetch(leader, &follower_request(&cold, 0)).await, [0; 0]);
+    injection::clear();
 }

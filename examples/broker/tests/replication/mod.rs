@@ -5,6 +5,7 @@ mod cluster;
 mod coordinators;
 mod fetches;
 mod share_fetch;
+mod slow_disk;
 
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_from, produce};
 use crate::self_test::fetcher::Fetcher;

@@ -1,0 +1,67 @@
+//! Fault injection for a slow disk: the writes and fsyncs of one file wait, on any thread.
+
+use crate::sync::lock;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+/// After this time a hold expires, so that a test of a stalled broker fails instead of hanging.
+const TIMEOUT: Duration = Duration::from_secs(50);
+
+static GATES: Mutex<Vec<Arc<Gate>>> = Mutex::new(Vec::new());
+
+#[derive(Debug, Default)]
+struct Gate {
+    device_and_inode: (u64, u64),
+    is_reached: AtomicBool,
+    is_open: Mutex<bool>,
+    opened: Condvar,
+}
+
+/// Holds the operations on a file until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Hold(Arc<Gate>);
+
+impl Hold {
+    pub(crate) fn new(path: &Path) -> Self {
+        let file = fs::metadata(path).unwrap();
+        let gate = Arc::new(Gate { device_and_inode: (file.dev(), file.ino()), ..Gate::default() });
+        lock(&GATES).push(Arc::clone(&gate));
+        Self(gate)
+    }
+
+    /// Whether an operation waits.
+    pub(crate) fn is_reached(&self) -> bool {
+        self.0.is_reached.load(SeqCst)
+    }
+
+    /// Lets the operations continue, and asserts that they have waited until now.
+    pub(crate) fn release(self) {
+        let has_expired = *lock(&self.0.is_open);
+        assert!(self.is_reached() && !has_expired, "the test has waited for the held file");
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        lock(&GATES).retain(|gate| !Arc::ptr_eq(gate, &self.0));
+        *lock(&self.0.is_open) = true;
+        self.0.opened.notify_all();
+    }
+}
+
+/// Blocks the thread while the file is held.
+pub(super) fn wait(file: io::Result<Metadata>) {
+    let Ok(id) = file.map(|it| (it.dev(), it.ino())) else { return };
+    let gate = lock(&GATES).iter().find(|gate| gate.device_and_inode == id).cloned();
+    if let Some(gate) = gate {
+        let is_open = lock(&gate.is_open);
+        gate.is_reached.store(true, SeqCst);
+        *gate.opened.wait_timeout_while(is_open, TIMEOUT, |is_open| !*is_open).unwrap().0 = true;
+        gate.opened.notify_all();
+    }
+}
