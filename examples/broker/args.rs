@@ -1,5 +1,6 @@
 //! The command line. The doc comments of the fields are the `--help` output.
 
+mod environment;
 mod file;
 
 use crate::api::Probability;
@@ -12,6 +13,7 @@ use crate::net::Listeners;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, CommandFactory, FromArgMatches, Parser, value_parser};
+pub(crate) use environment::environment_warning;
 use kafka_coordination::access::AuthorizerConfig;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf, absolute};
@@ -39,8 +41,9 @@ Examples:
   kcat -b 127.0.0.1:9092 -G readers -X auto.offset.reset=earliest demo
 
 Signals:
-  Ctrl-C and SIGTERM stop the broker. Unless standard output is a terminal, it
-  then prints its counters as `stats {json}`. SIGUSR1 prints them at any time.";
+  Ctrl-C, SIGTERM and SIGHUP stop the broker. Unless standard output is a
+  terminal, it then prints its counters as `stats {json}`. SIGUSR1 prints them
+  at any time.";
 
 /// A number of bytes, or `None` for no limit. Unlike with `Option`, clap parses `None` too.
 type SizeLimit = Option<usize>;
@@ -54,6 +57,9 @@ type SizeLimit = Option<usize>;
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
+    /// The same as --config-file, as kafka-server-start.sh takes it
+    #[arg(value_name = "FILE", conflicts_with = "config_file")]
+    pub(crate) file: Option<PathBuf>,
     /// Kafka's server.properties, with the node id, log directories,
     /// controllers, listeners, TLS, SASL and ACLs. Options override it
     #[arg(long, verbatim_doc_comment, value_name = "FILE", allow_hyphen_values = true)]
@@ -62,6 +68,7 @@ pub(crate) struct Args {
     /// repeated, and overrides the equivalent option. Configs that have
     /// no effect are logged at startup
     #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = static_config::parse)]
+    #[arg(visible_alias = "override")]
     pub(crate) config: Vec<(String, String)>,
 
     /// Listen address; port 0 picks a free port
@@ -237,7 +244,7 @@ fn option_or_file_groups() -> [ArgGroup; 4] {
         ("has_id", "id"),
         ("has_data_dir", "data_dir"),
     ]
-    .map(|(name, option)| ArgGroup::new(name).args([option, "config_file"]).multiple(true))
+    .map(|(name, option)| ArgGroup::new(name).args([option, "config_file", "file"]).multiple(true))
 }
 
 impl Args {
@@ -254,6 +261,7 @@ impl Args {
     ) -> Result<Self, clap::Error> {
         let matches = Self::command().try_get_matches_from(arguments)?;
         let mut args = Self::from_arg_matches(&matches)?;
+        args.config_file = args.config_file.take().or_else(|| args.file.take());
         if let Some(path) = args.config_file.clone() {
             let invalid = |message| clap::Error::raw(ErrorKind::ValueValidation, message);
             let unreadable =

@@ -109,7 +109,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     for name in args.static_config().ignored() {
         warn!("--config {name} is ignored: it has no effect on this broker");
     }
-    for warning in &args.warnings {
+    for warning in args.warnings.iter().chain(&args::environment_warning(std::env::vars_os())) {
         warn!("{warning}");
     }
     for path in args.data_dir.iter().chain(&args.more_log_dirs) {

@@ -36,7 +36,7 @@ or --voters, the node is an observer until it is added to the voters, and needs 
 An error of a peer is printed once. A node exits when its disk fails, and does not start if its files have more damage
 than a crash can cause. In that case empty its directory, remove it from the voters and let it rejoin.
 
-Ctrl-C or SIGTERM shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
+Ctrl-C, SIGTERM or SIGHUP shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
 
 Instead of running a node:
 

@@ -67,6 +67,11 @@ pub(crate) enum MembershipError {
          advertised.listeners in --config-file, or accept that with --ignore-listeners"
     )]
     MissingListener { id: i32, name: String, own: String },
+    #[error(
+        "broker {id} has the address {address} too. Give this broker its own, with --advertised or \
+         advertised.listeners. If that broker has just stopped, wait until it is fenced"
+    )]
+    DuplicateAddress { id: i32, address: String },
     #[error("{0}")]
     Listen(String),
     #[error("the metadata log cannot be followed: {0}")]
@@ -108,7 +113,27 @@ pub(super) fn check_cluster(
         );
     }
     check_acls(args, image)?;
-    check_listener(args, registration, image)
+    check_listener(args, registration, image)?;
+    check_address(args, registration, image)
+}
+
+/// Checks that no unfenced broker has this broker's inter-broker address. Brokers may share the
+/// addresses of other listeners, such as one on `localhost`.
+fn check_address(
+    args: &ClusterArgs,
+    registration: &Registration,
+    image: &ClusterImage,
+) -> Result<(), MembershipError> {
+    let own = registration.listeners.iter().find(|it| it.name == args.listener);
+    let Some(own) = own else { return Ok(()) };
+    let duplicate = other_brokers(registration.broker_id, image).find(|(_, broker)| {
+        let listener = broker.listener(&own.name).filter(|_| !broker.is_fenced());
+        listener.is_some_and(|it| it.port == own.port && it.host.eq_ignore_ascii_case(&own.host))
+    });
+    duplicate.map_or(Ok(()), |(id, _)| {
+        let address = format!("{}:{}", own.host, own.port);
+        Err(MembershipError::DuplicateAddress { id, address })
+    })
 }
 
 /// The other unfenced brokers, or the fenced brokers if none is unfenced.
@@ -213,6 +238,32 @@ mod tests {
                 loader.publish().unwrap().image(),
             );
             assert_eq!(checked.is_ok(), is_accepted, "{others:?}");
+        }
+    }
+
+    #[test]
+    fn the_inter_broker_address_of_another_unfenced_broker_is_refused() {
+        for (broker_id, fenced, ports, is_accepted) in [
+            (11, false, [1, 2], false),
+            (11, true, [1, 1], true),
+            (11, false, [2, 1], true),
+            (0, false, [1, 1], true),
+        ] {
+            let names = ["PLAINTEXT", "LOCAL"];
+            let listeners = [0, 1].map(|index| {
+                let (name, host, port) = (names[index].into(), "H".into(), ports[index]);
+                EndpointEntry { name, host, port, ..EndpointEntry::default() }
+            });
+            let (mut loader, end_points) = (MetadataLoader::new(), (&listeners).into());
+            let record =
+                RegisterBrokerRecord { broker_id, end_points, fenced, ..Default::default() };
+            assert!(loader.load_records(0, [record.into()]).is_empty());
+            let (update, args) = (loader.publish().unwrap(), Args::default().cluster);
+            let checked = check_cluster(&args, &own(0, &names), update.image(), (1, String::new()));
+            assert_eq!(checked.is_ok(), is_accepted, "{broker_id} {fenced} {ports:?}");
+            if let Err(message) = checked.map_err(|error| error.to_string()) {
+                assert!(message.contains("broker 11") && message.contains("--advertised"));
+            }
         }
     }
 

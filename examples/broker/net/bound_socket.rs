@@ -64,7 +64,9 @@ fn bind(address: SocketAddr, reuses_address: bool) -> io::Result<TcpSocket> {
 
 fn message(option: &str, address: impl Display, error: &io::Error) -> String {
     let expected = if option.starts_with("--") { "PORT or HOST:PORT" } else { "port" };
-    format!("cannot listen on {address}: {error}; {option} takes a free {expected}")
+    let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+    let hint = if is_in_use { ". If a broker is shutting down, wait until it exits" } else { "" };
+    format!("cannot listen on {address}: {error}; {option} takes a free {expected}{hint}")
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -84,6 +86,7 @@ mod tests {
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
             let in_use = BoundSocket::bind("--metrics", &name).await.unwrap_err();
             assert!(in_use.contains("in use") && in_use.contains("--metrics"), "{in_use}");
+            assert!(in_use.ends_with("wait until it exits"), "{in_use}");
 
             let listener = socket.listen().unwrap();
             let client = TcpStream::connect(&name).await.unwrap();

@@ -143,6 +143,17 @@ impl Listeners {
         let default_name = first.filter(|_| !args.is_clustered() && !has_listener_option);
         let inter_broker = inter_broker_name(file)?
             .unwrap_or_else(|| default_name.unwrap_or(&args.cluster.listener).clone());
+        if has_listen_option
+            && args.advertised.is_none()
+            && let Some((_, kept)) = advertised.iter().flatten().find(|it| it.0 == inter_broker)
+        {
+            let (listen, kept) = (&args.listen, address(kept));
+            let message = format!(
+                "clients are still sent to {kept}. If that does not lead to --listen {listen}, \
+                 pass --advertised"
+            );
+            file.warn(ADVERTISED, message);
+        }
         let has_listen_option = has_listen_option || configured.is_none() && !args.is_clustered();
         let configured = configured.unwrap_or_else(|| {
             vec![(inter_broker.clone(), Endpoint { host: String::new(), port: KAFKA_PORT })]

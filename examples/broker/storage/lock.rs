@@ -43,7 +43,10 @@ impl DirectoryLock {
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let message = format!("{}: another broker is using it", directory.display());
+                let message = format!(
+                    "{}: another broker is using it. If that is shutting down, wait until it exits",
+                    directory.display()
+                );
                 Err(io::Error::new(io::ErrorKind::WouldBlock, message))
             }
             Err(error) => Err(with_path(&path)(error)),

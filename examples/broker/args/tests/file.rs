@@ -251,3 +251,24 @@ fn a_password_on_a_line_of_its_own_is_named_by_its_number() {
         assert_eq!(member(more, "").unwrap().warnings, [expected]);
     }
 }
+
+#[test]
+fn the_arguments_of_kafka_server_start_are_accepted() {
+    let line = "b server.properties --override num.partitions=4 --config num.partitions=5 \
+                --override node.id=8 --override num.partitions=6 --rack south";
+    let args = Args::load_with(line.split_whitespace(), |path| {
+        assert_eq!(path.to_str(), Some("server.properties"));
+        Ok(MEMBER.into())
+    });
+    let args = args.unwrap();
+    assert_eq!((args.partitions, args.cluster.id), (6, Some(8)));
+    assert_eq!(args.cluster.rack.as_deref(), Some("south"));
+    assert!(member("", "another.properties").unwrap_err().to_string().contains("--config-file"));
+}
+
+#[test]
+fn listen_warns_that_the_advertised_address_of_the_file_stays() {
+    let warns = |options| member("", options).unwrap().warnings.concat().contains("--advertised");
+    assert!(warns("--listen 9097"));
+    assert!(!warns("--listen 9097 --advertised b7:9097") && !warns(""));
+}
