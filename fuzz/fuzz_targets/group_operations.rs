@@ -1,7 +1,6 @@
 //! Arbitrary operations and records on a group coordinator, with all group protocols: nothing
 //! panics, each request gets one response, and the next coordinator can load what was written.
 #![no_main]
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;
@@ -220,7 +219,7 @@ fn run(mut input: Input<'_>) {
         let key = [0, input.byte() % 24, 0, 1, b'a', 0, 1, b'm'];
         let _ = host.groups.replay(&key, (length != 3).then_some(value));
     }
-    host.call(0, GroupCoordinator::loaded);
+    host.call(0, |it, env| it.loaded_at(0, 0, env));
     host.call(0, |groups, env| groups.image_changed(&changes, env));
     while !input.0.is_empty() {
         let operation = input.byte();

@@ -1,7 +1,6 @@
 //! Arbitrary operations and records on committed offsets: nothing panics, each request gets one
 //! response, a failed write is rolled back, and a replay of the log gives the same offsets.
 #![no_main]
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;
@@ -61,7 +60,7 @@ fn run(mut input: Input<'_>) {
             replayed.replay(&record, producer_id);
         }
     }
-    offsets.loaded();
+    offsets.loaded_at(0, 0);
     let (mut last_request_id, mut pending_requests) = (0, BTreeSet::new());
     let mut in_flight_write: Option<GroupWrite> = None;
     while !input.0.is_empty() {

@@ -1,7 +1,6 @@
 //! Arbitrary operations and records on a transaction coordinator: nothing panics, each request gets
 //! one response, and its records can be decoded.
 #![no_main]
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 
 #[path = "../support/input.rs"]
 mod input;
@@ -25,6 +24,7 @@ impl Input<'_> {
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
+#[allow(deprecated, reason = "its log commits writes in any order, and has no offsets")]
 fn run(mut input: Input<'_>) {
     let config = TransactionConfig::default().with_expiration_ms(input.integer()).with_ids_max(50);
     let mut epoch = 1;
@@ -57,7 +57,7 @@ fn run(mut input: Input<'_>) {
                 input.0 = rest;
                 let _ = coordinator.replay(&[0, 0, 0, 1, b'a'], Some(value));
             }
-            1 => coordinator.loaded(env),
+            1 => coordinator.loaded_at(0, 0, env),
             2 | 3 => {
                 pending_requests.insert(last_request_id);
                 let init = InitProducerId {

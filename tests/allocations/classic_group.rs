@@ -3,7 +3,7 @@
 use crate::allocations;
 use bytes::Bytes;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupProtocol, Heartbeat,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol, GroupResponse, Heartbeat,
     JoinGroup, SyncGroup,
 };
 use kafka_coordination::metadata::ClusterImage;
@@ -14,7 +14,7 @@ fn call_and_commit(
     groups: &mut GroupCoordinator,
     now: i64,
     call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-) -> Option<GroupAnswer> {
+) -> Option<GroupResponse> {
     let env = &mut GroupEnv {
         now: Monotonic::from_millis(now),
         time: Timestamp::from_millis(now),
@@ -23,14 +23,14 @@ fn call_and_commit(
     };
     call(groups, env);
     let mut last = None;
-    while let Some(effect) = groups.poll_effect() {
+    while let Some(effect) = groups.poll() {
         match effect {
-            GroupEffect::Append(write) => {
+            GroupOutput::Append(write) => {
                 groups.appended(write.id(), Ok(0), env);
                 groups.committed(i64::MAX, env);
             }
-            GroupEffect::Answer { answer: response, .. } => last = Some(response),
-            GroupEffect::Resolve { .. } => {}
+            GroupOutput::Respond { response, .. } => last = Some(response),
+            other => assert!(matches!(other, GroupOutput::ResolveRegexes { .. }), "{other:?}"),
         }
     }
     last
@@ -40,7 +40,7 @@ fn call_and_commit(
 fn a_heartbeat_allocates_nothing() {
     let mut groups =
         GroupCoordinator::new(GroupConfig::default().with_initial_rebalance_delay_ms(0));
-    call_and_commit(&mut groups, 0, GroupCoordinator::loaded);
+    call_and_commit(&mut groups, 0, |it, env| it.loaded_at(0, 0, env));
     let metadata = Bytes::from_static(b"m");
     let join = JoinGroup {
         version: 9,
@@ -56,7 +56,7 @@ fn a_heartbeat_allocates_nothing() {
     };
     call_and_commit(&mut groups, 0, |it, env| it.join(RequestId(1), &join, env));
     let joined = call_and_commit(&mut groups, 0, GroupCoordinator::handle_timeout);
-    let Some(GroupAnswer::Join(joined)) = joined else { return assert_eq!(joined, None) };
+    let Some(GroupResponse::JoinGroup(joined)) = joined else { return assert_eq!(joined, None) };
     let member_id = joined.member_id.as_deref().unwrap();
     let sync = SyncGroup {
         group_id: "g",
@@ -73,7 +73,7 @@ fn a_heartbeat_allocates_nothing() {
         let response = call_and_commit(&mut groups, now, |it, env| {
             it.heartbeat(RequestId(3), &heartbeat, env);
         });
-        assert!(matches!(response, Some(GroupAnswer::Heartbeat(Ok(())))));
+        assert!(matches!(response, Some(GroupResponse::Heartbeat(Ok(())))));
     };
     send_heartbeat(1, None);
     let count = allocations(|| {

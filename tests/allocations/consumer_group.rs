@@ -2,7 +2,7 @@
 
 use crate::allocations;
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
     TopicExpression,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
@@ -26,22 +26,24 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         };
         call(&mut groups, env);
         let mut epoch = None;
-        while let Some(effect) = groups.poll_effect() {
+        while let Some(effect) = groups.poll() {
             match effect {
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     groups.appended(write.id(), Ok(0), env);
                     groups.committed(i64::MAX, env);
                 }
-                GroupEffect::Answer {
-                    answer: GroupAnswer::ConsumerHeartbeat(Ok(response)),
+                GroupOutput::Respond {
+                    response: GroupResponse::ConsumerGroupHeartbeat(Ok(response)),
                     ..
                 } => epoch = Some(response.member_epoch),
-                effect => assert!(matches!(effect, GroupEffect::Resolve { .. }), "{effect:?}"),
+                effect => {
+                    assert!(matches!(effect, GroupOutput::ResolveRegexes { .. }), "{effect:?}");
+                }
             }
         }
         epoch
     };
-    call(0, &GroupCoordinator::loaded);
+    call(0, &|it, env| it.loaded_at(0, 0, env));
     let full_heartbeat = ConsumerHeartbeat {
         group_id: "billing",
         member_id: "m",

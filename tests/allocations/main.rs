@@ -2,7 +2,6 @@
 //!
 //! Only the allocations of the measuring thread are counted, so tests may run in parallel.
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(clippy::unwrap_used, reason = "a test program, which fails by panicking")]
 
 mod broker;

@@ -38,7 +38,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
 
 fn warmed_up_offsets() -> Offsets {
     let mut offsets = Offsets::new(OffsetsConfig::default());
-    offsets.loaded();
+    offsets.loaded_at(0, 0);
     for _ in 0..10 {
         commit(&mut offsets, 9, "", Ok(0));
         commit(&mut offsets, 9, "here", Err(ErrorCode::NotEnoughReplicas));
@@ -94,7 +94,7 @@ fn an_offset_takes_at_most_48_bytes() {
         .collect();
     let mut offsets = Offsets::new(OffsetsConfig::default());
     let memory = allocation_counter::measure(|| {
-        offsets.loaded();
+        offsets.loaded_at(0, 0);
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
         for group in 0..10_000 {
             let group_id = &format!("group-{group:06}");

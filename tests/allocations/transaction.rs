@@ -20,6 +20,7 @@ fn call(
 
 /// Calls a coordinator whose writes and markers succeed immediately. Returns the producer id and
 /// epoch in the response.
+#[allow(deprecated, reason = "its log commits each write at once, and has no offsets")]
 fn call_at(
     coordinator: &mut TransactionCoordinator,
     now: Monotonic,
@@ -95,7 +96,7 @@ fn init_producer_with_timeout(
 #[test]
 fn a_transaction_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
-    call(&mut coordinator, TransactionCoordinator::loaded);
+    call(&mut coordinator, |it, env| it.loaded_at(0, 0, env));
     let transactional_ids = ["payments-0", "payments-1", "payments-2"];
     let topic = TopicName::from("orders");
     let mut producers = transactional_ids.map(|id| init_producer(&mut coordinator, id));
@@ -123,7 +124,7 @@ fn a_transaction_allocates_nothing() {
 #[test]
 fn the_check_for_expired_transactional_ids_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
-    call(&mut coordinator, TransactionCoordinator::loaded);
+    call(&mut coordinator, |it, env| it.loaded_at(0, 0, env));
     init_producer(&mut coordinator, "payments-0");
     let count = allocations(|| {
         for hour in 1..1_000 {
@@ -141,7 +142,7 @@ fn shortening_the_transaction_timeout_leaks_no_memory() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");
     let now = Monotonic::from_millis(5);
-    call(&mut coordinator, TransactionCoordinator::loaded);
+    call(&mut coordinator, |it, env| it.loaded_at(0, 0, env));
     let memory = allocation_counter::measure(|| {
         for reduction_ms in 0..5_000 {
             let producer =
@@ -160,7 +161,7 @@ fn bytes_per_transactional_id(count: i64) -> [u64; 2] {
     let transactional_ids: Vec<String> = (0..count).map(|id| format!("payments-{id:07}")).collect();
     let mut producers = Vec::with_capacity(transactional_ids.len());
     let init_memory = allocation_counter::measure(|| {
-        call(&mut coordinator, TransactionCoordinator::loaded);
+        call(&mut coordinator, |it, env| it.loaded_at(0, 0, env));
         producers.extend(transactional_ids.iter().map(|id| init_producer(&mut coordinator, id)));
     });
     let transaction_memory = allocation_counter::measure(|| {

@@ -173,6 +173,7 @@ impl Cluster {
         call(&mut self.groups, &mut self.offsets, env)
     }
 
+    #[allow(deprecated, reason = "its messages carry error codes")]
     pub(crate) fn deliver(&mut self, message: Message) {
         match message {
             Message::Request(request) => self.serve(request),

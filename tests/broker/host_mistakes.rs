@@ -70,6 +70,7 @@ fn a_verification_is_invalid_once_its_transaction_has_ended() {
 }
 
 #[test]
+#[allow(deprecated, reason = "it chooses the result of the coordinator")]
 fn a_verification_is_for_one_log_and_leader_epoch() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = validated(&bytes, 12);
@@ -91,6 +92,7 @@ fn a_verification_is_for_one_log_and_leader_epoch() {
 
 /// The topic is deleted and created again, so the new log has the same name and leader epoch.
 #[test]
+#[allow(deprecated, reason = "it chooses the result of the coordinator")]
 fn a_verification_is_invalid_in_a_log_that_has_replaced_its_own() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = validated(&bytes, 12);

@@ -11,7 +11,6 @@
 //!
 //! `tests/cluster_simulation` tests the layer under injected faults.
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -13,7 +13,6 @@
 //! | `CLUSTER_SEED=17` | runs that seed and prints its trace; with `CLUSTER_MESSAGES=1` every message too |
 //! | `PROPTEST_RNG_SEED` | determines the first seed |
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

@@ -15,8 +15,8 @@ use crate::pins::{self, check_eq};
 use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupAnswer, GroupConfig,
-    GroupCoordinator, GroupEffect, GroupEnv, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,
+    ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupConfig, GroupCoordinator,
+    GroupEnv, GroupOutput, GroupResponse, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,
     OwnedPartition, ResolvedExpressions, TopicExpression, may_commit,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
@@ -71,7 +71,7 @@ const GENERATED_ID_PREFIX: u128 = 0x76b6_b09f_e99e << 80;
 /// The outputs of a step.
 #[derive(Default)]
 struct StepOutputs {
-    responses: BTreeMap<u64, GroupAnswer>,
+    responses: BTreeMap<u64, GroupResponse>,
     regex_resolutions: Vec<Value>,
 }
 
@@ -99,7 +99,7 @@ impl Replay {
             expected_codes: None,
             generated_ids: BTreeMap::new(),
         };
-        replay.with_coordinator(GroupCoordinator::loaded);
+        replay.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         let mut outcome = Outcome::MatchesKafka;
         group_records::check(scenario.value("steps")?, false)?;
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
@@ -158,7 +158,7 @@ impl Replay {
         if let Some(expected) = self.expected_codes.take() {
             check_eq("errors", &expected, &error_codes_of(response.ok_or("no response")?))?;
         }
-        if let Some(GroupAnswer::ConsumerHeartbeat(response)) = response {
+        if let Some(GroupResponse::ConsumerGroupHeartbeat(response)) = response {
             let mut expected = expect.value("response")?.clone();
             let generated =
                 response.as_ref().ok().and_then(|response| response.new_member_id.as_deref());
@@ -195,27 +195,29 @@ impl Replay {
         let records = records.collect();
         self.compared_records = batched_records.len();
         let mut step_outputs = StepOutputs::default();
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             match effect {
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     self.write_in_flight = Some(write);
                     self.compared_records = 0;
                 }
-                GroupEffect::Answer { request, answer: response } => {
+                GroupOutput::Respond { request, response } => {
                     step_outputs.responses.insert(request.0, response);
                 }
-                GroupEffect::Resolve { request, group, expressions: regexes } => {
+                GroupOutput::ResolveRegexes { request, group_id: group, regexes } => {
                     assert_eq!(request.0, self.request_count);
                     step_outputs
                         .regex_resolutions
                         .push(json!({"group_id": group, "expressions": regexes}));
                 }
+                other => panic!("{other:?}"),
             }
         }
-        let waiting = self.coordinator.inspect().waiting_answers();
+        let inspect = self.coordinator.inspect();
+        let waiting = inspect.waiting_responses();
         step_outputs
             .responses
-            .extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
+            .extend(waiting.map(|(request, response)| (request.0, response.clone())));
         (records, step_outputs)
     }
 
@@ -331,8 +333,8 @@ impl Replay {
                 coordinator.appended(write.id(), Ok(first), env);
                 coordinator.committed(end, env);
             });
-            while let Some(effect) = self.coordinator.poll_effect() {
-                if let GroupEffect::Append(write) = effect {
+            while let Some(effect) = self.coordinator.poll() {
+                if let GroupOutput::Append(write) = effect {
                     self.write_in_flight = Some(write);
                 }
             }
@@ -351,7 +353,7 @@ impl Replay {
         for (group, configs) in &self.overrides {
             self.coordinator.configure(group, *configs);
         }
-        self.with_coordinator(GroupCoordinator::loaded);
+        self.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         Ok(())
     }
 
@@ -488,14 +490,14 @@ fn response_value(
     }))
 }
 
-fn error_codes_of(response: &GroupAnswer) -> Vec<i16> {
+fn error_codes_of(response: &GroupResponse) -> Vec<i16> {
     let code = |error: ErrorCode| error.code();
     match response {
-        GroupAnswer::Delete(groups) => {
+        GroupResponse::DeleteGroups(groups) => {
             let codes = groups.iter().map(|(_, it)| it.map_or_else(|it| code(it.code()), |()| 0));
             codes.collect()
         }
-        GroupAnswer::Leave(Ok(members)) => {
+        GroupResponse::LeaveGroup(Ok(members)) => {
             let codes =
                 members.iter().map(|it| it.result.map_or_else(|it| code(it.code()), |()| 0));
             codes.collect()

@@ -9,8 +9,8 @@ use kafka_coordination::group::offsets::{
     FetchedOffset, FetchedOffsets, OffsetsAnswer, OffsetsError,
 };
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, DeleteGroupError, GroupAnswer, GroupConfig,
-    GroupCoordinator, GroupEffect, GroupEnv, GroupFilter, GroupProtocol, Heartbeat, JoinGroup,
+    ClassicGroupError, ConsumerGroupError, DeleteGroupError, GroupConfig, GroupCoordinator,
+    GroupEnv, GroupFilter, GroupOutput, GroupProtocol, GroupResponse, Heartbeat, JoinGroup,
     LeaveGroup, LeavingMember, MemberAssignment, SyncGroup,
 };
 use kafka_coordination::group_record::GroupRecordError;
@@ -63,7 +63,7 @@ pub(crate) struct Driver {
     append_mode: AppendMode,
     nulls: NullFields,
     /// Converts a response to the JSON of the vectors.
-    response_to_json: fn(RequestId, GroupAnswer) -> Value,
+    response_to_json: fn(RequestId, GroupResponse) -> Value,
     pub(crate) responses: Vec<Value>,
     pub(crate) records: Vec<Value>,
     pub(crate) rejected_records: Vec<Value>,
@@ -75,7 +75,7 @@ impl Driver {
     pub(crate) fn new(
         config: GroupConfig,
         nulls: NullFields,
-        response: fn(RequestId, GroupAnswer) -> Value,
+        response: fn(RequestId, GroupResponse) -> Value,
     ) -> Self {
         let mut driver = Self {
             coordinator: GroupCoordinator::new(config.clone()),
@@ -93,7 +93,7 @@ impl Driver {
             rejected_records: Vec::new(),
             resolutions: Vec::new(),
         };
-        driver.with_coordinator(GroupCoordinator::loaded);
+        driver.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         driver
     }
 
@@ -146,7 +146,7 @@ impl Driver {
         });
         let errors = errors.collect();
         self.owns_shard = true;
-        self.with_coordinator(GroupCoordinator::loaded);
+        self.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         errors
     }
 
@@ -162,17 +162,18 @@ impl Driver {
             random: &mut self.random,
         };
         call(&mut self.coordinator, env);
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             let write = match effect {
-                GroupEffect::Answer { request, answer: response } => {
+                GroupOutput::Respond { request, response } => {
                     self.responses.push((self.response_to_json)(request, response));
                     continue;
                 }
-                GroupEffect::Resolve { group, expressions: regexes, .. } => {
+                GroupOutput::ResolveRegexes { group_id: group, regexes, .. } => {
                     self.resolutions.push((group, regexes));
                     continue;
                 }
-                GroupEffect::Append(write) => write,
+                GroupOutput::Append(write) => write,
+                other => panic!("{other:?}"),
             };
             let records: Vec<Record> =
                 write.records().map(|(key, value)| (key.into(), value.map(Into::into))).collect();
@@ -421,10 +422,10 @@ fn offsets_value(request: &str, response: &OffsetsAnswer) -> Value {
     }
 }
 
-pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value {
+pub(crate) fn response_value(request: RequestId, response: GroupResponse) -> Value {
     let request = format!("r{}", request.0);
     match response {
-        GroupAnswer::Join(response) => {
+        GroupResponse::JoinGroup(response) => {
             let members = response.members.iter().map(|member| {
                 json!({
                     "member_id": &*member.member_id,
@@ -443,7 +444,7 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
                 "members": members.collect::<Vec<_>>(),
             })
         }
-        GroupAnswer::Sync(result) => {
+        GroupResponse::SyncGroup(result) => {
             let error = error_name(&result);
             let response = result.ok();
             let response = response.as_ref();
@@ -454,9 +455,11 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
                 "assignment": response.map_or_else(String::new, |it| hex(&it.assignment)),
             })
         }
-        GroupAnswer::Heartbeat(result) => json!({"request": request, "error": error_name(&result)}),
-        GroupAnswer::Offsets(response) => offsets_value(&request, &response),
-        GroupAnswer::Leave(result) => {
+        GroupResponse::Heartbeat(result) => {
+            json!({"request": request, "error": error_name(&result)})
+        }
+        GroupResponse::Offsets(response) => offsets_value(&request, &response),
+        GroupResponse::LeaveGroup(result) => {
             let error = error_name(&result);
             let members = result.into_iter().flatten().map(|member| {
                 json!({
@@ -467,11 +470,11 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
             let members: Vec<_> = members.collect();
             json!({"request": request, "error": error, "members": members})
         }
-        GroupAnswer::ConsumerHeartbeat(result) => {
+        GroupResponse::ConsumerGroupHeartbeat(result) => {
             let error = result.map_or_else(ConsumerGroupError::code, |_| ErrorCode::None);
             json!({"request": request, "error": error.name()})
         }
-        GroupAnswer::Delete(mut groups) => {
+        GroupResponse::DeleteGroups(mut groups) => {
             groups.sort_by(|one, other| one.0.cmp(&other.0));
             let groups = groups.iter().map(|(id, result)| {
                 let error = result.as_ref().err().map_or(ErrorCode::None, DeleteGroupError::code);
@@ -479,5 +482,6 @@ pub(crate) fn response_value(request: RequestId, response: GroupAnswer) -> Value
             });
             json!({"request": request, "groups": groups.collect::<Vec<_>>()})
         }
+        other => panic!("{other:?}"),
     }
 }

@@ -97,7 +97,7 @@ impl<'a> Replay<'a> {
         let has_defects = !known_defects.is_empty();
         scenario.find("deviation_from_step");
         let mut state_machine = Offsets::new(config.clone());
-        state_machine.loaded();
+        state_machine.loaded_at(0, 0);
         let mut replay = Replay {
             config,
             state_machine,
@@ -432,7 +432,7 @@ impl<'a> Replay<'a> {
                 }
             }
         }
-        self.state_machine.loaded();
+        self.state_machine.loaded_at(0, 0);
         self.replace_groups(input("groups"));
         Ok(())
     }

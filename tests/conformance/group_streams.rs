@@ -81,7 +81,7 @@ impl Replay {
             deadlines: Map::new(),
             repetitions: Repetitions::default(),
         };
-        replay.with_coordinator(GroupCoordinator::loaded);
+        replay.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         Ok(replay)
     }
 
@@ -353,7 +353,7 @@ impl Replay {
         for (group, overrides) in &self.overrides {
             self.coordinator.configure_streams(group, overrides.clone());
         }
-        self.with_coordinator(GroupCoordinator::loaded);
+        self.with_coordinator(|it, env| it.loaded_at(0, 0, env));
         Ok(())
     }
 }

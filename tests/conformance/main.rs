@@ -15,7 +15,6 @@
 //! To replay a new folder, write a module of the same name with a `SUITE` and add it to
 //! [`one_test_per_folder`].
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

@@ -1,7 +1,6 @@
 //! Tests `group` through its public API: classic, consumer and streams groups, assignors, and topic
 //! hashes (KIP-1101).
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,
@@ -17,6 +16,7 @@
 mod assignors;
 mod classic;
 mod coordinator;
+mod deprecated;
 mod deviations;
 #[path = "../support/events.rs"]
 mod events;

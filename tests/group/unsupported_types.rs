@@ -1,7 +1,7 @@
 //! Groups of unsupported types: their group ids stay reserved until the groups are deleted.
 
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse,
 };
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
@@ -25,27 +25,22 @@ fn a_deleted_streams_group_stays_deleted_after_a_failover() {
     };
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     groups.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();
-    groups.loaded(env);
+    groups.loaded_at(0, 0, env);
     assert_eq!(list_groups(&groups), ["a: streams"]);
 
     groups.delete_groups(RequestId(1), &["a"], env);
-    let Some(GroupEffect::Append(write)) = groups.poll_effect() else {
-        panic!("nothing is written")
-    };
+    let Some(GroupOutput::Append(write)) = groups.poll() else { panic!("nothing is written") };
     groups.appended(write.id(), Ok(1), env);
     groups.committed(i64::MAX, env);
-    let response = GroupAnswer::Delete(vec![("a".into(), Ok(()))]);
-    assert_eq!(
-        groups.poll_effect(),
-        Some(GroupEffect::Answer { request: RequestId(1), answer: response })
-    );
+    let response = GroupResponse::DeleteGroups(vec![("a".into(), Ok(()))]);
+    assert_eq!(groups.poll(), Some(GroupOutput::Respond { request: RequestId(1), response }));
 
     let mut next_coordinator = GroupCoordinator::new(GroupConfig::default());
     next_coordinator.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();
     for (key, value) in write.records() {
         next_coordinator.replay(key, value).unwrap();
     }
-    next_coordinator.loaded(env);
+    next_coordinator.loaded_at(0, 0, env);
     assert_eq!(list_groups(&next_coordinator), Vec::<String>::new());
 }
 
@@ -65,12 +60,16 @@ fn all_records_of_share_and_streams_groups_are_valid_and_reserve_the_id() {
         groups.replay(&key, Some(b"\0\0")).unwrap();
         assert_eq!(groups.stats().skipped_records, 0);
         groups.replay(&key[..key.len() - 1], None).unwrap_err();
-        groups.loaded(&mut GroupEnv {
-            now: Monotonic::from_millis(0),
-            time: Timestamp::from_millis(0),
-            image: &ClusterImage::new(),
-            random: &mut SeededRandom::new(1),
-        });
+        groups.loaded_at(
+            0,
+            0,
+            &mut GroupEnv {
+                now: Monotonic::from_millis(0),
+                time: Timestamp::from_millis(0),
+                image: &ClusterImage::new(),
+                random: &mut SeededRandom::new(1),
+            },
+        );
         assert_eq!(list_groups(&groups), [format!("a: {group_type}")]);
     }
 }

@@ -26,7 +26,7 @@ fn offset(partition: i32, offset: i64) -> OffsetToCommit<'static> {
 
 fn loaded_offsets(config: OffsetsConfig) -> Offsets {
     let mut offsets = Offsets::new(config);
-    offsets.loaded();
+    offsets.loaded_at(0, 0);
     offsets
 }
 

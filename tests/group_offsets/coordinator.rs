@@ -6,8 +6,8 @@ use kafka_coordination::group::offsets::{
     OffsetToFetch, Offsets, OffsetsAnswer, OffsetsConfig, OffsetsEffect, Producer, TransactionEnd,
 };
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
-    GroupFilter, GroupWriteId,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput,
+    GroupResponse, GroupWriteId,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
@@ -38,14 +38,14 @@ impl Shard {
         let coordinator = GroupCoordinator::new(GroupConfig::default());
         let mut shard =
             Self { coordinator, image, random: SeededRandom::new(1), now_ms: 0, log: Vec::new() };
-        shard.call(GroupCoordinator::loaded);
+        shard.call(|it, env| it.loaded_at(0, 0, env));
         shard
     }
 
     fn call(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-    ) -> Vec<GroupAnswer> {
+    ) -> Vec<GroupResponse> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now_ms),
             time: Timestamp::from_millis(self.now_ms),
@@ -54,9 +54,9 @@ impl Shard {
         };
         call(&mut self.coordinator, env);
         let mut responses = Vec::new();
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             match effect {
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     let base_offset = self.log.len() as i64;
                     let records = write.records();
                     self.log
@@ -64,8 +64,9 @@ impl Shard {
                     self.coordinator.appended(write.id(), Ok(base_offset), env);
                     self.coordinator.committed(self.log.len() as i64, env);
                 }
-                GroupEffect::Answer { answer: response, .. } => responses.push(response),
-                GroupEffect::Resolve { .. } => {}
+                GroupOutput::Respond { response, .. } => responses.push(response),
+                GroupOutput::ResolveRegexes { .. } => {}
+                other => panic!("{other:?}"),
             }
         }
         responses
@@ -83,7 +84,7 @@ impl Shard {
         self.now_ms = end_ms;
     }
 
-    fn heartbeat(&mut self, member_epoch: i32) -> Vec<GroupAnswer> {
+    fn heartbeat(&mut self, member_epoch: i32) -> Vec<GroupResponse> {
         let heartbeat = ConsumerHeartbeat {
             group_id: "g",
             member_id: "m",
@@ -116,8 +117,8 @@ impl Shard {
             CommitOffsets { group_id: "g", caller, retention_ms: None, offsets: &[offset] };
         let responses = self.call(|it, env| it.commit_offsets(RequestId(2), &commit, env));
         match responses.as_slice() {
-            [GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))] => ErrorCode::None,
-            [GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
+            [GroupResponse::Offsets(OffsetsAnswer::Commit(Ok(_)))] => ErrorCode::None,
+            [GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
             other => panic!("unexpected {other:?}"),
         }
     }
@@ -130,7 +131,7 @@ impl Shard {
             FetchOffsets { group_id, member_id, epoch: -1, require_stable: false, partitions };
         let responses = self.call(|it, env| it.fetch_offsets(RequestId(3), &fetch, env));
         match responses.as_slice() {
-            [GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))))] => {
+            [GroupResponse::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))))] => {
                 offsets != &[FetchedOffset::None]
             }
             other => panic!("unexpected {other:?}"),
@@ -148,7 +149,7 @@ fn keep_alive(shard: &mut Shard, ms: i64) {
         shard.advance(40_000);
         assert!(matches!(
             shard.heartbeat(2).as_slice(),
-            [GroupAnswer::ConsumerHeartbeat(Ok(response))] if response.member_epoch == 2
+            [GroupResponse::ConsumerGroupHeartbeat(Ok(response))] if response.member_epoch == 2
         ));
     }
 }
@@ -194,10 +195,10 @@ fn a_simple_group_is_loaded_from_its_offsets_and_can_be_deleted() {
         shard.coordinator.replay(key, value.as_deref()).unwrap();
     }
     shard.log = log;
-    shard.call(GroupCoordinator::loaded);
+    shard.call(|it, env| it.loaded_at(0, 0, env));
     assert_eq!((shard.group_count(), shard.has_offset()), (1, true));
     let deleted = shard.call(|it, env| it.delete_groups(RequestId(4), &["g"], env));
-    assert!(matches!(&deleted[..], [GroupAnswer::Delete(groups)] if groups[0].1.is_ok()));
+    assert!(matches!(&deleted[..], [GroupResponse::DeleteGroups(groups)] if groups[0].1.is_ok()));
     assert_eq!((shard.group_count(), shard.has_offset()), (0, false));
 }
 
@@ -233,7 +234,7 @@ proptest! {
     #[test]
     fn the_coordinator_agrees_with_standalone_offsets(operations in operations()) {
         let mut standalone = Offsets::new(OffsetsConfig::default());
-        standalone.loaded();
+        standalone.loaded_at(0, 0);
         let mut coordinator = GroupCoordinator::new(GroupConfig::default());
         let image = ClusterImage::new();
         let mut random = SeededRandom::new(1);
@@ -246,7 +247,7 @@ proptest! {
             }
             let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms));
             let env = &mut GroupEnv { now, time, image: &image, random: &mut random };
-            coordinator.loaded(env);
+            coordinator.loaded_at(0, 0, env);
             match operation {
                 Operation::Commit { group, producer_id, retention_ms, partitions: offsets, .. } => {
                     let offsets = &offsets_to_commit(offsets);
@@ -297,14 +298,14 @@ proptest! {
                     other => panic!("unexpected {other:?}"),
                 }
             }
-            while let Some(effect) = coordinator.poll_effect() {
+            while let Some(effect) = coordinator.poll() {
                 match effect {
-                    GroupEffect::Append(write) => {
+                    GroupOutput::Append(write) => {
                         let records = write.records();
                         let records = records.map(|(key, value)| (key.into(), value.map(Into::into)));
                         in_flight[1] = Some((write.id(), records.collect()));
                     }
-                    GroupEffect::Answer { request, answer: GroupAnswer::Offsets(response) } => {
+                    GroupOutput::Respond { request, response: GroupResponse::Offsets(response) } => {
                         responses[1].push((request, response));
                     }
                     other => panic!("unexpected {other:?}"),

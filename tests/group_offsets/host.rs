@@ -62,7 +62,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(fault: Fault) -> Self {
         let mut state_machine = Offsets::new(config());
-        state_machine.loaded();
+        state_machine.loaded_at(0, 0);
         Self {
             state_machine,
             fault,
@@ -85,7 +85,7 @@ impl Host {
     pub(crate) fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
         self.state_machine = Offsets::new(config().with_hash_seed(seed));
-        self.state_machine.loaded();
+        self.state_machine.loaded_at(0, 0);
         self
     }
 
@@ -307,7 +307,7 @@ impl Host {
                 }
             }
         }
-        self.state_machine.loaded();
+        self.state_machine.loaded_at(0, 0);
         for group_id in GROUPS {
             self.report_if_empty(group_id);
         }

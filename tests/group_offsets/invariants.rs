@@ -28,7 +28,7 @@ proptest! {
         metadata in vec(prop::sample::select(vec!["", "é", "😀😀", "😀😀é", "12345"]), 0..6),
     ) {
         let mut offsets = Offsets::new(OffsetsConfig::default().with_metadata_max(4));
-        offsets.loaded();
+        offsets.loaded_at(0, 0);
         let partitions: Vec<_> = { (0..).zip(&metadata) }
             .map(|(partition, &metadata)| OffsetToCommit {
                 topic: "x",

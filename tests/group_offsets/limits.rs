@@ -43,7 +43,7 @@ fn commit(offsets: &mut Offsets, group_id: &str, partition: i32) -> Result<(), O
 #[test]
 fn new_groups_and_offsets_are_rejected_at_the_limits() {
     let mut offsets = Offsets::new(OffsetsConfig::default().with_groups_max(1).with_offsets_max(2));
-    offsets.loaded();
+    offsets.loaded_at(0, 0);
     assert_eq!(commit(&mut offsets, "g", 0), Ok(()));
     assert_eq!(commit(&mut offsets, "h", 0), Err(GroupLimit::Groups { max: 1 }.into()));
     assert_eq!(commit(&mut offsets, "g", 1), Ok(()));
@@ -69,7 +69,7 @@ fn nothing_is_served_until_the_loaded_log_is_committed() {
 #[test]
 fn a_fetch_of_all_offsets_leaves_out_those_of_a_deleted_topic() {
     let mut offsets = Offsets::new(OffsetsConfig::default());
-    offsets.loaded();
+    offsets.loaded_at(0, 0);
     commit(&mut offsets, "g", 0).unwrap();
     for (topic_id_in_image, expected) in [(1, 1), (2, 0)] {
         let (id, mut delta) = (TopicId::from_u128(topic_id_in_image), ImageDelta::new(1));

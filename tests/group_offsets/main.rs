@@ -6,7 +6,6 @@
 //! has the properties, [`faults`] shows that they detect injected bugs, and [`cases`] has
 //! individual cases.
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

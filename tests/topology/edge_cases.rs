@@ -141,7 +141,7 @@ fn cleanup_cycles_run_on_schedule_and_one_at_a_time() {
         1,
         "the delete is retried"
     );
-    let counters = manager.counters();
+    let counters = manager.stats().counters;
     assert_eq!((counters.cleanup_cycles, counters.cleanup_eligible), (2, 2));
     assert_eq!((counters.deletes, counters.failed_deletes), (0, 1));
 }
@@ -156,7 +156,7 @@ fn a_cleanup_whose_call_never_returns_does_not_block_later_cleanups() {
         assert_eq!(drain(&mut manager, &mut group, at_ms(tick)).delete_calls.len(), 1, "at {tick}");
         assert_eq!(manager.next_deadline(), Some(at_ms(tick + 600_000)));
     }
-    assert_eq!(manager.counters().failed_deletes, 2);
+    assert_eq!(manager.stats().counters.failed_deletes, 2);
 }
 
 #[test]

@@ -119,7 +119,7 @@ fn the_highest_importable_counters_can_still_grow() {
     broker.delete_groups(0, ["a", "d"].map(str::to_owned).into());
     assert_eq!(broker.log.latest.streams("d"), None, "deleted with the next id and token");
     broker.cleanup(1);
-    let counters = broker.manager.counters();
+    let counters = broker.manager.stats().counters;
     assert_eq!((counters.deletes, counters.cleanup_cycles), (u64::MAX, u64::MAX));
     let after = broker.manager.export().unwrap();
     assert_eq!(after.next_token, Token::new(i32::MAX, u64::MAX / 2 + 1));

@@ -2,7 +2,6 @@
 //! invariants over random operations, Kafka bug reports, deviations (intended differences from
 //! Kafka), edge cases, export and import.
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -324,6 +324,7 @@ impl Simulation {
         );
     }
 
+    #[allow(deprecated, reason = "its log commits writes in any order, and has no offsets")]
     fn execute(&mut self, io: PendingIo) {
         match io {
             PendingIo::Write { epoch, write, records } => {
@@ -409,7 +410,7 @@ impl Simulation {
             }
         }
         assert!(self.coordinators.loaded(STATE_PARTITION, self.epoch));
-        self.call(self.epoch, Event::Failover, TransactionCoordinator::loaded);
+        self.call(self.epoch, Event::Failover, |it, env| it.loaded_at(0, 0, env));
         self.steps.last_mut().unwrap().sent_responses.extend(responses);
     }
 

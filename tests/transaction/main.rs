@@ -6,7 +6,6 @@
 //! - `serde_format`: the `serde` format of entries.
 //! - [`exactly_once`]: producers, coordinator and partitions together, with failures everywhere.
 
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -132,7 +132,7 @@ impl Simulation {
         for transactional_id in TRANSACTIONAL_IDS {
             simulation.start_client(transactional_id);
         }
-        simulation.call(TransactionCoordinator::loaded);
+        simulation.call(|it, env| it.loaded_at(0, 0, env));
         simulation
     }
 
@@ -241,7 +241,7 @@ impl Simulation {
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
-        self.call(TransactionCoordinator::loaded);
+        self.call(|it, env| it.loaded_at(0, 0, env));
     }
 
     /// Runs the next action of a client.
@@ -451,6 +451,7 @@ impl Simulation {
     }
 
     /// Completes a write. After an error, the records may or may not be in the log.
+    #[allow(deprecated, reason = "its log commits writes in any order, and has no offsets")]
     fn append(&mut self, epoch: i32, write: WriteId, records: Vec<LogRecord>) {
         let (is_written, result) = match self.below(20) {
             0 if !self.are_faults_stopped => (false, Err(ErrorCode::NotEnoughReplicas)),

@@ -76,6 +76,7 @@ fn start_write(host: &mut Host, transactional_id: &str) -> WriteId {
 }
 
 #[test]
+#[allow(deprecated, reason = "both ways to report a result must ignore it")]
 fn a_write_result_of_another_coordinator_is_ignored() {
     // An earlier epoch, a reload in the same epoch, and another partition.
     for (epoch, delay_ms, transactional_id) in [(2, 0, "a"), (1, 1, "a"), (1, 0, "b")] {

@@ -237,6 +237,7 @@ fn a_top_level_error_is_repeated_for_each_partition_before_version_13() {
 }
 
 #[test]
+#[allow(deprecated, reason = "the conversion needs no real batches")]
 fn a_partition_log_read_is_converted_for_the_session_and_the_response() {
     let (mut cache, no_names) = (FetchCache::default(), |_| None::<TopicName>);
     let context = with_request(&sample_requests::fetch(6), 6, FetchSender::default(), |request| {

@@ -1,5 +1,4 @@
 //! The `wire` feature: decoding of untrusted input, and conversions of messages.
-#![allow(deprecated, reason = "deprecated calls are released, and stay tested")]
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

@@ -215,6 +215,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..40)
 }
 
+#[allow(deprecated, reason = "it chooses the result of the coordinator")]
 fn run(host: &mut Host, step: Step, offset: i64) {
     match step {
         Step::Commit(group, partition) => host.commit(GROUPS[group], partition, offset),

@@ -50,6 +50,7 @@ fn the_response_has_the_offset_that_the_storage_has_assigned() {
 }
 
 #[test]
+#[allow(deprecated, reason = "it chooses the result of the coordinator")]
 fn a_transaction_is_verified_and_aborted_at_the_assigned_offsets() {
     let (mut replica, bytes) = (Replica::new(ORDERS), batch(PRODUCER, 0, true, 9));
     let batch = validated(&bytes, 12);

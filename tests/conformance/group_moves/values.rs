@@ -6,15 +6,15 @@ use crate::group_driver::response_value;
 use crate::transaction_records::{from_hex, hex};
 use kafka_coordination::group::protocol::{Assignment, HIGHEST_VERSION};
 use kafka_coordination::group::{
-    GroupAnswer, InspectedClassicGroup, InspectedClassicMember, InspectedConsumerMember,
+    GroupResponse, InspectedClassicGroup, InspectedClassicMember, InspectedConsumerMember,
     MemberState, OwnedPartition,
 };
 use kafka_coordination::{RequestId, Timestamp, TopicId, TopicIdPartition, TopicName};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-pub(super) fn response_with_assignment_value(request: RequestId, response: GroupAnswer) -> Value {
-    let GroupAnswer::ConsumerHeartbeat(Ok(response)) = response else {
+pub(super) fn response_with_assignment_value(request: RequestId, response: GroupResponse) -> Value {
+    let GroupResponse::ConsumerGroupHeartbeat(Ok(response)) = response else {
         return response_value(request, response);
     };
     let partitions = |owned: &[OwnedPartition]| {

@@ -192,6 +192,7 @@ impl Replay {
             .try_for_each(|(what, expected, actual)| pins::check_eq(what, expected, actual))
     }
 
+    #[allow(deprecated, reason = "the vectors commit writes in any order, and have no offsets")]
     fn run_operation(&mut self, step: &Fields<'_>) -> Result<(), String> {
         match step.string("op")? {
             "init_producer_id" => self.init_producer_id(step),
@@ -267,6 +268,7 @@ impl Replay {
     }
 
     /// Calls a coordinator, unless it has resigned, and executes its effects.
+    #[allow(deprecated, reason = "the vectors commit writes in any order, and have no offsets")]
     pub(super) fn with_coordinator(
         &mut self,
         partition: u32,
@@ -355,7 +357,7 @@ impl Replay {
                 coordinator.replay(&key, value.as_deref()).ok();
             });
         }
-        self.with_coordinator(partition, epoch, TransactionCoordinator::loaded);
+        self.with_coordinator(partition, epoch, |it, env| it.loaded_at(0, 0, env));
         Ok(())
     }
 

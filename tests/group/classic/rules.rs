@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use kafka_coordination::group::{
-    ClassicGroupError, ClassicGroupState, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, GroupFilter, GroupProtocol, GroupWrite, JoinAnswer, JoinGroup, Joiner,
+    ClassicGroupError, ClassicGroupState, GroupConfig, GroupCoordinator, GroupEnv, GroupFilter,
+    GroupOutput, GroupProtocol, GroupResponse, GroupWrite, JoinAnswer, JoinGroup, Joiner,
     MemberAssignment, SyncGroup, accepts, validate_member,
 };
 use kafka_coordination::group_record::{
@@ -22,7 +22,7 @@ struct Host {
     last_request: u64,
     /// The writes in flight.
     writes: Vec<GroupWrite>,
-    responses: Vec<(u64, GroupAnswer)>,
+    responses: Vec<(u64, GroupResponse)>,
 }
 
 impl Host {
@@ -42,7 +42,7 @@ impl Host {
             record.encode_value(&mut value).unwrap();
             host.coordinator.replay(&key, Some(&value)).unwrap();
         }
-        host.call(GroupCoordinator::loaded);
+        host.call(|it, env| it.loaded_at(0, 0, env));
         host
     }
 
@@ -54,13 +54,13 @@ impl Host {
             random: &mut self.random,
         };
         call(&mut self.coordinator, env);
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             match effect {
-                GroupEffect::Append(write) => self.writes.push(write),
-                GroupEffect::Answer { request, answer: response } => {
+                GroupOutput::Append(write) => self.writes.push(write),
+                GroupOutput::Respond { request, response } => {
                     self.responses.push((request.0, response));
                 }
-                GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
+                other => panic!("a classic group has no {other:?}"),
             }
         }
     }
@@ -85,7 +85,7 @@ impl Host {
 
     fn join_response(&self, request: u64) -> Option<&JoinAnswer> {
         self.responses.iter().find_map(|(request_id, response)| match response {
-            GroupAnswer::Join(response) if *request_id == request => Some(response),
+            GroupResponse::JoinGroup(response) if *request_id == request => Some(response),
             _ => None,
         })
     }
@@ -201,7 +201,9 @@ fn a_group_is_described_until_its_deletion_is_replicated() {
     assert_eq!(host.responses.len(), 1);
     host.complete_write(Ok(1));
     assert_eq!(host.coordinator.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
-    let Some((_, GroupAnswer::Delete(deleted))) = host.responses.last() else { panic!("deleted") };
+    let Some((_, GroupResponse::DeleteGroups(deleted))) = host.responses.last() else {
+        panic!("deleted")
+    };
     let outcomes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
     assert_eq!(outcomes, [("g", true), ("h", false)]);
 }
@@ -283,7 +285,7 @@ fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
     let request = host.next_request_id();
     host.call(|it, env| it.sync(request, &sync, env));
     host.complete_write(Ok(1));
-    let Some((_, GroupAnswer::Sync(Ok(response)))) = host.responses.last() else {
+    let Some((_, GroupResponse::SyncGroup(Ok(response)))) = host.responses.last() else {
         panic!("synced")
     };
     assert_eq!(response.assignment, Bytes::new());

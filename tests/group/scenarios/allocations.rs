@@ -3,8 +3,8 @@
 
 use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, ResolvedExpressions, TopicExpression,
+    ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
+    GroupResponse, ResolvedExpressions, TopicExpression,
 };
 use kafka_coordination::{ErrorCode, TopicId};
 
@@ -23,10 +23,13 @@ fn assert_no_allocations(
     let (mut effect, mut allocations) = (None, 0);
     let mut send = |it: &mut GroupCoordinator, env: &mut GroupEnv<'_>| {
         it.consumer_heartbeat(REQUEST, heartbeat, env);
-        effect = it.poll_effect();
+        effect = it.poll();
     };
     host.call(|it, env| allocations = allocation_counter::measure(|| send(it, env)).count_total);
-    let Some(GroupEffect::Answer { answer: GroupAnswer::ConsumerHeartbeat(response), .. }) = effect
+    let Some(GroupOutput::Respond {
+        response: GroupResponse::ConsumerGroupHeartbeat(response),
+        ..
+    }) = effect
     else {
         panic!("{effect:?}")
     };

@@ -5,7 +5,7 @@
 use super::consumers::{SESSION_TIMEOUT_MS, host};
 use super::host::{GROUP, Host, join_heartbeat};
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, InspectedConsumerMember,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse, InspectedConsumerMember,
     MemberState, TopicExpression,
 };
 use kafka_coordination::{Monotonic, TopicId};
@@ -87,7 +87,9 @@ fn send(host: &mut Host, step: &Step) {
     host.log_max_batch_bytes = if step.write_succeeds { usize::MAX } else { 0 };
     let responses = host.consumer_heartbeat(&heartbeat);
     host.log_max_batch_bytes = usize::MAX;
-    let [GroupAnswer::ConsumerHeartbeat(response)] = &*responses else { panic!("{responses:?}") };
+    let [GroupResponse::ConsumerGroupHeartbeat(response)] = &*responses else {
+        panic!("{responses:?}")
+    };
     let after = members(&mut host.coordinator);
     if !step.write_succeeds {
         assert_eq!(without_timers(after), without_timers(before), "GN-4");

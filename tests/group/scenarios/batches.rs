@@ -1,7 +1,7 @@
 //! Writes must fit the maximum batch size, because an oversized write fails on every retry.
 
 use super::host::{GROUP, Host, REQUEST, commit};
-use kafka_coordination::group::{GroupAnswer, GroupConfig};
+use kafka_coordination::group::{GroupConfig, GroupResponse};
 
 const MAX_BATCH_BYTES: usize = 2_000;
 
@@ -19,7 +19,7 @@ fn a_group_whose_tombstones_exceed_a_batch_is_deleted() {
         host.call(commit(GROUP, [partition]));
     }
     let responses = host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
-    assert_eq!(responses, [GroupAnswer::Delete(vec![(GROUP.into(), Ok(()))])]);
+    assert_eq!(responses, [GroupResponse::DeleteGroups(vec![(GROUP.into(), Ok(()))])]);
     host.reload();
     assert_eq!(host.group_count(), 0);
 }

@@ -3,7 +3,7 @@
 use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, assignment, subscription};
 use bytes::Bytes;
 use kafka_coordination::group::{
-    ClassicGroupError, GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv, GroupProtocol,
+    ClassicGroupError, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol, GroupResponse,
     GroupWriteId, Heartbeat, JoinGroup, MemberAssignment, SyncGroup,
 };
 
@@ -51,7 +51,7 @@ impl Client {
     }
 
     /// Sends a `JoinGroup`, and handles its response if that is immediate. Returns all responses.
-    pub(super) fn join(&mut self, host: &mut Host) -> Vec<GroupAnswer> {
+    pub(super) fn join(&mut self, host: &mut Host) -> Vec<GroupResponse> {
         let responses = host.call(|groups, env| self.send_join(groups, env));
         let is_only_response = responses.len() == 1;
         self.receive(&responses, |_| is_only_response);
@@ -60,14 +60,14 @@ impl Client {
     }
 
     /// Finds and handles this client's response among the `JoinGroup` responses of a classic group.
-    pub(super) fn handle_join_responses(&mut self, responses: &[GroupAnswer]) {
+    pub(super) fn handle_join_responses(&mut self, responses: &[GroupResponse]) {
         let (instance_id, member_id) = (self.instance_id, self.member_id.clone());
         self.receive(responses, |id| id == member_id || id.starts_with(&format!("{instance_id}-")));
     }
 
-    fn receive(&mut self, responses: &[GroupAnswer], is_own: impl Fn(&str) -> bool) {
+    fn receive(&mut self, responses: &[GroupResponse], is_own: impl Fn(&str) -> bool) {
         for response in responses {
-            if let GroupAnswer::Join(joined) = response
+            if let GroupResponse::JoinGroup(joined) = response
                 && let Some(id) = joined.member_id.as_deref().filter(|id| is_own(id))
                 && joined.result.is_ok()
             {
@@ -97,7 +97,7 @@ impl Client {
             assignments: &assignments.collect::<Vec<_>>(),
         };
         match host.call(|groups, env| groups.sync(REQUEST, &sync, env)).pop() {
-            Some(GroupAnswer::Sync(result)) => result.map(|synced| synced.assignment),
+            Some(GroupResponse::SyncGroup(result)) => result.map(|synced| synced.assignment),
             other => panic!("{other:?}"),
         }
     }
@@ -110,7 +110,7 @@ impl Client {
             generation: self.generation,
         };
         match host.call(|groups, env| groups.heartbeat(REQUEST, &heartbeat, env)).pop() {
-            Some(GroupAnswer::Heartbeat(result)) => result,
+            Some(GroupResponse::Heartbeat(result)) => result,
             other => panic!("{other:?}"),
         }
     }
@@ -142,9 +142,9 @@ pub(super) fn call_without_appending(
     let mut effect = None;
     host.call(|groups, env| {
         call(groups, env);
-        let mut effects = std::iter::from_fn(|| groups.poll_effect());
-        effect = effects.find(|it| matches!(it, GroupEffect::Append(_)));
+        let mut effects = std::iter::from_fn(|| groups.poll());
+        effect = effects.find(|it| matches!(it, GroupOutput::Append(_)));
     });
-    let Some(GroupEffect::Append(write)) = effect else { panic!("{effect:?}") };
+    let Some(GroupOutput::Append(write)) = effect else { panic!("{effect:?}") };
     write.id()
 }

@@ -3,7 +3,7 @@
 use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
 use super::requests::offset;
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupFilter, LeaveGroup, LeavingMember,
+    ConsumerHeartbeat, GroupConfig, GroupFilter, LeaveGroup, LeavingMember,
 };
 
 /// Asserts that an input four times as large allocates less than six times as many bytes.
@@ -120,7 +120,7 @@ fn a_join_with_a_new_topic_does_not_copy_the_topics_of_other_members() {
         let mut host = Host::new(GroupConfig::default());
         // With the default assignment interval, the joins do not run the assignor.
         host.replay(GroupConfig::default());
-        host.call(GroupCoordinator::loaded);
+        host.call(|it, env| it.loaded_at(0, 0, env));
         let mut join = |id: usize| {
             let id = id.to_string();
             allocation_counter::measure(|| _ = host.join_consumer(GROUP, &id, &[&id])).bytes_total

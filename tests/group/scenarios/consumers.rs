@@ -7,7 +7,7 @@ use kafka_coordination::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,
 };
 use kafka_coordination::group::{
-    ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupWriteId,
+    ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupResponse, GroupWriteId,
 };
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ fn send_heartbeat(
     heartbeat: &ConsumerHeartbeat<'_>,
 ) -> Result<i32, ConsumerGroupError> {
     match host.consumer_heartbeat(heartbeat).pop() {
-        Some(GroupAnswer::ConsumerHeartbeat(response)) => response.map(|it| it.member_epoch),
+        Some(GroupResponse::ConsumerGroupHeartbeat(response)) => response.map(|it| it.member_epoch),
         other => panic!("{other:?}"),
     }
 }

@@ -59,7 +59,7 @@ fn offsets_of_a_topic_that_is_deleted_during_the_load_are_deleted_after_it() {
     let mut host = host_with_offset();
     host.replay(GroupConfig::default());
     host.delete_topic("t");
-    host.call(GroupCoordinator::loaded);
+    host.call(|it, env| it.loaded_at(0, 0, env));
     host.reload();
     assert_eq!(host.coordinator.stats().offsets, 0);
 }

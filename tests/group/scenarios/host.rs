@@ -8,9 +8,9 @@ use kafka_coordination::group::offsets::{
 };
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
 use kafka_coordination::group::{
-    ConsumerGroupDescription, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
-    GroupEffect, GroupEnv, GroupFilter, GroupProtocol, GroupWrite, JoinGroup, MemberAssignment,
-    SyncGroup,
+    ConsumerGroupDescription, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv,
+    GroupFilter, GroupOutput, GroupProtocol, GroupResponse, GroupWrite, JoinGroup,
+    MemberAssignment, SyncGroup,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
@@ -64,7 +64,7 @@ impl Host {
             rebalance_timeout_ms: 60_000,
         };
         host.image.apply(&delta).unwrap();
-        host.call(GroupCoordinator::loaded);
+        host.call(|it, env| it.loaded_at(0, 0, env));
         host
     }
 
@@ -72,7 +72,7 @@ impl Host {
     pub(super) fn call(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-    ) -> Vec<GroupAnswer> {
+    ) -> Vec<GroupResponse> {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
@@ -81,16 +81,16 @@ impl Host {
         };
         call(&mut self.coordinator, env);
         let mut responses = Vec::new();
-        while let Some(effect) = self.coordinator.poll_effect() {
-            self.writes += usize::from(matches!(effect, GroupEffect::Append(_)));
+        while let Some(effect) = self.coordinator.poll() {
+            self.writes += usize::from(matches!(effect, GroupOutput::Append(_)));
             match effect {
-                GroupEffect::Append(write) if self.writes_until_failure == 0 => {
+                GroupOutput::Append(write) if self.writes_until_failure == 0 => {
                     self.coordinator.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
                 }
-                GroupEffect::Append(write) if batch_bytes(&write) > self.log_max_batch_bytes => {
+                GroupOutput::Append(write) if batch_bytes(&write) > self.log_max_batch_bytes => {
                     self.coordinator.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
                 }
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     self.writes_until_failure -= 1;
                     self.coordinator.appended(write.id(), Ok(self.log.len() as i64), env);
                     for (key, value) in write.records() {
@@ -100,8 +100,9 @@ impl Host {
                         self.coordinator.committed(self.log.len() as i64, env);
                     }
                 }
-                GroupEffect::Answer { answer: response, .. } => responses.push(response),
-                GroupEffect::Resolve { .. } => self.regex_resolutions += 1,
+                GroupOutput::Respond { response, .. } => responses.push(response),
+                GroupOutput::ResolveRegexes { .. } => self.regex_resolutions += 1,
+                other => panic!("{other:?}"),
             }
         }
         responses
@@ -164,7 +165,7 @@ impl Host {
         let results =
             self.log.iter().map(|(key, value)| self.coordinator.replay(key, value.as_deref()));
         let rejected = results.filter(Result::is_err).count();
-        self.call(GroupCoordinator::loaded);
+        self.call(|it, env| it.loaded_at(0, 0, env));
         rejected
     }
 
@@ -180,7 +181,7 @@ impl Host {
     pub(super) fn consumer_heartbeat(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
-    ) -> Vec<GroupAnswer> {
+    ) -> Vec<GroupResponse> {
         self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
     }
 
@@ -195,7 +196,7 @@ impl Host {
         let fetch =
             FetchOffsets { group_id, member_id, epoch, require_stable: false, partitions: None };
         let response = self.call(|it, env| it.fetch_offsets(REQUEST, &fetch, env)).pop();
-        let Some(GroupAnswer::Offsets(OffsetsAnswer::Fetch(fetched))) = response else {
+        let Some(GroupResponse::Offsets(OffsetsAnswer::Fetch(fetched))) = response else {
             panic!("{response:?}")
         };
         let FetchedOffsets::All(all) = fetched? else { panic!("all were requested") };
@@ -247,7 +248,7 @@ impl Host {
             assignments: &[MemberAssignment { member_id, assignment: &assignment(partitions) }],
         };
         let responses = self.call(|it, env| it.sync(REQUEST, &sync, env));
-        assert!(matches!(*responses, [GroupAnswer::Sync(Ok(_))]), "{responses:?}");
+        assert!(matches!(*responses, [GroupResponse::SyncGroup(Ok(_))]), "{responses:?}");
     }
 }
 

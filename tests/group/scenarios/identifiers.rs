@@ -1,7 +1,7 @@
 //! Group ids, member ids, client ids and client hosts are compared in full, whatever their length.
 
 use super::host::{Host, REQUEST, commit, join_heartbeat};
-use kafka_coordination::group::{ConsumerHeartbeat, GroupAnswer, GroupConfig};
+use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig, GroupResponse};
 
 #[test]
 fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
@@ -19,7 +19,7 @@ fn ids_and_hosts_that_differ_in_the_last_character_are_distinguished() {
             let before = host.log.len();
             let is_accepted = matches!(
                 *host.consumer_heartbeat(&heartbeat),
-                [GroupAnswer::ConsumerHeartbeat(Ok(_))]
+                [GroupResponse::ConsumerGroupHeartbeat(Ok(_))]
             );
             is_accepted.then_some(host.log.len() - before)
         };

@@ -4,8 +4,8 @@ use super::classic_client::Client;
 use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::{as_strs, error_code, names};
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupAnswer,
-    GroupConfig, LeaveGroup, LeavingMember,
+    ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupConfig,
+    GroupResponse, LeaveGroup, LeavingMember,
 };
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::BTreeSet;
@@ -76,7 +76,7 @@ fn an_oversized_target_assignment_is_not_recomputed_with_each_heartbeat() {
     let mut host = host();
     host.join_consumer(GROUP, "m", TOPICS);
     host.create_topic("wide", 2_000);
-    let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
+    let too_large = GroupResponse::ConsumerGroupHeartbeat(Err(ConsumerGroupError::TooLarge));
     assert_eq!(host.consumer_heartbeat(&join_heartbeat("m", TOPICS)), [too_large]);
     let writes = host.writes;
     for _ in 0..10 {
@@ -96,7 +96,7 @@ fn an_oversized_upgrade_fails_and_is_not_retried_immediately() {
     for member in 0..20 {
         host.join(&member.to_string(), &["a"], &[]);
     }
-    let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
+    let too_large = GroupResponse::ConsumerGroupHeartbeat(Err(ConsumerGroupError::TooLarge));
     assert_eq!(
         host.consumer_heartbeat(&join_heartbeat("m", &["a"])).pop(),
         Some(too_large.clone())
@@ -281,7 +281,7 @@ fn leave(host: &mut Host, instance_ids: &[String]) -> bool {
         instance_ids.iter().map(|id| LeavingMember { member_id: "", instance_id: Some(id) });
     let leave = LeaveGroup { group_id: GROUP, members: &members.collect::<Vec<_>>() };
     let response = host.call(|groups, env| groups.leave(REQUEST, &leave, env)).pop();
-    matches!(response, Some(GroupAnswer::Leave(Ok(all))) if all.iter().all(|it| it.result.is_ok()))
+    matches!(response, Some(GroupResponse::LeaveGroup(Ok(all))) if all.iter().all(|it| it.result.is_ok()))
 }
 
 #[test]

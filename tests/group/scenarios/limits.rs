@@ -8,8 +8,8 @@ use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::{OffsetToCommit, OffsetsAnswer, Producer, TransactionEnd};
 use kafka_coordination::group::{
-    ConsumerGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupConfigError,
-    GroupCoordinator, TopicExpression,
+    ConsumerGroupState, ConsumerHeartbeat, GroupConfig, GroupConfigError, GroupResponse,
+    TopicExpression,
 };
 
 const NO_ERROR: ErrorCode = ErrorCode::None;
@@ -19,7 +19,7 @@ const METADATA: Bytes = Bytes::from_static(b"metadata");
 
 fn delete(host: &mut Host, group_id: &str) {
     let responses = host.call(|it, env| it.delete_groups(REQUEST, &[group_id], env));
-    assert_eq!(responses, [GroupAnswer::Delete(vec![(group_id.into(), Ok(()))])]);
+    assert_eq!(responses, [GroupResponse::DeleteGroups(vec![(group_id.into(), Ok(()))])]);
 }
 
 fn abort(host: &mut Host, id: i64) {
@@ -127,7 +127,7 @@ fn at_the_memory_limit_groups_rebalance_commit_and_are_deleted() {
     // The test host's log does not count a transaction marker, so commit the marker explicitly.
     assert_eq!(
         host.call(|it, env| it.committed(i64::MAX, env)),
-        [GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))]
+        [GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Ok(())))]
     );
     for group in 0..3 {
         delete(&mut host, &group.to_string());
@@ -248,7 +248,7 @@ fn a_load_ignores_limits_and_loaded_groups_keep_working() {
     }
     let config = GroupConfig::default().with_groups_max(1).with_members_max(1);
     host.replay(config.with_offsets_max(1).with_bytes_max(1));
-    host.call(GroupCoordinator::loaded);
+    host.call(|it, env| it.loaded_at(0, 0, env));
     let stats = host.coordinator.stats();
     assert_eq!((stats.all_groups, stats.members, stats.offsets), (101, 100, 200));
     assert_eq!(host.commit_offsets("0", Some(7), &[offset("a", 0)]), NO_ERROR);

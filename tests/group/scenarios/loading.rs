@@ -2,7 +2,7 @@
 
 use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
 use kafka_coordination::group::{
-    ClassicGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator,
+    ClassicGroupState, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -86,7 +86,7 @@ fn a_static_member_is_loaded_although_compaction_removed_its_tombstones() {
     host.log.retain(|(key, value)| value.is_some() || !key.ends_with(b"m"));
     host.reload();
     let responses = host.consumer_heartbeat(&request("m", 2));
-    assert!(matches!(*responses, [GroupAnswer::ConsumerHeartbeat(Ok(_))]), "{responses:?}");
+    assert!(matches!(*responses, [GroupResponse::ConsumerGroupHeartbeat(Ok(_))]), "{responses:?}");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_load_resumes_the_rebalance_of_a_downgrade_only_if_it_was_not_over() {
                 host.coordinator.replay_at(offset as i64, key, value.as_deref()).unwrap();
             }
         }
-        host.call(GroupCoordinator::loaded);
+        host.call(|it, env| it.loaded_at(0, 0, env));
         assert_eq!(host.coordinator.describe(GROUP).unwrap().state(), state);
     }
 }

@@ -3,8 +3,8 @@
 use super::classic_client::{Client, form_stable_group};
 use super::host::{GROUP, Host, REQUEST, assignment, join_heartbeat, subscription};
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, LeaveGroup,
-    LeavingMember,
+    ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupConfig, GroupResponse,
+    LeaveGroup, LeavingMember,
 };
 
 /// A client with two assignors, like the Java client's default, and a client with only the second.
@@ -79,7 +79,7 @@ fn a_consumer_whose_removal_downgrades_its_group_has_to_rejoin() {
             member_epoch: 2,
             ..join_heartbeat(id, &["a"])
         });
-        assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(error))]);
+        assert_eq!(responses, [GroupResponse::ConsumerGroupHeartbeat(Err(error))]);
     }
     host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     assert_eq!(host.group().members.len(), 2);

@@ -6,22 +6,25 @@ use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer, Producer,
 };
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupProtocol, JoinGroup, ResolvedExpressions, TopicExpression,
+    ConsumerHeartbeat, GroupProtocol, GroupResponse, JoinGroup, ResolvedExpressions,
+    TopicExpression,
 };
 use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 
 /// Returns the error code of the only response, or `NONE` if the request is still pending.
-pub(super) fn error_code(responses: &[GroupAnswer]) -> ErrorCode {
+pub(super) fn error_code(responses: &[GroupResponse]) -> ErrorCode {
     match responses {
-        [GroupAnswer::Join(joined)] => joined.result.err().map_or(ErrorCode::None, |it| it.code()),
-        [GroupAnswer::Sync(Err(error))] => error.code(),
-        [GroupAnswer::ConsumerHeartbeat(Err(error))] => error.code(),
-        [GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
+        [GroupResponse::JoinGroup(joined)] => {
+            joined.result.err().map_or(ErrorCode::None, |it| it.code())
+        }
+        [GroupResponse::SyncGroup(Err(error))] => error.code(),
+        [GroupResponse::ConsumerGroupHeartbeat(Err(error))] => error.code(),
+        [GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error)))] => error.code(),
         []
         | [
-            GroupAnswer::Sync(Ok(_))
-            | GroupAnswer::ConsumerHeartbeat(Ok(_))
-            | GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_))),
+            GroupResponse::SyncGroup(Ok(_))
+            | GroupResponse::ConsumerGroupHeartbeat(Ok(_))
+            | GroupResponse::Offsets(OffsetsAnswer::Commit(Ok(_))),
         ] => ErrorCode::None,
         _ => panic!("{responses:?}"),
     }

@@ -4,8 +4,8 @@ use super::classic_client::{Client, call_without_appending, form_stable_group};
 use super::host::{GROUP, Host, Partitions, REQUEST, join_heartbeat, subscription};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
-    ClassicGroupError, ClassicGroupState, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer,
-    GroupConfig,
+    ClassicGroupError, ClassicGroupState, ConsumerGroupError, ConsumerHeartbeat, GroupConfig,
+    GroupResponse,
 };
 
 const ONE_PARTITION_EACH: [Partitions<'_>; 2] = [&[("a", &[0])], &[("a", &[1])]];
@@ -44,13 +44,16 @@ fn a_static_join_is_idempotent_and_a_duplicate_instance_id_is_rejected() {
         let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(1));
         setup(&mut host);
         let first = host.consumer_heartbeat(&static_join("m"));
-        let [GroupAnswer::ConsumerHeartbeat(Ok(joined))] = &*first else { panic!("{first:?}") };
+        let [GroupResponse::ConsumerGroupHeartbeat(Ok(joined))] = &*first else {
+            panic!("{first:?}")
+        };
         assert_eq!(joined.assignment.as_deref().map(<[_]>::len), Some(2));
         let records = host.log.len();
         assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
         host.reload();
         assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
-        let rejected = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::InstanceInUse));
+        let rejected =
+            GroupResponse::ConsumerGroupHeartbeat(Err(ConsumerGroupError::InstanceInUse));
         assert_eq!(
             (host.consumer_heartbeat(&static_join("rival")), host.log.len()),
             (vec![rejected], records)
@@ -65,7 +68,7 @@ fn a_static_member_with_a_fenced_epoch_can_rejoin() {
     let fenced = ConsumerGroupError::Epoch { received: 9, current: 2 };
     let responses =
         host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 9, ..static_join("m") });
-    assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(fenced))]);
+    assert_eq!(responses, [GroupResponse::ConsumerGroupHeartbeat(Err(fenced))]);
     assert_eq!(host.consumer_heartbeat(&static_join("m")), first);
 }
 
@@ -155,7 +158,10 @@ fn no_member_id_is_sent_before_its_downgrade_is_committed() {
     let write = call_without_appending(&mut host, |groups, env| restarted.send_join(groups, env));
     let write_error = Err(ErrorCode::NotEnoughReplicas);
     let responses = host.call(|groups, env| groups.appended(write, write_error, env));
-    assert!(matches!(&*responses, [GroupAnswer::Join(it)] if it.result.is_err()), "{responses:?}");
+    assert!(
+        matches!(&*responses, [GroupResponse::JoinGroup(it)] if it.result.is_err()),
+        "{responses:?}"
+    );
     restarted.join(&mut host);
     restarted.sync(&mut host, &[]).unwrap();
 }
@@ -217,7 +223,10 @@ fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_cause
         member_epoch: 2,
         ..join_heartbeat("expired", &["a"])
     });
-    assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::NoGroup))]);
+    assert_eq!(
+        responses,
+        [GroupResponse::ConsumerGroupHeartbeat(Err(ConsumerGroupError::NoGroup))]
+    );
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use crate::streams_host::{self, minimal_heartbeat};
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, Heartbeat,
+    ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupResponse, Heartbeat,
 };
 
 /// The states that have groups.
@@ -57,9 +57,9 @@ fn a_classic_or_consumer_heartbeat_that_changes_nothing_recounts_no_group() {
     assert!(recounts > before_join);
 
     let responses = host.call(|it, env| it.heartbeat(REQUEST, &classic, env));
-    assert_eq!(responses, [GroupAnswer::Heartbeat(Ok(()))]);
+    assert_eq!(responses, [GroupResponse::Heartbeat(Ok(()))]);
     let responses = host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..consumer });
-    assert!(matches!(*responses, [GroupAnswer::ConsumerHeartbeat(Ok(_))]), "{responses:?}");
+    assert!(matches!(*responses, [GroupResponse::ConsumerGroupHeartbeat(Ok(_))]), "{responses:?}");
     assert_eq!(host.coordinator.inspect().recounts(), recounts);
 }
 

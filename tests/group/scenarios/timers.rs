@@ -4,8 +4,8 @@ use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, Heartbeat, SyncGroup,
+    ClassicGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
+    GroupResponse, Heartbeat, SyncGroup,
 };
 
 /// A consumer group with the member "m", and the classic member "i", which has joined but not
@@ -41,7 +41,7 @@ fn assert_classic_member_stays(host: &mut Host) {
     let heartbeat = heartbeat(host);
     for _ in 0..10 {
         host.advance(3_000);
-        assert_eq!(host.call(&heartbeat), [GroupAnswer::Heartbeat(Ok(()))]);
+        assert_eq!(host.call(&heartbeat), [GroupResponse::Heartbeat(Ok(()))]);
     }
 }
 
@@ -105,7 +105,7 @@ fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() 
     host.call(|it, env| {
         env.now = env.now.saturating_add(1_000);
         it.handle_timeout(env);
-        let Some(GroupEffect::Append(removal)) = it.poll_effect() else {
+        let Some(GroupOutput::Append(removal)) = it.poll() else {
             panic!("the member is not removed")
         };
         env.now = env.now.saturating_add(5_000);
@@ -128,7 +128,7 @@ fn a_classic_member_need_not_rejoin_for_a_rolled_back_target_assignment() {
         heartbeat(it, env);
     });
     let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
-    assert_eq!(responses.last(), Some(&GroupAnswer::Heartbeat(Err(unavailable))));
+    assert_eq!(responses.last(), Some(&GroupResponse::Heartbeat(Err(unavailable))));
     assert_classic_member_stays(&mut host);
 }
 
@@ -169,7 +169,7 @@ fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
         it.consumer_heartbeat(REQUEST, &leave_request, env);
         it.committed(end, env);
     });
-    assert!(matches!(responses[1], GroupAnswer::Sync(Ok(_))), "{responses:?}");
+    assert!(matches!(responses[1], GroupResponse::SyncGroup(Ok(_))), "{responses:?}");
     assert_classic_member_stays(&mut host);
 }
 
@@ -192,7 +192,7 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
         host.reload();
         let heartbeat = heartbeat(&mut host);
         host.consumer_heartbeat(&request);
-        let rebalancing = GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing));
+        let rebalancing = GroupResponse::Heartbeat(Err(ClassicGroupError::Rebalancing));
         assert_eq!(host.call(heartbeat), [rebalancing]);
         host.advance(1);
         host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(1_000))));

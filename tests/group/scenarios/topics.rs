@@ -58,7 +58,7 @@ fn deleting_topics_of_the_same_name_deletes_the_offsets_of_each_topic_id() {
     let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
     let commit = CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets };
     let mut store = Offsets::new(OffsetsConfig::default());
-    store.loaded();
+    store.loaded_at(0, 0);
     store.commit(REQUEST, &commit, None, now, time);
     store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
     let remaining: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();

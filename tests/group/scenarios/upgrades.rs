@@ -3,7 +3,7 @@
 use super::host::{GROUP, Host, Partitions, REQUEST, commit, join_heartbeat};
 use bytes::Bytes;
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEnv,
+    ClassicGroupError, ConsumerHeartbeat, GroupConfig, GroupCoordinator, GroupEnv, GroupResponse,
     MemberAssignment, SyncGroup,
 };
 
@@ -186,7 +186,7 @@ fn a_leader_that_syncs_again_after_a_failed_upgrade_has_to_rejoin() {
         sync(it, env, &assignments[1]);
         it.committed(end, env);
     });
-    let [GroupAnswer::Sync(response)] = &*responses else { panic!("{responses:?}") };
+    let [GroupResponse::SyncGroup(response)] = &*responses else { panic!("{responses:?}") };
     assert_eq!(*response, Err(ClassicGroupError::Rebalancing));
 
     (host.log_max_batch_bytes, host.advances_high_watermark) = (usize::MAX, true);

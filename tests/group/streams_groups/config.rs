@@ -42,6 +42,7 @@ fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
 
 #[test]
 #[cfg_attr(debug_assertions, should_panic = "come from poll")]
+#[allow(deprecated, reason = "the test of this call")]
 fn poll_effect_cannot_return_a_streams_heartbeat_response() {
     host().call(|groups, env| {
         groups.streams_heartbeat(RequestId(1), &minimal_heartbeat("a", 1), env);

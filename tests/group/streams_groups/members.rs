@@ -271,6 +271,6 @@ fn a_corrupt_record_is_skipped_and_the_rest_is_loaded() {
             rejected += 1;
         }
     }
-    host.call(GroupCoordinator::loaded);
+    host.call(|it, env| it.loaded_at(0, 0, env));
     assert_eq!((host.describe(), host.groups.stats().skipped_records), (before, rejected));
 }

@@ -84,7 +84,7 @@ proptest! {
             .with_assignment_interval_ms(0, (0, 0));
         let config = GroupConfig::default().with_streams_groups(streams);
         let mut coordinator = GroupCoordinator::new(config.clone());
-        coordinator.loaded(env);
+        coordinator.loaded_at(0, 0, env);
         let mut log: Vec<Record> = Vec::new();
         for (index, topology) in topologies.iter().enumerate() {
             let join = StreamsHeartbeat {

@@ -180,6 +180,7 @@ impl Host {
         self.with_context(version, |context| exchange.into_response(context))
     }
 
+    #[allow(deprecated, reason = "it verifies as the hosts of 0.1.0 do")]
     pub(super) fn run(&mut self, call: Call) -> Reply {
         let reply = match call {
             Call::Group(call) => self.groups.get_mut(&call.partition()).and_then(|it| {

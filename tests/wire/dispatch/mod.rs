@@ -390,6 +390,7 @@ fn the_advertised_versions_are_those_that_decode() {
 }
 
 #[test]
+#[allow(deprecated, reason = "the test of this call")]
 fn a_batched_partition_verification_gets_only_the_result_of_its_own_producer() {
     let mut host = Host::new();
     let (fenced, producer) = (start_producer(&mut host, "t"), start_producer(&mut host, "t"));

@@ -133,6 +133,7 @@ fn nothing_but_the_coordinators_response_lets_a_batch_in() {
 }
 
 #[test]
+#[allow(deprecated, reason = "the test of these calls")]
 fn the_deprecated_finish_admits_only_the_partition_that_its_host_has_seen() {
     let (mut host, producer) = start();
     let (mut exchange, id, call) = begin(&mut host, 12, producer);

@@ -319,6 +319,7 @@ fn fetch_batches_takes_the_end_from_the_batches_and_stops_at_an_open_transaction
 }
 
 #[test]
+#[allow(deprecated, reason = "the test of this call")]
 fn the_released_fetch_fails_loudly_if_the_host_reads_an_open_transaction() {
     let [host, _] = hosts();
     let mut host = with_transactions(host);

@@ -2,7 +2,7 @@
 
 use kafka_coordination::group::offsets::OffsetsAnswer;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
 };
 use kafka_coordination::group_record::{
     GroupMetadataMember, GroupMetadataValue, GroupRecord, List, OffsetCommitKey, OffsetCommitValue,
@@ -94,7 +94,7 @@ impl Host {
         }
         let now = Monotonic::from_millis(0);
         let mut host = Self { groups, image, log_end: 3, now, last_request_id: 0 };
-        host.call(GroupCoordinator::loaded);
+        host.call(|it, env| it.loaded_at(0, 0, env));
         host
     }
 
@@ -112,13 +112,13 @@ impl Host {
     pub(super) fn call_and_wait(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
-    ) -> GroupAnswer {
+    ) -> GroupResponse {
         self.last_request_id += 1;
         let id = RequestId(self.last_request_id);
         self.call(|groups, env| call(groups, id, env));
         loop {
-            match self.groups.poll_effect() {
-                Some(GroupEffect::Append(write)) => {
+            match self.groups.poll() {
+                Some(GroupOutput::Append(write)) => {
                     let first = self.log_end;
                     // A marker has no records, and takes one offset in the log.
                     self.log_end += i64::try_from(write.records().count().max(1)).unwrap();
@@ -128,10 +128,11 @@ impl Host {
                         groups.committed(end, env);
                     });
                 }
-                Some(GroupEffect::Answer { request, answer: response }) if request == id => {
+                Some(GroupOutput::Respond { request, response }) if request == id => {
                     return response;
                 }
-                Some(GroupEffect::Answer { .. } | GroupEffect::Resolve { .. }) => {}
+                Some(GroupOutput::Respond { .. } | GroupOutput::ResolveRegexes { .. }) => {}
+                Some(other) => panic!("{other:?}"),
                 None => {
                     self.now = self.groups.next_deadline().unwrap().max(self.now);
                     self.call(GroupCoordinator::handle_timeout);
@@ -147,28 +148,28 @@ impl Host {
                 let response = self.call_and_wait(|groups, id, env| {
                     with_join_group(&request, version, CLIENT, |join| groups.join(id, join, env));
                 });
-                let GroupAnswer::Join(response) = response else { panic!("{response:?}") };
+                let GroupResponse::JoinGroup(response) = response else { panic!("{response:?}") };
                 join_group_response(response, version).into()
             }
             RequestKind::SyncGroup(request) => {
                 let response = self.call_and_wait(|groups, id, env| {
                     with_sync_group(&request, version, |sync| groups.sync(id, sync, env)).unwrap();
                 });
-                let GroupAnswer::Sync(response) = response else { panic!("{response:?}") };
+                let GroupResponse::SyncGroup(response) = response else { panic!("{response:?}") };
                 sync_group_response(response).into()
             }
             RequestKind::Heartbeat(request) => {
                 let response = self.call_and_wait(|groups, id, env| {
                     groups.heartbeat(id, &heartbeat(&request), env);
                 });
-                let GroupAnswer::Heartbeat(response) = response else { panic!("{response:?}") };
+                let GroupResponse::Heartbeat(response) = response else { panic!("{response:?}") };
                 heartbeat_response(response).into()
             }
             RequestKind::LeaveGroup(request) => {
                 let response = self.call_and_wait(|groups, id, env| {
                     with_leave_group(&request, version, |leave| groups.leave(id, leave, env));
                 });
-                let GroupAnswer::Leave(response) = response else { panic!("{response:?}") };
+                let GroupResponse::LeaveGroup(response) = response else { panic!("{response:?}") };
                 leave_group_response(response, version).into()
             }
             RequestKind::ConsumerGroupHeartbeat(request) => {
@@ -183,7 +184,7 @@ impl Host {
                         },
                     );
                 });
-                let GroupAnswer::ConsumerHeartbeat(response) = response else {
+                let GroupResponse::ConsumerGroupHeartbeat(response) = response else {
                     panic!("{response:?}")
                 };
                 consumer_heartbeat_response(&request.member_id, response).into()
@@ -192,7 +193,7 @@ impl Host {
                 let response = self.call_and_wait(|groups, id, env| {
                     groups.delete_groups(id, &named_groups(&request.groups_names), env);
                 });
-                let GroupAnswer::Delete(results) = response else { panic!("{response:?}") };
+                let GroupResponse::DeleteGroups(results) = response else { panic!("{response:?}") };
                 let results = deleted_groups(results).collect();
                 DeleteGroupsResponse::default().with_results(results).into()
             }
@@ -209,7 +210,7 @@ impl Host {
                         let result = self.call_and_wait(|groups, id, env| {
                             pending.ask(|commit| groups.commit_offsets(id, commit, env));
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = result else {
+                        let GroupResponse::Offsets(OffsetsAnswer::Commit(result)) = result else {
                             panic!("{result:?}")
                         };
                         pending.response(result).into()
@@ -225,7 +226,7 @@ impl Host {
                                 groups.stage_offsets(id, producer, commit, env);
                             });
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Commit(result)) = result else {
+                        let GroupResponse::Offsets(OffsetsAnswer::Commit(result)) = result else {
                             panic!("{result:?}")
                         };
                         pending.response(result).into()
@@ -239,7 +240,7 @@ impl Host {
                     let result = self.call_and_wait(|groups, id, env| {
                         pending.ask(|fetch| groups.fetch_offsets(id, fetch, env));
                     });
-                    let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = result else {
+                    let GroupResponse::Offsets(OffsetsAnswer::Fetch(result)) = result else {
                         panic!("{result:?}")
                     };
                     pending.response(result, &self.image)
@@ -254,7 +255,7 @@ impl Host {
                                 groups.delete_offsets(id, group_id, partitions, env);
                             });
                         });
-                        let GroupAnswer::Offsets(OffsetsAnswer::Delete(result)) = result else {
+                        let GroupResponse::Offsets(OffsetsAnswer::Delete(result)) = result else {
                             panic!("{result:?}")
                         };
                         pending.response(result).into()

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::TopicId;
-use kafka_coordination::group::GroupAnswer;
+use kafka_coordination::group::GroupResponse;
 use kafka_coordination::group::offsets::{OffsetsAnswer, OffsetsError};
 use kafka_coordination::metadata::ImageDelta;
 use kafka_coordination::wire::group::{
@@ -287,7 +287,7 @@ fn a_request_for_all_topics_returns_the_authorized_ones() {
             let all = PendingFetch::each(request, version, &host.image, may_describe).remove(1);
             let response = host
                 .call_and_wait(|groups, id, env| all.ask(|it| groups.fetch_offsets(id, it, env)));
-            let GroupAnswer::Offsets(OffsetsAnswer::Fetch(result)) = response else { panic!() };
+            let GroupResponse::Offsets(OffsetsAnswer::Fetch(result)) = response else { panic!() };
             let group = all.response_for(result, &host.image, may_describe);
             assert_eq!((group.error_code, group.topics.len()), (0, count), "v{version}");
         }

@@ -69,12 +69,16 @@ fn pending_markers(
     let mut coordinator =
         TransactionCoordinator::new(TransactionConfig::default(), coordinator_epoch);
     coordinator.replay(&key, Some(&value)).unwrap();
-    coordinator.loaded(&mut TransactionEnv {
-        now: Monotonic::from_millis(0),
-        time: now,
-        transaction_version: TransactionVersion::V2,
-        producer_id: &mut None,
-    });
+    coordinator.loaded_at(
+        0,
+        0,
+        &mut TransactionEnv {
+            now: Monotonic::from_millis(0),
+            time: now,
+            transaction_version: TransactionVersion::V2,
+            producer_id: &mut None,
+        },
+    );
     let mut pending_markers = Vec::new();
     while let Some(effect) = coordinator.poll_effect() {
         let TransactionEffect::Mark { mark, marker, partition } = effect else { panic!() };

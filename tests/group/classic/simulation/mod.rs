@@ -10,8 +10,8 @@ use crate::classic::snapshot::{CallSummary, Snapshot};
 use crate::late_writes::WriteHistory;
 use bytes::Bytes;
 use kafka_coordination::group::{
-    ClassicGroupError, ClassicGroupState, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, GroupWrite, Heartbeat, JoinAnswer,
+    ClassicGroupError, ClassicGroupState, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
+    GroupResponse, GroupWrite, Heartbeat, JoinAnswer,
 };
 use kafka_coordination::group_record::GroupRecord;
 use kafka_coordination::metadata::ClusterImage;
@@ -165,7 +165,7 @@ impl Simulation {
             checker: Checker::default(),
             recorded_outputs: BTreeMap::new(),
         };
-        simulation.call(CallSummary::default(), GroupCoordinator::loaded);
+        simulation.call(CallSummary::default(), |it, env| it.loaded_at(0, 0, env));
         simulation
     }
 
@@ -191,18 +191,18 @@ impl Simulation {
             random: &mut SeededRandom::new(self.rng_seed),
         };
         invoke(&mut self.coordinator, env);
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             match effect {
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     assert!(self.in_flight.is_none(), "only one write may be in flight");
                     self.writes.push(&write);
                     self.in_flight = Some(write);
                     self.writes_pending_since.get_or_insert(self.now);
                 }
-                GroupEffect::Answer { request, answer: response } => {
+                GroupOutput::Respond { request, response } => {
                     self.handle_response(request.0, response, &mut call);
                 }
-                GroupEffect::Resolve { .. } => panic!("a classic group has no regexes"),
+                other => panic!("a classic group has no {other:?}"),
             }
         }
         let after = self.snapshots();
@@ -411,10 +411,9 @@ impl Simulation {
         for (key, value) in &self.log {
             self.coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
         }
-        self.call(
-            CallSummary { renews_sessions: true, ..CallSummary::default() },
-            GroupCoordinator::loaded,
-        );
+        self.call(CallSummary { renews_sessions: true, ..CallSummary::default() }, |it, env| {
+            it.loaded_at(0, 0, env);
+        });
         let after = self.snapshots();
         for (id, before) in
             before.iter().filter(|(id, _)| is_idle && !self.maybe_unpersisted.contains(*id))
@@ -429,7 +428,7 @@ impl Simulation {
         }
     }
 
-    fn handle_response(&mut self, request: u64, response: GroupAnswer, call: &mut CallSummary) {
+    fn handle_response(&mut self, request: u64, response: GroupResponse, call: &mut CallSummary) {
         let (client_index, request_type) =
             self.pending_requests.remove(&request).expect("GC-14: exactly one response");
         let group = group_of(client_index);
@@ -440,14 +439,16 @@ impl Simulation {
         call.completed_requests.insert(request);
         let is_current_request = call.request == Some(request);
         let error = match response {
-            GroupAnswer::Join(response) => {
+            GroupResponse::JoinGroup(response) => {
                 self.on_join_response(client_index, request, response, call)
             }
-            GroupAnswer::Sync(Ok(response)) => {
+            GroupResponse::SyncGroup(Ok(response)) => {
                 self.on_sync_response(client_index, request, &response.assignment);
                 None
             }
-            GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => Some(error),
+            GroupResponse::SyncGroup(Err(error)) | GroupResponse::Heartbeat(Err(error)) => {
+                Some(error)
+            }
             _ => None,
         };
         let client = &mut self.clients[client_index];

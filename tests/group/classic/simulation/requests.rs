@@ -6,8 +6,8 @@ use crate::classic::snapshot::CallSummary;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::group::{
-    GroupAnswer, GroupProtocol, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, MemberAssignment,
-    SyncGroup,
+    GroupProtocol, GroupResponse, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
+    MemberAssignment, SyncGroup,
 };
 
 impl Simulation {
@@ -110,7 +110,7 @@ impl Simulation {
             };
             return self.handle_response(
                 request.0,
-                GroupAnswer::Sync(Ok(empty)),
+                GroupResponse::SyncGroup(Ok(empty)),
                 &mut CallSummary::default(),
             );
         }

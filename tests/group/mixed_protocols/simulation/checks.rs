@@ -6,7 +6,7 @@ use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::read_assignment;
 use crate::mixed_protocols::snapshot::{Record, Snapshot, compare, deadlines, groups, offsets};
 use kafka_coordination::group::offsets::InspectOffsets;
-use kafka_coordination::group::{ClassicGroupError, GroupAnswer, GroupCoordinator, GroupWrite};
+use kafka_coordination::group::{ClassicGroupError, GroupCoordinator, GroupResponse, GroupWrite};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
@@ -116,7 +116,7 @@ impl Simulation {
         &mut self,
         client_index: usize,
         request: u64,
-        response: &GroupAnswer,
+        response: &GroupResponse,
         was_deferred: bool,
     ) {
         let client = &self.clients[client_index];
@@ -128,19 +128,19 @@ impl Simulation {
                 .find(|it| *it.member_id == *id && request > self.last_request_pre_migration)
         };
         match response {
-            GroupAnswer::Sync(Ok(response)) => {
+            GroupResponse::SyncGroup(Ok(response)) => {
                 let received = read_assignment(&response.assignment, &self.image);
                 assert!(
                     received.is_disjoint(&client.owned_by_others),
                     "GM-14: {received:?} for {client:?}"
                 );
             }
-            GroupAnswer::Join(response) if response.result.is_ok() => {
+            GroupResponse::JoinGroup(response) if response.result.is_ok() => {
                 let member = response.member_id.as_deref().and_then(member);
                 assert!(member.is_none_or(|it| it.sync.is_some()), "GM-13: {member:?}");
             }
             // The member has synced and is reconciled. Only its session timeout may remove it.
-            GroupAnswer::Heartbeat(Ok(())) if !was_deferred => {
+            GroupResponse::Heartbeat(Ok(())) if !was_deferred => {
                 let member = member(&client.member_id);
                 let has_join_or_sync_timer =
                     member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
@@ -148,8 +148,8 @@ impl Simulation {
             }
             // If this response was deferred, an earlier `JoinGroup` that cancels the timer may have
             // been deferred too.
-            GroupAnswer::Sync(Err(ClassicGroupError::Rebalancing))
-            | GroupAnswer::Heartbeat(Err(ClassicGroupError::Rebalancing))
+            GroupResponse::SyncGroup(Err(ClassicGroupError::Rebalancing))
+            | GroupResponse::Heartbeat(Err(ClassicGroupError::Rebalancing))
                 if !was_deferred =>
             {
                 let member = member(&client.member_id);

@@ -6,7 +6,7 @@ use crate::mixed_protocols::checker;
 use crate::mixed_protocols::client::Client;
 use crate::mixed_protocols::snapshot::{Snapshot, groups};
 use kafka_coordination::group::offsets::OffsetsAnswer;
-use kafka_coordination::group::{GroupAnswer, GroupEffect, GroupEnv, MigrationPolicy};
+use kafka_coordination::group::{GroupEnv, GroupOutput, GroupResponse, MigrationPolicy};
 use kafka_coordination::{
     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicIdPartition,
 };
@@ -97,11 +97,11 @@ impl Simulation {
         };
         let mut coordinator = self.coordinator.clone();
         coordinator.delete_offsets(RequestId(0), id, &[(topic, 0)], env);
-        match coordinator.poll_effect() {
+        match coordinator.poll() {
             // The deletion was accepted: this write is the offset's tombstone.
-            Some(GroupEffect::Append(_)) => false,
-            Some(GroupEffect::Answer {
-                answer: GroupAnswer::Offsets(OffsetsAnswer::Delete(Ok(results))),
+            Some(GroupOutput::Append(_)) => false,
+            Some(GroupOutput::Respond {
+                response: GroupResponse::Offsets(OffsetsAnswer::Delete(Ok(results))),
                 ..
             }) => results.code(0) == ErrorCode::GroupSubscribedToTopic,
             other => panic!("unexpected {other:?}"),

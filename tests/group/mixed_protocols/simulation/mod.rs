@@ -14,8 +14,8 @@ use crate::mixed_protocols::snapshot::{
     Record, Snapshot, compacted, compare, groups, offsets, replayed,
 };
 use kafka_coordination::group::{
-    ClassicGroupError, ConsumerGroupError, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
-    GroupEnv, GroupWrite, MigrationPolicy, ResolvedExpressions,
+    ClassicGroupError, ConsumerGroupError, GroupConfig, GroupCoordinator, GroupEnv, GroupOutput,
+    GroupResponse, GroupWrite, MigrationPolicy, ResolvedExpressions,
 };
 use kafka_coordination::group_record::{
     ConsumerGroupMetadataValue, ConsumerGroupTargetAssignmentMetadataValue, GroupRecord,
@@ -190,7 +190,7 @@ impl Simulation {
             client_start_count: 0,
             recorded_outputs: Vec::new(),
         };
-        simulation.call(GroupCoordinator::loaded);
+        simulation.call(|it, env| it.loaded_at(0, 0, env));
         for topic in 0..3 {
             simulation.change_topic(topic);
         }
@@ -224,7 +224,8 @@ impl Simulation {
     fn call(&mut self, operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = groups(&mut self.coordinator, &self.image);
         let offsets = self.coordinator.inspect().offsets();
-        let waiting = self.coordinator.inspect().waiting_answers();
+        let waiting: Vec<_> =
+            self.coordinator.inspect().waiting_responses().map(|it| it.0).collect();
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
@@ -233,18 +234,16 @@ impl Simulation {
         };
         operation(&mut self.coordinator, env);
         let mut responses = Vec::new();
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(effect) = self.coordinator.poll() {
             match effect {
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     assert!(self.in_flight.is_none(), "one write at a time");
                     self.writes.push(&write);
                     self.in_flight = Some(write);
                     self.writes_pending_since.get_or_insert(self.now);
                 }
-                GroupEffect::Answer { request, answer: response } => {
-                    responses.push((request.0, response))
-                }
-                GroupEffect::Resolve { group, expressions: regexes, .. } => {
+                GroupOutput::Respond { request, response } => responses.push((request.0, response)),
+                GroupOutput::ResolveRegexes { group_id: group, regexes, .. } => {
                     self.regex_resolutions.push_back((
                         group,
                         regexes,
@@ -252,6 +251,7 @@ impl Simulation {
                         env.time,
                     ));
                 }
+                other => panic!("{other:?}"),
             }
         }
         let after = groups(&mut self.coordinator, &self.image);
@@ -275,7 +275,7 @@ impl Simulation {
             let client = self.sent_requests.remove(&request).expect("GM-11: exactly one response");
             if self.clients[client].in_flight_request == Some(request) {
                 self.clients[client].in_flight_request = None;
-                let was_deferred = waiting.iter().any(|(it, _)| it.0 == request);
+                let was_deferred = waiting.iter().any(|it| it.0 == request);
                 self.check_response(client, request, &response, was_deferred);
                 self.handle_response(client, response, &after);
             }
@@ -316,12 +316,12 @@ impl Simulation {
     fn handle_response(
         &mut self,
         client_index: usize,
-        response: GroupAnswer,
+        response: GroupResponse,
         groups: &BTreeMap<String, Snapshot>,
     ) {
         let client = &mut self.clients[client_index];
         match response {
-            GroupAnswer::ConsumerHeartbeat(mut response) => {
+            GroupResponse::ConsumerGroupHeartbeat(mut response) => {
                 let has_lost_response = client.sends_full_heartbeat && client.epoch > 0;
                 if self.fault == Fault::FencesAfterLostResponse
                     && has_lost_response
@@ -351,7 +351,7 @@ impl Simulation {
                 assert!(!is_unreleased || !is_member, "GN-19: {client:?}");
                 client.on_heartbeat_response(response);
             }
-            GroupAnswer::Join(response) => {
+            GroupResponse::JoinGroup(response) => {
                 let assignment_offset =
                     self.assignment_offset.get(group_of(client_index)).copied().flatten();
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
@@ -367,20 +367,21 @@ impl Simulation {
                     client.leader_image_offset = Some(assignment_offset.unwrap_or(-1));
                 }
             }
-            GroupAnswer::Sync(Ok(response)) => {
+            GroupResponse::SyncGroup(Ok(response)) => {
                 if client.sync_image_offset.is_some() {
                     self.assignment_offset.insert(group_of(client_index), client.sync_image_offset);
                 }
                 client.on_sync_response(&response.assignment, &self.image);
             }
-            GroupAnswer::Sync(Err(error)) | GroupAnswer::Heartbeat(Err(error)) => {
+            GroupResponse::SyncGroup(Err(error)) | GroupResponse::Heartbeat(Err(error)) => {
                 assert_ne!(error, ClassicGroupError::Protocols, "GM-17: {client:?}");
                 client.on_classic_error(error);
             }
-            GroupAnswer::Heartbeat(Ok(()))
-            | GroupAnswer::Leave(_)
-            | GroupAnswer::Delete(_)
-            | GroupAnswer::Offsets(_) => {}
+            GroupResponse::Heartbeat(Ok(()))
+            | GroupResponse::LeaveGroup(_)
+            | GroupResponse::DeleteGroups(_)
+            | GroupResponse::Offsets(_) => {}
+            other => panic!("{other:?}"),
         }
         let (id, held) = (group_of(client_index), self.clients[client_index].held_partitions());
         for partition in held.copied().collect::<Vec<_>>() {
@@ -620,7 +621,7 @@ impl Simulation {
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
             client.is_zombie |= client.rebalance_protocol == RebalanceProtocol::Consumer;
         }
-        self.call(GroupCoordinator::loaded);
+        self.call(|it, env| it.loaded_at(0, 0, env));
     }
 
     fn close_coordinator(&mut self) {
@@ -632,8 +633,8 @@ impl Simulation {
         };
         self.coordinator.close(env);
         let mut responses = Vec::new();
-        while let Some(effect) = self.coordinator.poll_effect() {
-            if let GroupEffect::Answer { request, answer: response } = effect {
+        while let Some(effect) = self.coordinator.poll() {
+            if let GroupOutput::Respond { request, response } = effect {
                 responses.push((request.0, response));
             }
         }

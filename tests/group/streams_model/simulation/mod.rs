@@ -209,7 +209,7 @@ impl Simulation {
             open_requests: BTreeSet::new(),
             recorded_outputs: None,
         };
-        simulation.call(CallKind::RollbackOrLoad, GroupCoordinator::loaded);
+        simulation.call(CallKind::RollbackOrLoad, |it, env| it.loaded_at(0, 0, env));
         simulation.create_topic(SOURCE_TOPIC, 3);
         simulation
     }
@@ -526,7 +526,7 @@ impl Simulation {
         self.coordinator = replayed(&self.config, kept);
         self.configure_standbys();
         self.current_groups.clear();
-        self.call(CallKind::RollbackOrLoad, GroupCoordinator::loaded);
+        self.call(CallKind::RollbackOrLoad, |it, env| it.loaded_at(0, 0, env));
         self.check_member_records();
     }
 }
