@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 
 use super::admission::Admitted;
 use super::batch::{BatchEncoder, LogBatch, LogError};
+use super::commit::Appended;
 use super::load::Load;
-use super::log::{Appended, PartitionLog};
+use super::log::PartitionLog;
 use super::topology::TopologyDriver;
 use super::validation::{Decompress, with_records};
 use crate::codec::{BatchHeader, RecordBatch};

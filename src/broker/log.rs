@@ -2,14 +2,14 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::sync::Weak;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
 use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
-use super::identity::{LogEpoch, LogId};
+use super::commit::{Appended, Writes};
+use super::identity::LogId;
 use super::live_records::LiveRecords;
 use super::read::ReadLimits;
 use super::validation::ValidBatch;
@@ -35,43 +35,6 @@ const COORDINATOR_TOPICS: &[&str] = &[
     #[cfg(feature = "share")]
     "__share_group_state",
 ];
-
-/// The result of an append: Kafka's `LogAppendInfo`. Respond once [`poll`](Self::poll) has a
-/// result. With `acks=1`, a host whose `store` has written the batch may respond at once.
-#[doc(alias = "LogAppendInfo")]
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Appended {
-    /// The offsets of the batch's records.
-    pub offsets: Range<i64>,
-    /// The batch's maximum timestamp, which is the append time if the topic uses `LogAppendTime`.
-    pub max_timestamp: Timestamp,
-    /// Whether the log had the batch already, so that nothing was stored.
-    pub is_duplicate: bool,
-    pub(crate) epoch: LogEpoch,
-}
-
-impl Appended {
-    /// Returns `Ok` once the batch is committed. If the leader epoch has ended, or another log has
-    /// replaced the batch's, the result is `NOT_LEADER_OR_FOLLOWER`: another batch may then have
-    /// these offsets, so the high watermark alone does not tell. O(1).
-    ///
-    /// Poll at once, and whenever the log's high watermark or leader epoch has changed, or the log
-    /// has been recovered.
-    pub fn poll(&self, log: &PartitionLog) -> Option<Result<(), ErrorCode>> {
-        self.epoch.poll(log, self.offsets.end)
-    }
-}
-
-/// Compares the public fields.
-impl PartialEq for Appended {
-    fn eq(&self, other: &Self) -> bool {
-        (&self.offsets, self.max_timestamp, self.is_duplicate)
-            == (&other.offsets, other.max_timestamp, other.is_duplicate)
-    }
-}
-
-impl Eq for Appended {}
 
 /// A consumer's `isolation.level`: which records it may read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,25 +118,12 @@ pub struct PartitionLog {
     pub(super) replica: Option<super::replication::OpenReplica>,
 }
 
-/// How the batches of a log reach the storage.
-#[derive(Debug)]
-pub(super) enum Writes {
-    /// The host's `store` writes them.
-    Direct,
-    /// The log was opened in a `WriteQueue`.
-    Queued,
-    /// A `PendingWrite` has this token, unless it was dropped.
-    Pending(Weak<()>),
-    /// It is not known which batches the storage has.
-    Unknown,
-}
-
 /// The mistakes of the host that a log has reported. Each is logged once.
 #[derive(Debug, Default)]
 pub(super) struct LoggedMistakes {
     pub(super) reused_producer_id: bool,
     misrouted_marker: bool,
-    queued_commit: bool,
+    pub(super) queued_commit: bool,
 }
 
 impl PartitionLog {
@@ -243,28 +193,6 @@ impl PartitionLog {
         }
     }
 
-    /// Whether a write has [failed](super::WriteQueue::failed), or [was
-    /// dropped](super::PendingWrite), so that the storage may differ from this log. The log then
-    /// refuses all appends. Replace it with one that is recovered from the storage, and load a new
-    /// shard. O(1).
-    pub fn needs_recovery(&self) -> bool {
-        match &self.writes {
-            Writes::Direct | Writes::Queued => false,
-            Writes::Pending(token) => token.strong_count() == 0,
-            Writes::Unknown => true,
-        }
-    }
-
-    pub(super) fn require_recovery(&mut self) {
-        self.set_leader_epoch(None);
-        self.writes = Writes::Unknown;
-    }
-
-    /// Whether the batches above the high watermark may be missing from the storage.
-    pub(crate) const fn is_queued(&self) -> bool {
-        matches!(self.writes, Writes::Queued | Writes::Unknown)
-    }
-
     pub(super) const fn check_no_gap(&self) -> Result<(), LogError> {
         if self.has_gap {
             return Err(LogError::misuse("the log lacks batches: its replay has skipped offsets"));
@@ -318,19 +246,6 @@ impl PartitionLog {
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
         let offset = self.limit_to_stored(offset);
         self.raise_high_watermark(offset);
-    }
-
-    /// Lowers an offset that the host takes for committed, if it passes a queued batch.
-    fn limit_to_stored(&mut self, offset: i64) -> i64 {
-        if !self.is_queued() {
-            return offset;
-        }
-        if offset.min(self.end_offset) > self.high_watermark
-            && !core::mem::replace(&mut self.logged.queued_commit, true)
-        {
-            error!(partition = %self.partition, offset, "only the write queue commits its batches");
-        }
-        offset.min(self.high_watermark)
     }
 
     pub(super) fn raise_high_watermark(&mut self, offset: i64) {
@@ -643,27 +558,8 @@ impl PartitionLog {
         Ok(self.appended(offsets, header.max_timestamp, false))
     }
 
-    #[cold]
-    fn refuse_during_write(&mut self) -> LogError {
-        if !self.needs_recovery() {
-            return LogError::Storage { code: ErrorCode::NotEnoughReplicas };
-        }
-        error!(partition = %self.partition, "the outcome of a write is unknown: recover the log");
-        self.require_recovery();
-        LogError::NotLeader
-    }
-
     fn keep_live_records(&mut self, batch: &RecordBatch<'_>) -> Result<(), LogError> {
         self.live_records.as_mut().map_or(Ok(()), |records| records.add_batch(batch))
-    }
-
-    pub(super) fn appended(
-        &self,
-        offsets: Range<i64>,
-        max_timestamp: Timestamp,
-        is_duplicate: bool,
-    ) -> Appended {
-        Appended { offsets, max_timestamp, is_duplicate, epoch: LogEpoch::of(self) }
     }
 
     /// Updates the log's state with a batch that the host stores unchanged: a batch that a follower

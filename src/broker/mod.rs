@@ -147,6 +147,7 @@ mod admission;
 mod batch;
 mod checkpoint;
 mod cleaning;
+mod commit;
 mod groups;
 mod identity;
 mod internal_topics;
@@ -183,11 +184,12 @@ pub use crate::share_state::{
 pub use admission::{Admission, AdmissionOutcome, Admitted};
 pub use batch::{LogBatch, LogError, OwnedBatch, RecordError};
 pub use checkpoint::{Checkpoint, CheckpointError, PendingCheckpoint};
+pub use commit::Appended;
 pub use groups::GroupShard;
 #[cfg(feature = "wire")]
 pub(crate) use identity::LogEpoch;
 pub use internal_topics::InternalTopics;
-pub use log::{AbortedTransaction, Appended, Fetched, IsolationLevel, PartitionLog};
+pub use log::{AbortedTransaction, Fetched, IsolationLevel, PartitionLog};
 pub use pending_write::{PendingWrite, WriteStart};
 pub use producer_ids::LocalProducerIds;
 // The released paths. If they were hidden, the API check would no longer follow these items.

@@ -4,8 +4,9 @@ use alloc::sync::Arc;
 
 use super::admission::Admitted;
 use super::batch::{LogBatch, LogError, OwnedBatch};
+use super::commit::{Appended, Writes};
 use super::identity::LogEpoch;
-use super::log::{Appended, PartitionLog, Writes, producer_batch};
+use super::log::{PartitionLog, producer_batch};
 use super::validation::ValidBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;

@@ -5,8 +5,9 @@ use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
 use super::batch::{LogBatch, LogError, OwnedBatch};
+use super::commit::Writes;
 use super::identity::LogId;
-use super::log::{PartitionLog, Writes};
+use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
 use crate::sort::sort_by;
@@ -188,7 +189,8 @@ impl WriteQueue {
     pub fn open(&mut self, log: &mut PartitionLog, leader_epoch: i32) -> Result<(), LogError> {
         log.check_no_gap()?;
         self.open_compacted(log, leader_epoch)?;
-        log.stored_offsets.get_or_insert(log.end_offset - log.start_offset());
+        let count = log.end_offset - log.start_offset();
+        log.stored_offsets.get_or_insert(count);
         Ok(())
     }
 

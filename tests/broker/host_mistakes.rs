@@ -74,13 +74,13 @@ fn a_verification_is_invalid_once_its_transaction_has_ended() {
 fn a_verification_is_for_one_log_and_leader_epoch() {
     let bytes = batch(ProducerKey::new(1, 0), 0, true, 0);
     let batch = validated(&bytes, 12);
-    let changes: [(fn(&mut Replica), bool); 4] = [
-        (|_| {}, true),
-        (|it| *it = Replica::new("a"), false),
-        (|it| *it = Replica::new("b"), false),
-        (|it| it.log.set_leader_epoch(Some(1)), false),
+    let changes: [fn(&mut Replica); 4] = [
+        |_| {},
+        |it| *it = Replica::new("a"),
+        |it| *it = Replica::new("b"),
+        |it| it.log.set_leader_epoch(Some(1)),
     ];
-    for (change, is_accepted) in changes {
+    for (change, is_accepted) in changes.into_iter().zip([true, false, false, false]) {
         let mut replica = Replica::new("a");
         let admission = replica.log.admission(&batch, NOW).unwrap().unwrap();
         let admitted = replica.log.admit(admission, ErrorCode::None).unwrap();

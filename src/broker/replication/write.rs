@@ -1,8 +1,9 @@
 //! The leader's appends, `DeleteRecords`, and increments of the log start offset.
 
 use super::Replication;
+use crate::broker::commit::Appended;
 use crate::broker::load::log_deletion;
-use crate::broker::log::{Appended, PartitionLog};
+use crate::broker::log::PartitionLog;
 use crate::partition::{Acks, LogWriteError, PartitionError, PendingAppend};
 use crate::request_id::RequestId;
 use crate::time::Monotonic;

@@ -126,13 +126,9 @@ impl<'a> Topics<'a> {
         }
         let names = match requested {
             None => {
-                let mut names: Vec<&str> = Vec::new();
-                for name in all.map(TopicView::name) {
-                    if authorizer.allows(Operation::Describe, Resource::Topic(name)) {
-                        names.push(name);
-                    }
-                }
-                names
+                let may_describe =
+                    |name: &&str| authorizer.allows(Operation::Describe, Resource::Topic(name));
+                all.map(TopicView::name).filter(may_describe).collect()
             }
             Some(_) if ids.is_empty() => sorted_distinct(
                 entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())),
