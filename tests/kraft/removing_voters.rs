@@ -52,13 +52,15 @@ fn a_queued_record_blocks_the_next_change_after_its_timeout() {
 fn with_live_followers(voters: &[i32], live: &[i32]) -> Quorum {
     let mut quorum = Quorum::caught_up(voters.iter().copied());
     quorum.advance(CHECK_QUORUM_MS);
-    live.iter().for_each(|&id| quorum.catch_up(key(id)));
+    for &id in live {
+        quorum.catch_up(key(id));
+    }
     quorum
 }
 
 #[test]
 fn a_removal_is_refused_unless_a_majority_of_the_new_voters_is_alive() {
-    let cases: [(&[i32], &[i32], i32, Option<&str>); 7] = [
+    let cases: [(&[i32], &[i32], _, _); 7] = [
         (&[1, 2, 3], &[2], 2, Some("[3]")),
         (&[1, 2, 3], &[2], 1, Some("[3]")),
         (&[1, 2, 3], &[2], 3, None),
@@ -71,7 +73,9 @@ fn a_removal_is_refused_unless_a_majority_of_the_new_voters_is_alive() {
         let mut quorum = with_live_followers(voters, live);
         let request = quorum.remove_replica(key(removed));
         let Some(unavailable) = unavailable else {
-            live.iter().for_each(|&id| quorum.catch_up(key(id)));
+            for &id in live {
+                quorum.catch_up(key(id));
+            }
             assert_eq!(quorum.error_code(request), Some(ErrorCode::None), "{voters:?} {removed}");
             continue;
         };
