@@ -530,7 +530,9 @@ impl Server {
         let brokers = [(NODE_ID, HOST, self.advertised_port)];
         let respond = |image: &ClusterImage| {
             let context = Context::new(header, Ipv4Addr::UNSPECIFIED.into(), image, 1, 1);
-            metadata(request, &context, CLUSTER_ID, &brokers, image.topics(), |_, _| Some(NODE_ID))
+            metadata(request, &context, CLUSTER_ID, &brokers, image.topics(), |_, _| {
+                Some((NODE_ID, 0))
+            })
         };
         let mut broker = self.lock();
         for name in respond(&broker.topics.image).1 {

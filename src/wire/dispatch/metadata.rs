@@ -21,8 +21,9 @@ use crate::wire::str_bytes;
 ///
 /// `brokers` has the id, host and port of each live broker. Clients send admin requests to the
 /// first. `topics` are all topics of the context's image. `leader` returns the broker that owns a
-/// partition, if any, which is also its only replica. The response has no leader epochs, so
-/// clients send no `OffsetForLeaderEpoch`.
+/// partition, if any, which is also its only replica, and the leader epoch of its log. Clients send
+/// that epoch with their fetches, which fail if it is another. They do not validate their positions
+/// unless the host advertises `OffsetForLeaderEpoch`.
 ///
 /// Also returns the missing topics that the client asks and is allowed to create. A host may
 /// ignore them, or create them and let the client retry, as Kafka does.
@@ -43,7 +44,7 @@ use crate::wire::str_bytes;
 /// let request = MetadataRequest::default().with_topics(None);
 /// let brokers = [(1, "localhost", 9092)];
 /// let (response, to_create) =
-///     metadata(&request, &context, "my-cluster", &brokers, image.topics(), |_, _| Some(1));
+///     metadata(&request, &context, "my-cluster", &brokers, image.topics(), |_, _| Some((1, 0)));
 /// assert_eq!((*response.topics[0].partitions[0].leader_id, to_create.len()), (1, 0));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -53,7 +54,7 @@ pub fn metadata<'a>(
     cluster_id: &str,
     brokers: &[(i32, &str, u16)],
     topics: impl IntoIterator<Item = TopicView<'a>>,
-    mut leader: impl FnMut(TopicView<'_>, i32) -> Option<i32>,
+    mut leader: impl FnMut(TopicView<'_>, i32) -> Option<(i32, i32)>,
 ) -> (MetadataResponse, Vec<TopicName>) {
     let &Context { image, authorizer, .. } = context;
     let nodes = brokers.iter().map(|&(id, host, port)| (id, host, port, image.rack(id)));
@@ -61,10 +62,11 @@ pub fn metadata<'a>(
     let partitions = |topic: TopicView<'_>| {
         let partitions = (0..topic.partition_count()).map(|index| {
             let partition = MetadataResponsePartition::default().with_partition_index(index);
-            let Some(id) = leader(topic, index).map(Into::into) else {
+            let Some((id, epoch)) = leader(topic, index) else {
                 let error = ErrorCode::LeaderNotAvailable.code();
                 return partition.with_error_code(error).with_leader_id((-1).into());
             };
+            let (id, partition) = (id.into(), partition.with_leader_epoch(epoch));
             partition.with_leader_id(id).with_replica_nodes(vec![id]).with_isr_nodes(vec![id])
         });
         partitions.collect()

@@ -19,7 +19,9 @@ fn metadata_has_the_owners_and_only_what_the_client_may_see_or_create() {
     let request = MetadataRequest::default().with_topics(Some(topics.into()));
     let (response, to_create) = with_context(12, |context| {
         let (context, brokers) = (context.with_authorizer(&authorizer), [(3, "a", 1), (2, "b", 2)]);
-        metadata(&request, &context, "id", &brokers, image.topics(), |_, it| (it == 0).then_some(2))
+        metadata(&request, &context, "id", &brokers, image.topics(), |_, it| {
+            (it == 0).then_some((2, 7))
+        })
     });
     assert_eq!((*response.controller_id, response.brokers.len()), (3, 2));
     assert_eq!(to_create, ["new".into()] as [kafka_coordination::TopicName; 1]);
@@ -29,6 +31,7 @@ fn metadata_has_the_owners_and_only_what_the_client_may_see_or_create() {
     let orders = &response.topics[2];
     assert_eq!(orders.topic_id.as_u128(), 1);
     let partitions = orders.partitions.iter();
-    let partitions = partitions.map(|it| (it.error_code, *it.leader_id, it.isr_nodes.len()));
-    assert!(partitions.eq([(0, 2, 1), (ErrorCode::LeaderNotAvailable.code(), -1, 0)]));
+    let partitions =
+        partitions.map(|it| (it.error_code, *it.leader_id, it.leader_epoch, it.isr_nodes.len()));
+    assert!(partitions.eq([(0, 2, 7, 1), (ErrorCode::LeaderNotAvailable.code(), -1, -1, 0)]));
 }
