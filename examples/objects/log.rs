@@ -16,7 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CORRUPT_MESSAGE: i16 = 2;
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
-/// An object store in a directory. A put is atomic, and fails if the name exists.
+/// An object store in a directory. A put is atomic, and fails if the name exists. Its calls block,
+/// so the broker makes them in `block_in_place`.
 pub(crate) struct Store(pub(crate) PathBuf);
 
 impl Store {
@@ -45,6 +46,8 @@ impl Store {
 
 /// The log of a partition.
 pub(crate) struct Log {
+    topic: String,
+    partition: i32,
     prefix: String,
     pub(crate) end: i64,
     /// Object names, keyed by the last offset of their batch plus one.
@@ -85,7 +88,7 @@ impl Log {
         let producers = ProducerStates::with_producers(ProducerConfig::default(), producers)
             .map_err(io::Error::other)?;
         // ]
-        Ok(Self { prefix, end, objects, producers })
+        Ok(Self { topic: topic.to_owned(), partition, prefix, end, objects, producers })
     }
 
     /// Appends a batch. Returns its base offset, or an error code.
@@ -112,8 +115,14 @@ impl Log {
         }
         // ]
         let name = object_name(&self.prefix, base_offset);
-        // If the object exists, another broker has become the partition's leader.
-        store.put_if_absent(&name, &batch).map_err(|_| NOT_LEADER_OR_FOLLOWER)?;
+        if store.put_if_absent(&name, &batch).is_err() {
+            // Another broker has written the object, or this put has, despite its error. Should the
+            // reload fail too, the next put finds the name taken.
+            drop(append);
+            *self =
+                Self::open(store, &self.topic, self.partition).or(Err(NOT_LEADER_OR_FOLLOWER))?;
+            return Err(NOT_LEADER_OR_FOLLOWER);
+        }
         // [
         append.commit(SystemClock::new().timestamp());
         // ]
@@ -123,13 +132,15 @@ impl Log {
     }
 
     /// Reads the batch that contains `offset`. Returns no bytes if there is none.
-    pub(crate) fn read(&self, store: &Store, offset: i64) -> Vec<u8> {
-        let Some((_, name)) = self.objects.range(offset + 1..).next() else { return Vec::new() };
-        let mut object = store.get(name).unwrap_or_default();
+    pub(crate) fn read(&self, store: &Store, offset: i64) -> io::Result<Vec<u8>> {
+        let Some((_, name)) = self.objects.range(offset + 1..).next() else {
+            return Ok(Vec::new());
+        };
+        let mut object = store.get(name)?;
         // [
         object.truncate(batch_size(&object));
         // ]
-        object
+        Ok(object)
     }
 }
 

@@ -3,7 +3,8 @@
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
 //! not use the crate. A producer's state entry is stored in the same object as its batch, so that
-//! both are written atomically.
+//! both are written atomically. For a broker on the `broker` layer that awaits its storage, see
+//! `examples/diskless`.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 
@@ -17,7 +18,7 @@ use kafka_coordination::fetch::{
     FetchCache, FetchMetadata, FetchParams, FetchRequest, PartitionRead, PartitionRequest,
     response_topics,
 };
-use kafka_coordination::{Clock, SeededRandom, SystemClock, TopicId};
+use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId};
 // ]
 use log::{Log, Store};
 use std::collections::HashMap;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, watch};
+use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout_at};
 use wire::{Reader, Writer};
 
@@ -56,14 +58,13 @@ struct Broker {
 
 impl Broker {
     fn log(&self, topic: &str, partition: i32) -> io::Result<Arc<Mutex<Log>>> {
-        let mut logs = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let logs = || self.logs.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (topic.to_owned(), partition);
-        if let Some(log) = logs.get(&key) {
+        if let Some(log) = logs().get(&key) {
             return Ok(Arc::clone(log));
         }
-        let log = Arc::new(Mutex::new(Log::open(&self.store, topic, partition)?));
-        logs.insert(key, Arc::clone(&log));
-        Ok(log)
+        let log = block_in_place(|| Log::open(&self.store, topic, partition))?;
+        Ok(Arc::clone(logs().entry(key).or_insert_with(|| Arc::new(Mutex::new(log)))))
     }
 
     async fn produce(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
@@ -79,7 +80,8 @@ impl Broker {
             let mut results = Vec::new();
             for (index, batch) in partitions {
                 let log = self.log(&topic, index).ok()?;
-                results.push((index, log.lock().await.append(&self.store, batch)));
+                let mut log = log.lock().await;
+                results.push((index, block_in_place(|| log.append(&self.store, batch))));
             }
             topic_results.push((topic, results));
         }
@@ -123,13 +125,19 @@ impl Broker {
             for (slot, topic, partition, params) in &partitions {
                 let log = self.log(topic, *partition).ok()?;
                 let log = log.lock().await;
-                let records = log.read(&self.store, params.fetch_offset);
-                let size = records.len().try_into().ok()?;
-                reads.push(PartitionRead::new(*slot, log.end, 0).with_records(size));
-                fetched.push((TopicId::ZERO, Some(topic.clone()), (*partition, log.end, records)));
+                let (read, records) =
+                    match block_in_place(|| log.read(&self.store, params.fetch_offset)) {
+                        Ok(records) => (PartitionRead::new(*slot, log.end, 0), records),
+                        Err(_) => {
+                            (PartitionRead::failed(*slot, ErrorCode::KafkaStorageError), Vec::new())
+                        }
+                    };
+                let data = (*partition, read.error().code(), log.end, records);
+                reads.push(read.with_records(data.3.len().try_into().ok()?));
+                fetched.push((TopicId::ZERO, Some(topic.clone()), data));
             }
             // ]
-            let size: usize = fetched.iter().map(|(_, _, (_, _, records))| records.len()).sum();
+            let size: usize = fetched.iter().map(|(_, _, (.., records))| records.len()).sum();
             if size >= min_bytes || timeout_at(deadline, append_signal.changed()).await.is_err() {
                 break (reads, fetched);
             }
@@ -142,8 +150,8 @@ impl Broker {
         let topics = response_topics(7, &reads, fetched).into_iter();
         let topics = topics.filter_map(|it| Some((it.name?.to_string(), it.partitions)));
         // ]
-        response.topics(&topics.collect(), |it, (index, end, records)| {
-            it.i32(*index).i16(0).i64(*end).i64(*end).i64(0).i32(-1).bytes(records);
+        response.topics(&topics.collect(), |it, (index, error, end, records)| {
+            it.i32(*index).i16(*error).i64(*end).i64(*end).i64(0).i32(-1).bytes(records);
         });
         Some(())
     }
