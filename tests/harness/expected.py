@@ -333,6 +333,7 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
+    "diskless-s3": [*LOST_CONNECTIONS, r"^WARN .*a write has failed: queued batches are discarded"],
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
 }
 

@@ -40,13 +40,14 @@ def build(example, features="wire"):
     """Builds an example of the project and returns the path of the program; or finds it in $BUILT_EXAMPLES."""
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
-    command = ["cargo", "build", "--locked", "--release", "--example", example, "--features", features]
-    command.append("--message-format=json")
+    # This one is only a package, so that the crate's tests do not build its dependencies.
+    option, name = ("--package", f"kafka-coordination-{example}") if example == "diskless" else ("--example", example)
+    command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if built.returncode != 0:
         sys.exit(f"the example {example} cannot be built")
     for message in map(json.loads, built.stdout.splitlines()):
-        if message.get("executable") and message["target"]["name"] == example:
+        if message.get("executable") and message["target"]["name"] == name:
             return Path(message["executable"])
     sys.exit(f"cargo names no {example} among what it has built")
 

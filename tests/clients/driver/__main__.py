@@ -11,6 +11,7 @@ from pathlib import Path
 
 import command_line
 import compatibility
+import diskless
 import exactly_once
 import expected
 import groups
@@ -74,7 +75,9 @@ def main():
             steps(report, broker, Launcher(name, commands, broker.address, LOGS), *parameters)
             if stats := broker.stop():
                 report.add_stats(stats)
-        except (Died, Failed, Missing) as error:
+        except Missing as error:
+            missing(report, name, error)
+        except (Died, Failed) as error:
             report.fail(name, error)
         finally:
             check_logs(report, expected.of_clients(name))
@@ -189,6 +192,15 @@ def with_files(run_scenario, kinds, options, program):
 
                 run_scenario(f"host-exactly-once-restart-{kind.name}", restart.restart, kind, data, start=durable)
 
+            def on_directory(log: Path) -> diskless.Brokers:
+                return diskless.Brokers(build("diskless", "s3"), log, on_s3=False)
+
+            def on_s3(log: Path) -> diskless.Brokers:
+                return diskless.Brokers(build("diskless", "s3"), log, on_s3=True)
+
+            run_scenario("diskless-directory", transform.transform, transformers, start=on_directory)
+            run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
+
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description=__doc__)
@@ -224,9 +236,12 @@ def installed(report, names):
                 commands[kind] = kind.install()
                 print(f"installed {kind.name}", flush=True)
             except Missing as error:
-                outcome = report.fail if os.environ.get("CI") == "true" else report.skip
-                outcome(kind.name, error)
+                missing(report, kind.name, error)
     return commands
+
+
+def missing(report: ClientReport, what: str, error: Missing) -> None:
+    (report.fail if os.environ.get("CI") == "true" else report.skip)(what, error)
 
 
 sys.exit(main())

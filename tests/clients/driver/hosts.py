@@ -48,7 +48,7 @@ class LossyProxy:
 
     def __init__(self, port):
         self.lost = self.incremental = self.full = self._responses = 0
-        self._port, self._lock = port, threading.Lock()
+        self.host_port, self._lock = port, threading.Lock()
         # Whether the next Produce response is held, has been reached, and may be dropped.
         self._holds, self._held, self._released = False, threading.Event(), threading.Event()
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -76,7 +76,7 @@ class LossyProxy:
 
     def _serve(self, client):
         try:
-            with client, socket.create_connection(("127.0.0.1", self._port)) as host:
+            with client, socket.create_connection(("127.0.0.1", self.host_port)) as host:
                 while request := frame(client):
                     host.sendall(request)
                     # The host handles one request at a time.

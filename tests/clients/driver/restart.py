@@ -22,36 +22,39 @@ INTERNAL_LOGS = "__consumer_offsets-0", "__transaction_state-0"
 class Pipeline:
     """An idempotent producer writes the inputs. A transactional one copies each to a topic of its own."""
 
-    def __init__(self, launcher: Launcher, kind: Kind) -> None:
-        self.writer, self.copier = launcher(kind), launcher(kind)
+    def __init__(self, launcher: Launcher, kind: Kind, prefix: str = "") -> None:
+        """The names of the topics and groups, and the transactional id, start with `prefix`."""
+        self.writer, self.copier, self.prefix = launcher(kind), launcher(kind), prefix
         self.written, self._copied = dict.fromkeys(INPUTS, 0), dict.fromkeys(INPUTS, 0)
         # What the last transaction has copied.
-        self._pending = records(OPEN, 0, 0)
+        self._pending = OPEN, records(OPEN, 0, 0)
         self.committed: list[Batch] = []
         for topic in INPUTS:
-            self.writer.do("create", topic, PARTITIONS)
-            self.writer.do("create", output(topic), PARTITIONS)
+            self.writer.do("create", prefix + topic, PARTITIONS)
+            self.writer.do("create", output(prefix + topic), PARTITIONS)
         self.writer.do("open", "-")
-        self.copier.do("open", "copier")
+        self.copier.do("open", f"{prefix}copier")
 
     def send(self, topic: str) -> None:
-        self.writer.do("send", *records(topic, self.written[topic], RECORDS))
+        self.writer.do("send", *records(self.prefix + topic, self.written[topic], RECORDS))
         self.written[topic] += RECORDS
 
     def write(self, topic: str) -> None:
         self.send(topic)
         self.writer.do("flush")
 
-    def copy(self, topic: str) -> None:
+    def copy(self, topic: str, protocol: str = "classic") -> None:
         """Begins a transaction, which copies the input from its committed offsets to its end."""
-        self._pending = records(topic, self._copied[topic], self.written[topic] - self._copied[topic])
+        batch = records(self.prefix + topic, self._copied[topic], self.written[topic] - self._copied[topic])
+        self._pending = topic, batch
         self.copier.do("begin")
-        self.copier.do("copy", f"group-{topic}", "classic", topic, output(topic), self._pending.count)
+        self.copier.do("copy", f"group-{batch.topic}", protocol, batch.topic, output(batch.topic), batch.count)
 
     def commit(self) -> None:
         self.copier.do("commit")
-        self._copied[self._pending.topic] += self._pending.count
-        self.committed.append(self._pending._replace(topic=output(self._pending.topic)))
+        topic, batch = self._pending
+        self._copied[topic] += batch.count
+        self.committed.append(batch._replace(topic=output(batch.topic)))
 
 
 def output(topic: str) -> str:

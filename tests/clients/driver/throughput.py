@@ -13,7 +13,7 @@ from broker import Broker
 from kafka import KafkaNode
 from kinds import JAVA, WORK
 from launcher import Launcher
-from process import Died, kill_all
+from process import Died
 from programs import build, limit
 
 RUN_SECONDS = 3600
@@ -94,7 +94,5 @@ def tool(launcher, program, *arguments):
     return "\n".join(printed)
 
 
-try:
+if __name__ == "__main__":
     main()
-finally:
-    kill_all()

@@ -1,0 +1,10 @@
+//! The broker's own code on a store in memory, on a virtual clock.
+
+#![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "tests")]
+
+mod client;
+mod costs;
+mod faulty_store;
+mod simulation;
+mod takeovers;
+mod world;
