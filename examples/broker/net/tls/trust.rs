@@ -5,7 +5,7 @@
 //! are here. Only certificates whose signature is verified are parsed for them.
 
 use der::Decode;
-use der::asn1::{BitStringRef, ObjectIdentifier};
+use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier};
 use der::oid::AssociatedOid;
 use der::oid::db::{rfc4519, rfc5280};
 use std::cell::Cell;
@@ -22,9 +22,7 @@ use webpki::{
 use x509_cert::certificate::{CertificateInner, Raw, Version};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{
-    BasicConstraints, KeyUsage, PolicyConstraints, PolicyMappings, SubjectAltName,
-};
+use x509_cert::ext::pkix::{KeyUsage, PolicyConstraints, PolicyMappings, SubjectAltName};
 
 const NETSCAPE_CERT_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
 /// The extensions that are enforced, and so may be critical.
@@ -160,8 +158,17 @@ impl Certificate {
             // It has no extensions to tell. Java takes any such certificate, and OpenSSL only a root.
             return Ok(fields.subject() == fields.issuer());
         }
-        Ok(self.get::<BasicConstraints>()?.is_some_and(|it| it.ca)
-            && self.get::<KeyUsage>()?.is_none_or(|it| it.key_cert_sign()))
+        Ok(self.is_ca()? && self.get::<KeyUsage>()?.is_none_or(|it| it.key_cert_sign()))
+    }
+
+    /// Reads only the first field of the basic constraints, since `x509_cert` refuses a path length
+    /// above 255.
+    fn is_ca(&self) -> Result<bool, TrustError> {
+        const TRUE: &[u8] = b"\x01\x01\xff";
+        let Some(found) = self.find(rfc5280::ID_CE_BASIC_CONSTRAINTS) else { return Ok(false) };
+        let fields =
+            AnyRef::from_der(found.extn_value.as_bytes()).map_err(TrustError::Malformed)?;
+        Ok(fields.value().starts_with(TRUE))
     }
 
     /// Refuses what restricts a chain in a way that is not enforced.

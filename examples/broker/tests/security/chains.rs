@@ -42,11 +42,25 @@ async fn only_a_ca_of_the_trust_store_is_an_issuer() {
     let root = Identity::new("root", None);
     let trusted = [
         ("a CA", Identity::with("a", None, &[authority(), key_usage(KEY_CERT_SIGN)]), true),
+        (
+            "a path length of 10,000",
+            Identity::with(
+                "a",
+                None,
+                &[extension(19, true, b"\x30\x07\x01\x01\xff\x02\x02\x27\x10")],
+            ),
+            true,
+        ),
         ("an intermediate CA", Identity::with("a", Some(&root), &[authority()]), true),
         ("a root of version 1", Identity::with_version("a", None, 1), true),
         ("another of version 1", Identity::with_version("a", Some(&root), 1), false),
         ("no constraints", Identity::with("a", None, &[]), false),
         ("CA:FALSE", Identity::with("a", None, &[extension(19, true, b"\x30\x00")]), false),
+        (
+            "an explicit CA:FALSE",
+            Identity::with("a", None, &[extension(19, true, b"\x30\x03\x01\x01\x00")]),
+            false,
+        ),
         (
             "no keyCertSign",
             Identity::with("a", None, &[authority(), key_usage(DIGITAL_SIGNATURE)]),
