@@ -5,7 +5,7 @@
 //! that the operator has shut out. So it does not serve the listeners that such a value concerns.
 
 use super::file::ConfigFile;
-use crate::net::{Listener, Listeners, protocol_name};
+use crate::net::{Connector, Listener, Listeners, protocol_name};
 use kafka_coordination::metadata::record::Secret;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use std::collections::BTreeMap;
@@ -93,8 +93,9 @@ impl FileValues {
         let changed = dynamic.iter().filter(|(name, (value, _))| self.get(name) != Some(*value));
         let unenforced = changed.filter_map(|(&name, &(value, broker_id))| {
             let own = listeners.all.iter().filter(|it| self.concerns(it, name, value, &dynamic));
-            let controller = Some(&listeners.controller.listener)
-                .filter(|it| self.concerns_controller(it, name, value));
+            let controller = self
+                .concerns_controller(&listeners.controller, name, value)
+                .then_some(&listeners.controller.listener);
             let listeners: Vec<_> = own.map(|it| &it.name).chain(controller).cloned().collect();
             let (name, is_limit) = (name.to_owned(), blocks_connections(name, value));
             (!listeners.is_empty()).then_some(UnenforcedConfig {
@@ -137,10 +138,10 @@ impl FileValues {
     }
 
     /// Whether such a config would change which controllers the broker trusts, or who it is to them.
-    fn concerns_controller(&self, listener: &str, name: &str, value: &str) -> bool {
+    fn concerns_controller(&self, connector: &Connector, name: &str, value: &str) -> bool {
         let (prefix, key) = split_name(name);
-        prefix.is_some_and(|it| it.eq_ignore_ascii_case(listener))
-            && is_security_key(key, true, true)
+        prefix.is_some_and(|it| it.eq_ignore_ascii_case(&connector.listener))
+            && is_security_key(key, connector.has_tls(), connector.login.is_some())
             && !self.is_inherited(name, key, value)
     }
 

@@ -97,6 +97,10 @@ impl Connector {
         }))
     }
 
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// Connects, and completes the handshake of TLS. SASL is up to the caller.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
         let socket = TcpStream::connect((host, port)).await?;

@@ -104,6 +104,7 @@ async fn a_dynamic_config_that_decides_who_connects_stops_the_start() {
         ("8 listener.name.tls.ssl.truststore.location=/a", ""),
         ("7 listener.name.other.ssl.truststore.location=/a", ""),
         ("7 listener.name.plaintext.ssl.truststore.location=/a", ""),
+        ("7 listener.name.controller.plain.sasl.jaas.config=hunter2", ""),
         ("7 listener.name.tls.ssl.keystore.password=hunter2", ""),
         ("7 listener.name.tls.ssl.truststore.type= PEM", ""),
         ("7 listener.name.tls.ssl.client.auth=required", ""),
