@@ -136,6 +136,7 @@ impl RoundInput {
             let unflushed = lock(log).local.unflushed_through(i64::MAX, -1);
             unflushed.iter().try_for_each(|path| disk::sync(path))?;
             folder.checkpoints.store()?;
+            disk::check_not_failed()?;
         }
         self.read(log, map.offsets(), |batch, codec| map.add(batch, Some(codec)).map_err(invalid))?;
         map.finish().map_err(invalid)
@@ -172,7 +173,7 @@ impl RoundInput {
         // A snapshot may list a transaction as ongoing, and this round may remove its marker.
         let mut locked = lock(log);
         locked.local.delete_snapshots(|offset| offset < group.offsets.end);
-        // After a disk failure the flush has left these, and the gaps would count as lost records.
+        // A flush during a truncation leaves these, and the gaps would count as lost records.
         if let Some(files) = &mut locked.local.files {
             files.forget_sealed_ends(|end| end <= group.offsets.end);
         }

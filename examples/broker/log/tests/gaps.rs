@@ -72,14 +72,13 @@ fn remove_deleted_files(directory: &Directory) {
 #[test]
 fn the_gaps_of_the_cleaner_are_accepted_whatever_the_checkpoints_and_the_policy_say() {
     let recovery_points = [None, Some("0\n0\n"), Some("0\n1\norders 0 0\n"), Some("malformed")];
-    for ((context, shutdown), has_disk_failed) in modes().into_iter().zip([true, false]) {
+    for (context, shutdown) in modes() {
         let (directory, mut compacted) = (Directory::new("cleaned").unwrap(), context.clone());
         (compacted.config.topic.compact, compacted.config.topic.delete) = (true, false);
         let log = Mutex::new(write_log(&compacted, &directory, 18));
-        // No recovery point rises then.
-        injection::HAS_DISK_FAILED.set(has_disk_failed);
+        // The flush then leaves the `.unflushed.deleted` files, as one does during a truncation.
+        lock(&log).local.files.as_mut().unwrap().recovery_point = 16;
         assert!(compact(&log, NOW).unwrap());
-        injection::clear();
         let expected = offsets(&lock(&log));
         assert_eq!(expected.len(), 15);
         for content in recovery_points {
@@ -93,6 +92,21 @@ fn the_gaps_of_the_cleaner_are_accepted_whatever_the_checkpoints_and_the_policy_
                 assert_eq!(offsets(&opened), expected, "{shutdown:?}, {content:?}");
             }
         }
+    }
+}
+
+/// The newer value may be only in the page cache, though a later fsync succeeds.
+#[test]
+fn the_cleaner_removes_no_value_after_a_failed_fsync() {
+    for (mut context, _) in modes() {
+        (context.config.topic.compact, context.config.topic.delete) = (true, false);
+        let directory = Directory::new("failed-cleaning").unwrap();
+        let log = Mutex::new(write_log(&context, &directory, 10));
+        injection::fail_next_fsync();
+        let has_failed = [(); 2].map(|()| compact(&log, NOW).is_err());
+        injection::clear();
+        assert_eq!((has_failed, offsets(&lock(&log))), ([true; 2], (0..10).collect()));
+        assert!(compact(&log, NOW).unwrap());
     }
 }
 
