@@ -74,6 +74,8 @@ pub(crate) struct Checkpoints {
     reserve: Arc<DiskReserve>,
     /// Never locked during I/O.
     state: Mutex<State>,
+    /// Held while logs are fsynced for their start offsets. No append waits for it.
+    flushing: Mutex<()>,
     /// Held while the files are written.
     writing: Mutex<()>,
     /// Keeps the directory locked as long as a log can write to it.
@@ -85,13 +87,23 @@ struct State {
     entries: BTreeMap<TopicPartition, CheckpointedOffsets>,
     has_recovery_points: bool,
     changed: BTreeSet<Checkpoint>,
-    /// The files and folders that are fsynced before the checkpoints are written.
+    /// The files that are fsynced before the checkpoints are written.
     unflushed: BTreeSet<PathBuf>,
-    /// The log start offsets that are stored only if those fsyncs prove that the logs reach them.
-    unflushed_starts: BTreeMap<TopicPartition, i64>,
+    /// The log start offsets that are stored once fsyncs prove that the logs reach them, and those
+    /// whose fsyncs are running.
+    unflushed_starts: BTreeMap<TopicPartition, UnflushedStart>,
+    flushing_starts: BTreeMap<TopicPartition, UnflushedStart>,
     /// The number of changes that must be stored before an append, and how many of them are.
     urgent_changes: u64,
     stored_urgent_changes: u64,
+}
+
+#[derive(Clone, Debug)]
+struct UnflushedStart {
+    offset: i64,
+    /// The files below that offset, and then their folder: if one has been deleted, the folder has
+    /// its successor.
+    paths: Vec<PathBuf>,
 }
 
 impl State {
@@ -127,21 +139,9 @@ impl State {
         }
     }
 
-    /// Applies the log start offsets whose files are fsynced, unless a log was removed meanwhile.
-    fn apply_flushed_starts(&mut self, flushed: BTreeMap<TopicPartition, i64>) {
-        for (partition, start) in flushed {
-            let Some(&latest) = self.unflushed_starts.get(&partition) else { continue };
-            if latest == start {
-                self.unflushed_starts.remove(&partition);
-            }
-            if !disk::has_failed() {
-                self.update(&partition, |it| it.log_start = it.log_start.max(Some(start)));
-            }
-        }
-    }
-
     fn remove(&mut self, partition: &TopicPartition) {
         self.unflushed_starts.remove(partition);
+        self.flushing_starts.remove(partition);
         if let Some(before) = self.entries.remove(partition) {
             self.note_change(before, CheckpointedOffsets::default());
         }
@@ -175,6 +175,7 @@ impl Checkpoints {
             directory,
             reserve,
             state,
+            flushing: Mutex::default(),
             writing: Mutex::default(),
             lock: DirectoryLock::default(),
         })
@@ -221,9 +222,8 @@ impl Checkpoints {
         start: i64,
         paths: Vec<PathBuf>,
     ) {
-        let mut state = lock(&self.state);
-        state.unflushed.extend(paths);
-        state.unflushed_starts.insert(partition.clone(), start);
+        let start = UnflushedStart { offset: start, paths };
+        lock(&self.state).unflushed_starts.insert(partition.clone(), start);
     }
 
     /// Stores the changes if a value has fallen or an entry has gone. A log calls it before it is
@@ -232,25 +232,50 @@ impl Checkpoints {
         let state = lock(&self.state);
         let is_due = state.urgent_changes > state.stored_urgent_changes;
         drop(state);
-        if is_due { self.store() } else { Ok(()) }
+        if is_due { self.write_changes() } else { Ok(()) }
+    }
+
+    /// Stores all changes, also the log start offsets that need an fsync of their logs first.
+    pub(crate) fn store(&self) -> io::Result<()> {
+        let flushed = self.flush_starts();
+        flushed.and(self.write_changes())
+    }
+
+    /// Fsyncs the logs for their start offsets, and raises those unless a log was removed meanwhile.
+    /// After a disk failure no fsync proves anything, so they are dropped.
+    fn flush_starts(&self) -> io::Result<()> {
+        let _flushing = lock(&self.flushing);
+        let mut state = lock(&self.state);
+        let starts = take(&mut state.unflushed_starts);
+        state.flushing_starts.clone_from(&starts);
+        drop(state);
+
+        let synced = starts.values().flat_map(|it| &it.paths).try_for_each(|path| disk::sync(path));
+        let mut state = lock(&self.state);
+        let starts = take(&mut state.flushing_starts);
+        for (partition, start) in starts.into_iter().filter(|_| !disk::has_failed()) {
+            if synced.is_ok() {
+                state.update(&partition, |it| it.log_start = it.log_start.max(Some(start.offset)));
+            } else {
+                state.unflushed_starts.entry(partition).or_insert(start);
+            }
+        }
+        synced
     }
 
     /// Writes and fsyncs the files that have changed.
-    pub(crate) fn store(&self) -> io::Result<()> {
+    fn write_changes(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
         let mut state = lock(&self.state);
-        let (mut unflushed, starts) = (take(&mut state.unflushed), state.unflushed_starts.clone());
-        let urgent_changes = state.urgent_changes;
+        let (mut unflushed, urgent_changes) = (take(&mut state.unflushed), state.urgent_changes);
         drop(state);
 
-        // A folder comes after its files: if one has been deleted, the folder has its successor.
-        let synced = unflushed.iter().rev().try_for_each(|path| disk::sync(path));
+        let synced = unflushed.iter().try_for_each(|path| disk::sync(path));
         let mut state = lock(&self.state);
         if synced.is_err() {
             state.unflushed.append(&mut unflushed);
             return synced;
         }
-        state.apply_flushed_starts(starts);
         let changed = take(&mut state.changed);
         let entries = if changed.is_empty() { BTreeMap::new() } else { state.entries.clone() };
         drop(state);

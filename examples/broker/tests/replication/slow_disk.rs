@@ -12,8 +12,9 @@ use crate::self_test::fetcher::Fetcher;
 use crate::self_test::member::Member;
 use crate::self_test::transactional::TransactionalProducer;
 use crate::storage::disk::hold::Hold;
+use crate::tests::configs::create_with;
 use crate::tests::crash::Directory;
-use crate::{metrics, tasks};
+use crate::{metrics, scheduler, tasks};
 use kafka_coordination::producer::ProducerIdBlock;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -23,8 +24,10 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, ListGroupsRequest, MetadataRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
+use std::fs;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::task::spawn_blocking;
 
 /// More than the 512 blocking threads that a runtime has by default.
 const MANY: usize = 600;
@@ -149,6 +152,29 @@ fn a_held_fsync_stalls_no_other_log() {
         wait_until("the fsync", || hold.is_reached()).await;
         waiters.assert_only_they_wait(hold, &other).await;
         assert_eq!(deleted.await.unwrap(), (0, 1));
+    });
+}
+
+/// A single node fsyncs a log before it stores the log start offset that retention has raised.
+#[test]
+fn a_held_fsync_for_a_checkpoint_stalls_no_first_append_to_another_log() {
+    on_two_workers(async {
+        let (directory, waiters, _) = single_node("held-checkpoint").await;
+        let mut client = Client::connect(waiters.address).await.unwrap();
+        let expiring = create_with(&mut client, "expiring", &[("retention.bytes", "0")]).await;
+        assert_eq!(client.produce(&expiring.unwrap(), 0, record()).await.unwrap(), (0, 0));
+        let hold = Hold::new(&directory.path().join("expiring-0"));
+        let broker = Arc::clone(&waiters.broker);
+        let stored = spawn_blocking(move || {
+            scheduler::enforce_retention(&broker.topics());
+            broker.logs.checkpoint(&broker.replicas)
+        });
+        wait_until("the fsync", || hold.is_reached()).await;
+        let new = client.create("new", 1).await.unwrap();
+        waiters.assert_only_they_wait(hold, &new).await;
+        stored.await.unwrap().unwrap();
+        let starts = fs::read_to_string(directory.path().join("log-start-offset-checkpoint"));
+        assert!(starts.unwrap().contains("expiring 0 1"));
     });
 }
 
