@@ -150,8 +150,9 @@ impl World {
     /// Starts a process, which is killed when it waits for the `lifetime`th time.
     pub(super) fn spawn(self: &Rc<Self>, lifetime: usize) -> Exit {
         let (world, (sender, exit)) = (Rc::clone(self), tokio::sync::oneshot::channel());
-        let process =
-            async move { drop(sender.send(cancel_after(lifetime, world.process()).await)) };
+        let process = async move {
+            drop(sender.send(cancel_after(lifetime, Box::pin(world.process())).await))
+        };
         self.processes.borrow_mut().push(spawn_local(process));
         exit
     }

@@ -9,7 +9,7 @@ use kafka_coordination::broker::{
     TransactionShard, WriteQueue,
 };
 use kafka_coordination::group::{GroupConfig, GroupEnv};
-use kafka_coordination::metadata::{ImageChanges, MetadataImage};
+use kafka_coordination::metadata::{ImageChanges, MetadataImage, TopicView};
 use kafka_coordination::transaction::{
     MarkId, ProducerIdSlot, TransactionConfig, TransactionEnv, TransactionOutput,
 };
@@ -62,7 +62,7 @@ impl State {
         let groups = GroupConfig::default().with_initial_rebalance_delay_ms(0);
         let mut groups = GroupShard::new(groups.with_hash_seed(random.random()), epoch);
         let mut transactions = TransactionShard::new(TransactionConfig::default(), epoch);
-        for (partition, log) in &mut logs.logs {
+        for (partition, log) in &mut logs.partitions {
             queue.open(&mut log.state, epoch)?;
             match partition.topic.as_str() {
                 GroupShard::TOPIC => groups.load_from(&log.state)?,
@@ -70,7 +70,7 @@ impl State {
                 _ => {}
             }
         }
-        let partitions: i32 = logs.image.topics().map(|it| it.partition_count()).sum();
+        let partitions: i32 = logs.image.topics().map(TopicView::partition_count).sum();
         let mut state = Self {
             logs,
             queue,
@@ -97,10 +97,12 @@ impl State {
         &mut self,
         call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut GroupEnv<'_>, &mut WriteQueue) -> T,
     ) -> Option<T> {
-        let Self { logs: Logs { image, logs, .. }, groups: (shard, partition), random, .. } = self;
+        let Self {
+            logs: Logs { image, partitions, .. }, groups: (shard, partition), random, ..
+        } = self;
         let (now, time) = (self.clock.monotonic(), self.clock.timestamp());
         let env = &mut GroupEnv { now, time, image, random };
-        Some(call(shard, &mut logs.get_mut(partition)?.state, env, &mut self.queue))
+        Some(call(shard, &mut partitions.get_mut(partition)?.state, env, &mut self.queue))
     }
 
     /// Runs `call` with the transaction coordinator.
@@ -118,7 +120,7 @@ impl State {
         let (now, time) = (self.clock.monotonic(), self.clock.timestamp());
         let transaction_version = TransactionVersion::V2;
         let env = &mut TransactionEnv { now, time, transaction_version, producer_id };
-        Some(call(shard, &mut self.logs.logs.get_mut(partition)?.state, env, &mut self.queue))
+        Some(call(shard, &mut self.logs.partitions.get_mut(partition)?.state, env, &mut self.queue))
     }
 
     fn new_producer_id(&mut self) -> Result<i64, ErrorCode> {
@@ -254,7 +256,7 @@ impl State {
         for Topic { name, partitions, .. } in topics {
             self.new_topics.remove(name);
             let partition = |index| TopicPartition::new(name.as_str(), index);
-            for (_, log) in self.logs.logs.range_mut(partition(0)..partition(*partitions)) {
+            for (_, log) in self.logs.partitions.range_mut(partition(0)..partition(*partitions)) {
                 self.queue.open(&mut log.state, epoch)?;
             }
         }

@@ -235,7 +235,7 @@ impl Broker {
     async fn expire_producers(&self) -> Infallible {
         loop {
             sleep(PRODUCER_EXPIRATION_INTERVAL).await;
-            for log in self.lock().logs.logs.values_mut() {
+            for log in self.lock().logs.partitions.values_mut() {
                 log.state.expire_producers(self.config.clock.timestamp());
             }
         }

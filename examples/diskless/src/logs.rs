@@ -74,7 +74,7 @@ impl Log {
 /// What the entries below `next_entry` have created.
 pub(crate) struct Logs {
     pub(crate) image: ClusterImage,
-    pub(crate) logs: BTreeMap<TopicPartition, Log>,
+    pub(crate) partitions: BTreeMap<TopicPartition, Log>,
     topics: Vec<Topic>,
     pub(crate) next_entry: u64,
     /// The epoch of the last entry.
@@ -92,11 +92,11 @@ pub(crate) struct NextCheckpoint {
 impl Logs {
     /// Starts at the checkpoint that precedes `next_entry`, or at an empty one.
     pub(crate) fn restore(checkpoint: Checkpoint, next_entry: u64) -> Result<Self> {
-        let (image, logs, epoch) = (ClusterImage::new(), BTreeMap::new(), checkpoint.epoch);
-        let mut restored = Self { image, logs, topics: Vec::new(), next_entry, epoch };
+        let (image, partitions, epoch) = (ClusterImage::new(), BTreeMap::new(), checkpoint.epoch);
+        let mut restored = Self { image, partitions, topics: Vec::new(), next_entry, epoch };
         for topic in [GroupShard::TOPIC, TransactionShard::TOPIC] {
             let partition = TopicPartition::new(topic, 0);
-            restored.logs.insert(partition.clone(), Log::new(partition, None)?);
+            restored.partitions.insert(partition.clone(), Log::new(partition, None)?);
         }
         restored.create(&checkpoint.topics)?;
         for LogCheckpoint { topic, partition, state, index } in checkpoint.logs {
@@ -108,7 +108,7 @@ impl Logs {
     }
 
     pub(crate) fn get_mut(&mut self, partition: &TopicPartition) -> Result<&mut Log, ErrorCode> {
-        self.logs.get_mut(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
+        self.partitions.get_mut(partition).ok_or(ErrorCode::UnknownTopicOrPartition)
     }
 
     fn create(&mut self, topics: &[Topic]) -> Result<ImageChanges> {
@@ -117,12 +117,12 @@ impl Logs {
             let id = TopicId::from_u128(*id);
             delta.create_topic(id, name.as_str());
             for index in 0..*partitions {
-                if self.logs.len() >= 2 + MAX_PARTITIONS.unsigned_abs() as usize {
+                if self.partitions.len() >= 2 + MAX_PARTITIONS.unsigned_abs() as usize {
                     return Err("there are too many partitions".into());
                 }
                 delta.add_partition(id, index, &[NODE_ID]);
                 let partition = TopicPartition::new(name.as_str(), index);
-                self.logs.insert(partition.clone(), Log::new(partition, None)?);
+                self.partitions.insert(partition.clone(), Log::new(partition, None)?);
             }
         }
         self.topics.extend_from_slice(topics);
@@ -159,7 +159,7 @@ impl Logs {
 
     pub(crate) fn begin_checkpoint(&self) -> Result<NextCheckpoint, LogError> {
         let (mut logs, mut pending) = (Vec::new(), Vec::new());
-        for (partition, log) in &self.logs {
+        for (partition, log) in &self.partitions {
             pending.push((partition.clone(), log.state.begin_checkpoint()?));
             logs.push(LogCheckpoint {
                 topic: partition.topic.to_string(),
@@ -178,7 +178,7 @@ impl Logs {
         next: &mut NextCheckpoint,
     ) -> Option<Result<(), ErrorCode>> {
         while let Some((partition, pending)) = next.pending.last() {
-            match pending.poll(&self.logs.get(partition)?.state)? {
+            match pending.poll(&self.partitions.get(partition)?.state)? {
                 Ok(state) => next.header.logs.get_mut(next.pending.len() - 1)?.state = state,
                 Err(code) => return Some(Err(code)),
             }
