@@ -277,7 +277,7 @@ fn batches_over_the_memory_limit_are_rejected() {
 /// zstd block does not shrink, though its literals have a Huffman table that the next block could
 /// use.
 pub(crate) fn barely_compressible() -> Vec<u8> {
-    let (mut random, mut values) = (Pcg32::new(1, 1), Vec::from_iter(0..=u8::MAX));
+    let (mut random, mut values) = (Pcg32::new(1, 1), (0..=u8::MAX).collect::<Vec<_>>());
     // The fields around a record's value must not add the missing byte value.
     values.remove(10);
     let mut bytes = Vec::new();
