@@ -238,7 +238,8 @@ impl Checkpoints {
     /// Stores all changes, also the log start offsets that need an fsync of their logs first.
     pub(crate) fn store(&self) -> io::Result<()> {
         let flushed = self.flush_starts();
-        flushed.and(self.write_changes())
+        let written = self.write_changes();
+        flushed.and(written)
     }
 
     /// Fsyncs the logs for their start offsets, and raises those unless a log was removed meanwhile.
