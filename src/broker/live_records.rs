@@ -72,6 +72,10 @@ impl LiveRecords {
             return Err(LogError::invalid("a checkpoint cannot have compressed records"));
         }
         let producer_id = header.is_transactional.then_some(header.producer_id);
+        if producer_id.is_some_and(|id| id < 0) {
+            // No marker can commit these records.
+            return Ok(());
+        }
         let records = batch.records()?.collect::<Result<Vec<_>, _>>()?;
         let deltas = records.iter().map(|it| i64::from(it.offset_delta));
         let end = i64::from(header.last_offset_delta) + 1;

@@ -108,7 +108,7 @@ pub struct PartitionLog {
     pub(super) id: LogId,
     pub(super) writes: Writes,
     /// Whether a batch has started above the log end offset.
-    has_gap: bool,
+    pub(super) has_gap: bool,
     /// How many offsets the stored batches span together, if this log has seen just those batches.
     pub(super) stored_offsets: Option<i64>,
     /// `Some` for a coordinator's log that takes checkpoints.
@@ -186,8 +186,9 @@ impl PartitionLog {
     pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
-        if leader_epoch.is_some() && matches!(self.writes, Writes::Unknown) {
+        if leader_epoch.is_some() && self.needs_recovery() {
             error!(partition = %self.partition, "a log cannot lead until it is recovered");
+            self.require_recovery();
         } else if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
             self.producers.clear_verifications();
         }

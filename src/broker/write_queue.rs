@@ -164,6 +164,8 @@ impl WriteQueue {
     /// or not. Markers and the coordinators' batches have as much room again.
     ///
     /// A batch counts with its own size, though it keeps the whole buffer of its request in memory.
+    /// So limit the requests' buffers too, until they are freed: with `acks=0` or after a timeout,
+    /// that is later than the end of the request. `Bytes::from_owner` can hold a permit that long.
     pub fn new(max_bytes: usize) -> Self {
         Self {
             max_bytes: max_bytes.max(1),
@@ -178,7 +180,9 @@ impl WriteQueue {
     /// replayed. Its batches must go to [`push`](Self::push) from now on. O(log logs).
     ///
     /// If the first batches are deleted and no checkpoint covers them, [advance the start
-    /// offset](PartitionLog::advance_start_offset) before the replay.
+    /// offset](PartitionLog::advance_start_offset) before the replay. The storage must have every
+    /// batch from that offset on, also below a checkpoint: a fetch that misses one fails. Otherwise
+    /// use [`open_compacted`](Self::open_compacted).
     ///
     /// # Errors
     /// [`LogError::Invalid`], and nothing changes, if:
@@ -191,6 +195,7 @@ impl WriteQueue {
         self.open_compacted(log, leader_epoch)?;
         let count = log.end_offset - log.start_offset();
         log.stored_offsets.get_or_insert(count);
+        log.gapless = log.start_offset()..log.end_offset;
         Ok(())
     }
 
@@ -219,7 +224,7 @@ impl WriteQueue {
         self.logs.insert(log.partition().clone(), open);
         log.raise_high_watermark(end_offset);
         log.set_leader_epoch(Some(leader_epoch));
-        log.writes = Writes::Queued;
+        (log.writes, log.has_gap) = (Writes::Queued, false);
         Ok(())
     }
 

@@ -1,6 +1,8 @@
 //! A takeover from a checkpoint and the later batches equals one from all batches.
 
-use super::host::{Host, OFFSETS, ORDERS, ROOM, group_shard, image, record, with_commit, with_env};
+use super::host::{
+    Host, OFFSETS, ORDERS, ROOM, group_shard, image, record, with_commit, with_context, with_env,
+};
 use crate::assert_logs;
 use crate::cluster::{Cluster, OUTPUT, Reply, Request, TRANSACTION_STATE};
 use crate::replica::{NOW, batch};
@@ -15,7 +17,10 @@ use kafka_coordination::group::{ConsumerHeartbeat, GroupProtocol, JoinGroup};
 use kafka_coordination::group_record::{StreamsTopology, Subtopology};
 use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
-use kafka_coordination::{ErrorCode, TopicPartition, TransactionVersion};
+use kafka_coordination::wire::dispatch::{AvailableBytes, FetchExchange, FetchSessions};
+use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicPartition, TransactionVersion};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, TopicName};
 use proptest::prelude::*;
 
 const GROUPS: [&str; 2] = ["a", "b"];
@@ -147,6 +152,72 @@ fn a_coordinators_log_that_lacks_records_gives_no_checkpoint_and_no_load() {
     for log in [host.read_log(OFFSETS).0, trimmed, PartitionLog::new(partition, config())] {
         assert!(log.begin_checkpoint().is_err() && group_shard().load_from(&log).is_err());
     }
+}
+
+#[test]
+fn a_compacted_coordinators_log_can_go_on_with_checkpoints() {
+    let mut host = Host::new(ROOM);
+    for offset in [1, 2] {
+        host.commit("a", 0, offset);
+    }
+    host.flush();
+    host.batches.remove(0);
+    *host.log(OFFSETS) = host.read_log(OFFSETS).0;
+    host.queue.open_compacted(host.logs.get_mut(OFFSETS).unwrap(), 0).unwrap();
+    host.checkpoint(OFFSETS);
+    host.batches.clear();
+    host.recover(OFFSETS);
+    assert_eq!(committed_offsets(&mut host), 1);
+}
+
+#[test]
+fn a_checkpoint_does_not_commit_offsets_that_are_pending_without_a_producer_id() {
+    let mut host = Host::new(ROOM);
+    run(&mut host, Step::Stage(0, 0, -1), 42);
+    host.checkpoint(OFFSETS);
+    assert_eq!((host.log(OFFSETS).end_offset(), committed_offsets(&mut host)), (1, 0));
+    host.recover(OFFSETS);
+    assert_eq!(committed_offsets(&mut host), 0);
+}
+
+fn committed_offsets(host: &mut Host) -> usize {
+    host.groups.coordinator().inspect().offsets().committed.len()
+}
+
+/// The error code of a fetch of `orders` from offset 0, whose read returns `stored`.
+fn fetch_error(log: &PartitionLog, stored: &[u8]) -> i16 {
+    let partition = FetchPartition::default().with_partition_max_bytes(1000);
+    let topic = FetchTopic::default().with_topic(TopicName(ORDERS.into()));
+    let request = FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+    let (sessions, now) = (&mut FetchSessions::default(), Monotonic::from_millis(0));
+    let response = with_context(12, |context| {
+        let mut fetch = FetchExchange::new(&request, 0, &context, sessions, now);
+        let call = fetch.next_call().unwrap();
+        assert!(fetch.start(&call, log).is_some());
+        fetch.available(&call, log, AvailableBytes::UNKNOWN);
+        let (call, _) = fetch.next_read(now).unwrap();
+        fetch.complete(&call, log, [Bytes::copy_from_slice(stored)]);
+        fetch.finish(&context, sessions, &mut SeededRandom::new(0), 0, now).into_response()
+    });
+    response.responses[0].partitions[0].error_code
+}
+
+#[test]
+fn a_fetch_skips_a_missing_batch_below_a_checkpoint_only_in_a_compacted_log() {
+    let mut host = Host::new(ROOM);
+    for sequence in 0..2 {
+        host.produce(-1, record(1, sequence));
+    }
+    host.checkpoint(ORDERS);
+    host.recover(ORDERS);
+    let (log, second) = (&host.logs[ORDERS], &host.batches[1].1);
+    assert_eq!(fetch_error(log, &host.batches[0].1), 0);
+    assert_logs(&["ERROR the storage lacks a batch"], || {
+        assert_eq!(fetch_error(log, second), ErrorCode::KafkaStorageError.code());
+    });
+    let mut compacted = host.read_log(ORDERS).0;
+    host.queue.open_compacted(&mut compacted, 0).unwrap();
+    assert_eq!(fetch_error(&compacted, second), 0);
 }
 
 #[test]

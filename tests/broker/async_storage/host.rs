@@ -4,7 +4,8 @@ use crate::replica::{NOW, batch};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_coordination::broker::{
-    GroupShard, LogValidator, PartitionLog, QueueUpdate, QueuedWrite, Shard, WriteQueue,
+    AdmissionOutcome, GroupShard, LogValidator, PartitionLog, QueueUpdate, QueuedWrite, Shard,
+    WriteQueue,
 };
 use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer};
 use kafka_coordination::group::streams::StreamsConfig;
@@ -17,7 +18,7 @@ use kafka_coordination::wire::dispatch::{
 };
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, TopicId, TopicPartition};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName};
+use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName, TransactionalId};
 
 pub(super) const ORDERS: &str = "orders";
 pub(super) const OFFSETS: &str = GroupShard::TOPIC;
@@ -80,10 +81,26 @@ impl Produce {
         let topic = TopicProduceData::default().with_name(TopicName(ORDERS.into()));
         let topics = vec![topic.with_partition_data(vec![data])];
         let request = ProduceRequest::default().with_acks(acks).with_topic_data(topics);
+        let request = request.with_transactional_id(Some(TransactionalId("id".into())));
         let mut exchange = with_context(12, |context| ProduceExchange::new(request, &context));
         let Some((append_id, Call::Append(call))) = exchange.next_call() else { panic!() };
         let append = call.validate(&LogValidator::default(), NOW, &mut |_, _| None);
         (Self { exchange, append_id, commit: None }, append)
+    }
+
+    /// Ends an append that needs a verification. Returns the append that follows its `outcome`.
+    pub(super) fn verify(
+        &mut self,
+        append: PreparedAppend,
+        log: &PartitionLog,
+        outcome: AdmissionOutcome,
+    ) -> PreparedAppend {
+        self.exchange.complete(self.append_id, append.finish(log));
+        let Some((id, Call::Admission(call))) = self.exchange.next_call() else { panic!() };
+        self.exchange.complete(id, call.finish_remote([outcome]));
+        let Some((id, Call::Append(call))) = self.exchange.next_call() else { panic!() };
+        self.append_id = id;
+        call.validate(&LogValidator::default(), NOW, &mut |_, _| None)
     }
 
     pub(super) fn finish(mut self, append: PreparedAppend, log: &PartitionLog) -> Self {

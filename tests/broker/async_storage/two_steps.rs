@@ -8,8 +8,8 @@ use kafka_coordination::ErrorCode::{
     OutOfOrderSequenceNumber,
 };
 use kafka_coordination::broker::IsolationLevel::ReadCommitted;
-use kafka_coordination::broker::{OwnedBatch, PartitionLog, WriteStart};
-use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
+use kafka_coordination::broker::{AdmissionOutcome, OwnedBatch, PartitionLog, WriteStart};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
 use kafka_coordination::wire::dispatch::PreparedAppend;
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
@@ -74,6 +74,43 @@ fn a_transaction_is_verified_and_aborted_at_the_assigned_offsets() {
     assert_eq!(replica.consume(ReadCommitted), [1]);
     replica.fail_over(i64::MAX, 1);
     assert_eq!(replica.log.checkpoint(), checkpoint);
+}
+
+#[test]
+fn a_request_is_written_only_with_a_verification_that_still_holds() {
+    let verified = AdmissionOutcome::from(TransactionResponse::AddPartitions(Ok(())));
+    let nothing: fn(&mut Replica) = |_| {};
+    let recover: fn(&mut Replica) = |replica| replica.fail_over(i64::MAX, 0);
+    let abort: fn(&mut Replica) = |replica| {
+        let marker = TransactionMarker::new(PRODUCER, false, 0, TransactionVersion::V0);
+        let write = replica.log.begin_marker_write(&marker, NOW).unwrap();
+        write.written(&mut replica.log, 100, NOW).unwrap();
+    };
+    for (outcome, meanwhile, expected) in [
+        (verified, nothing, Ok(500)),
+        (AdmissionOutcome::failed(InvalidTxnState), nothing, Err(InvalidTxnState)),
+        (verified, abort, Err(InvalidTxnState)),
+        (verified, recover, Err(InvalidTxnState)),
+    ] {
+        let mut replica = Replica::new(ORDERS);
+        let (mut request, mut append) = Produce::new(-1, batch(PRODUCER, 0, true, 9));
+        assert!(append.begin_write(&mut replica.log, NOW).is_none());
+        let mut append = request.verify(append, &replica.log, outcome);
+        meanwhile(&mut replica);
+        assert_eq!(append.begin_write(&mut replica.log, NOW).is_some(), expected.is_ok());
+        append.written(&mut replica.log, 500, NOW);
+        assert_eq!(respond(request, append, &replica.log), expected);
+        let open = replica.log.producers().ongoing_transactions().next();
+        assert_eq!(open.map(|it| it.first_offset), expected.ok());
+    }
+}
+
+#[test]
+fn a_log_whose_write_was_dropped_cannot_lead_again() {
+    let mut replica = Replica::new(ORDERS);
+    assert!(begin(0).1.begin_write(&mut replica.log, NOW).is_some());
+    assert_logs(&["ERROR a log cannot lead"], || replica.log.set_leader_epoch(Some(1)));
+    assert_eq!(replica.log.leader_epoch(), None);
 }
 
 #[test]

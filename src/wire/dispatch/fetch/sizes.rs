@@ -57,8 +57,8 @@ impl FetchExchange {
     /// gap or compaction. If committed ones of these have no size, or their read lacks or skips one,
     /// the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. So report each compaction,
     /// with [`apply_cleaned`](PartitionLog::apply_cleaned) or
-    /// [`retain_aborted`](PartitionLog::retain_aborted). Batches below a restored checkpoint are not
-    /// checked.
+    /// [`retain_aborted`](PartitionLog::retain_aborted). Batches below a restored checkpoint are
+    /// checked only after [`WriteQueue::open`](crate::broker::WriteQueue::open).
     pub fn available(&mut self, call: &FetchCall, log: &PartitionLog, bytes: AvailableBytes) {
         let reading = self.current_reading(call, log);
         let Some(reading) = reading.filter(|it| it.reserved_bytes.is_none()) else { return };
