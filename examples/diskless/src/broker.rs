@@ -17,11 +17,13 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 const MAX_ENTRY_BYTES: usize = 16 << 20;
+/// Of all requests together, for as long as the queue shares their buffers.
+const REQUEST_BYTES: usize = 256 << 20;
 const TICK: Duration = Duration::from_millis(50);
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PRODUCER_EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
@@ -40,6 +42,7 @@ pub(crate) struct Config {
 
 pub(crate) struct Broker {
     pub(crate) config: Config,
+    pub(crate) request_bytes: Arc<Semaphore>,
     store: Store,
     state: Mutex<State>,
     /// The newest entries by number, and their size.
@@ -57,7 +60,8 @@ impl Broker {
         let last_entry = Name(Kind::Entry, logs.next_entry - 1);
         let state = Mutex::new(State::new(logs, &config, random).map_err(damaged(last_entry))?);
         let (queued, stored) = (Notify::new(), Notify::new());
-        Ok(Self { config, store, state, cache: Mutex::default(), queued, stored })
+        let request_bytes = Arc::new(Semaphore::new(REQUEST_BYTES));
+        Ok(Self { config, request_bytes, store, state, cache: Mutex::default(), queued, stored })
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
@@ -171,7 +175,7 @@ impl Broker {
     }
 
     async fn read_one(&self, location: Location) -> Result<Bytes, Error> {
-        let Location { entry, position, len } = location;
+        let Location { entry, position, len, mut base_offset } = location;
         let (name, end) = (Name(Kind::Entry, entry), position.saturating_add(len));
         if let Some(object) =
             self.cache.lock().unwrap_or_else(PoisonError::into_inner).0.get(&entry)
@@ -184,7 +188,10 @@ impl Broker {
         while !rest.is_empty() {
             let (batch, after) = RecordBatch::read_first(rest).map_err(damaged(name))?;
             batch.check_checksum().map_err(damaged(name))?;
-            rest = after;
+            if batch.header().base_offset != base_offset {
+                return Err(damaged(name)("a batch has the wrong offset"));
+            }
+            (rest, base_offset) = (after, batch.header().last_offset().saturating_add(1));
         }
         Ok(bytes)
     }
@@ -221,6 +228,7 @@ impl Broker {
             (Name(Kind::Checkpoint, next.number), format::encode(&next.header, &[])?);
         // Whichever owner has stored it, a checkpoint has only entries that are in the journal.
         self.store.create(name, &object).await?;
+        self.lock().logs.checkpoint_stored(&next);
         info!(%name, bytes = object.len(), "stored a checkpoint");
         Ok(self.store.delete_checkpoints_before(next.number).await?)
     }

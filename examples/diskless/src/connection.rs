@@ -20,9 +20,10 @@ use kafka_protocol::messages::{
 };
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
@@ -32,6 +33,8 @@ type Response<'a> = BoxFuture<'a, Result<Option<ResponseKind>>>;
 const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_REQUEST_BYTES: u32 = 16 << 20;
+/// A client that stalls within a request keeps its memory from the others for this long.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many requests of a connection may wait for their responses.
 const MAX_PIPELINED: usize = 16;
 /// The APIs that this broker serves in addition to those of `wire::dispatch`.
@@ -51,16 +54,9 @@ pub(crate) async fn serve(
     let (sender, mut responses) = mpsc::channel::<(Preamble, Response<'_>)>(MAX_PIPELINED);
     let read_requests = async move {
         while let Ok(length) = reader.read_u32().await {
-            if length > MAX_REQUEST_BYTES {
-                return Err(format!("a request of {length} bytes is too large").into());
-            }
-            let mut frame = Vec::new();
-            (&mut reader).take(length.into()).read_to_end(&mut frame).await?;
-            if frame.len() < length.try_into()? {
-                return Err("the connection has ended within a request".into());
-            }
+            let frame = read_frame(broker, &mut reader, length).await?;
             let preamble = Preamble::read(&frame)?;
-            let (header, request) = decode_request(Bytes::from(frame))?;
+            let (header, request) = decode_request(frame)?;
             let handler = Handler { broker, header, peer };
             let response = match request {
                 RequestKind::Produce(request) => handler.produce(request).await,
@@ -81,6 +77,32 @@ pub(crate) async fn serve(
         Ok(())
     };
     tokio::try_join!(read_requests, write_responses).map(drop)
+}
+
+/// A request's buffer. A queued batch keeps all of it in memory, also after the response.
+struct Frame {
+    bytes: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Frame {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+async fn read_frame(
+    broker: &Broker,
+    reader: &mut (impl AsyncRead + Unpin),
+    length: u32,
+) -> Result<Bytes> {
+    if length > MAX_REQUEST_BYTES {
+        return Err(format!("a request of {length} bytes is too large").into());
+    }
+    let permit = Arc::clone(&broker.request_bytes).acquire_many_owned(length).await?;
+    let mut bytes = vec![0; length.try_into()?];
+    timeout(FRAME_TIMEOUT, reader.read_exact(&mut bytes)).await??;
+    Ok(Bytes::from_owner(Frame { bytes, _permit: permit }))
 }
 
 fn millis(milliseconds: impl Into<i64>) -> Duration {

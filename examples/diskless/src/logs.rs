@@ -27,6 +27,8 @@ pub(crate) struct Location {
     pub(crate) entry: u64,
     pub(crate) position: usize,
     pub(crate) len: usize,
+    /// Of the first batch there. No checksum of a batch covers it.
+    pub(crate) base_offset: i64,
 }
 
 pub(crate) struct Log {
@@ -85,6 +87,8 @@ pub(crate) struct Logs {
 pub(crate) struct NextCheckpoint {
     pub(crate) number: u64,
     pub(crate) header: Checkpoint,
+    /// The offsets that it has for the coordinators' logs.
+    coordinator_offsets: Vec<(TopicPartition, i64)>,
     /// For the first logs of `header`, whose state is still missing.
     pending: Vec<(TopicPartition, PendingCheckpoint)>,
 }
@@ -143,7 +147,8 @@ impl Logs {
         for (topic, partition) in &entry.batches {
             let (batch, after) = RecordBatch::read_first(rest)?;
             let (position, len) = (object.len() - rest.len(), batch.bytes().len());
-            let location = Location { entry: self.next_entry, position, len };
+            let base_offset = batch.header().base_offset;
+            let location = Location { entry: self.next_entry, position, len, base_offset };
             let is_fetched = self.image.topic_by_name(topic).is_some();
             let partition = TopicPartition::new(topic.as_str(), *partition);
             let log = self.get_mut(&partition).or(Err(UNKNOWN_LOG))?;
@@ -168,8 +173,20 @@ impl Logs {
                 index: log.index.iter().map(|(offset, batch)| (*offset, *batch)).collect(),
             });
         }
+        let of_coordinators =
+            pending.iter().filter(|it| self.image.topic_by_name(&it.0.topic).is_none());
+        let coordinator_offsets = of_coordinators.map(|it| (it.0.clone(), it.1.offset())).collect();
         let header = Checkpoint { epoch: self.epoch, topics: self.topics.clone(), logs };
-        Ok(NextCheckpoint { number: self.next_entry, header, pending })
+        Ok(NextCheckpoint { number: self.next_entry, header, coordinator_offsets, pending })
+    }
+
+    /// Lets the coordinators' logs forget the aborted transactions below a stored checkpoint.
+    pub(crate) fn checkpoint_stored(&mut self, stored: &NextCheckpoint) {
+        for (partition, offset) in &stored.coordinator_offsets {
+            if let Ok(log) = self.get_mut(partition) {
+                log.state.advance_start_offset(*offset);
+            }
+        }
     }
 
     /// Has a result once the checkpoint is complete, and may be stored.

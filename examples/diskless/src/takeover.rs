@@ -28,7 +28,7 @@ pub(crate) async fn take_over(
     let mut logs = load_checkpoint(store).await?;
     replay(store, &mut logs, clock).await?;
 
-    let epoch = claim_epoch(store, nonce).await?;
+    let epoch = claim_epoch(store, logs.epoch, nonce).await?;
     let fence = format::encode(&Entry { epoch, ..Entry::default() }, &[])?;
     while logs.epoch < epoch {
         // The previous owner may win the race for a name, until it notices the new epoch.
@@ -72,8 +72,12 @@ async fn replay(store: &Store, logs: &mut Logs, clock: &(dyn Clock + Sync)) -> R
 }
 
 /// Returns an epoch that no other owner has, above those of all earlier ones.
-async fn claim_epoch(store: &Store, nonce: u128) -> Result<i32, Error> {
+async fn claim_epoch(store: &Store, replayed: i32, nonce: u128) -> Result<i32, Error> {
     let last = store.list_after(Name(Kind::Owner, 0)).await?.pop().unwrap_or(0);
+    let replayed = Name(Kind::Owner, replayed.unsigned_abs().into());
+    if last < replayed.1 {
+        return Err(damaged(replayed)("it is missing"));
+    }
     let name = Name(Kind::Owner, last.saturating_add(1));
     let epoch = name.1.try_into().map_err(damaged(name))?;
     let claim = |nonce: u128| format::encode(&nonce, &[]);

@@ -2,6 +2,7 @@
 
 use super::client::{BY_NAME, Client, produce_request};
 use super::world::{World, run};
+use crate::format::{self, Entry};
 use crate::store::{Error, Kind, Name, Store};
 use object_store::ObjectStoreExt;
 use std::rc::Rc;
@@ -87,6 +88,10 @@ fn a_damaged_or_missing_object_is_named_and_nothing_changes() {
             }
             objects.put(&name.path(), intact.into()).await.unwrap();
         }
+        let owner = Name(Kind::Owner, 1);
+        objects.delete(&owner.path()).await.unwrap();
+        let error = world.spawn(usize::MAX).await.unwrap();
+        assert!(matches!(error, Some(Error::Damaged(it, _)) if it == owner), "{error:?}");
         client.produce([0], "the first broker still runs").await;
     });
 }
@@ -97,9 +102,14 @@ fn a_fetch_gets_an_error_for_a_damaged_or_missing_batch() {
         let mut client = with_records(&world, 3).await;
         let (objects, path) = (&world.store.objects, Name(Kind::Entry, 4).path());
         let mut bytes = objects.get(&path).await.unwrap().bytes().await.unwrap().to_vec();
-        *bytes.last_mut().unwrap() ^= 1;
-        objects.put(&path, bytes.into()).await.unwrap();
-        assert_eq!(client.fetch(0, &mut 1, 0, 0).await, None);
+        // The last byte of the batch, and that of its base offset.
+        let (_, batch) = format::decode::<Entry>(&bytes).unwrap();
+        for at in [bytes.len() - 1, bytes.len() - batch.len() + 7] {
+            bytes[at] ^= 1;
+            objects.put(&path, bytes.clone().into()).await.unwrap();
+            assert_eq!(client.fetch(0, &mut 1, 0, 0).await, None);
+            bytes[at] ^= 1;
+        }
         objects.delete(&path).await.unwrap();
         assert_eq!(client.fetch(0, &mut 1, 0, 0).await, None);
         assert_eq!(client.fetch(0, &mut 2, 0, 0).await.unwrap().0.len(), 1);
