@@ -75,7 +75,15 @@ fuzz_target!(|bytes: &[u8]| {
             // Offset metadata from a version 4 `OffsetCommitValue` may be too long for version 1.
             if let Ok(true) = record.encode_value(&mut value) {
                 let decoded = GroupRecord::decode(&key, Some(&value)).unwrap();
-                assert_eq!(format!("{decoded:?}"), format!("{record:?}"));
+                if matches!(record, GroupRecord::ConsumerGroupTargetAssignmentMember { .. }) {
+                    // Its topics share their type with a current assignment's, so an unknown tag 0
+                    // shows as `epochs`. Kafka's schema has none here, and none is written.
+                    let mut again = Vec::new();
+                    decoded.encode_value(&mut again).unwrap();
+                    assert_eq!(again, value);
+                } else {
+                    assert_eq!(format!("{decoded:?}"), format!("{record:?}"));
+                }
             }
         }
     }
