@@ -1,24 +1,41 @@
 //! Restoring the cached batches that a snapshot lacks, from the log before the snapshot.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use super::batch::{Content, ProducerBatch, follows};
 use super::entry::ProducerEntry;
-use super::states::ProducerStates;
+use super::snapshot::SnapshotEntry;
+use super::states::{ProducerStates, expiry_timestamp};
+use crate::time::Timestamp;
 
-/// For each producer of a loaded snapshot, its latest batches that are in sequence.
+/// For each producer of a loaded snapshot, its entry there, and its latest batches that are in
+/// sequence.
 #[derive(Debug, Default)]
-pub(crate) struct EarlierBatches(BTreeMap<i64, ProducerEntry>);
+pub(crate) struct EarlierBatches(BTreeMap<i64, (SnapshotEntry, Option<Box<ProducerEntry>>)>);
 
 impl EarlierBatches {
+    pub(crate) fn new(snapshot: &[SnapshotEntry]) -> Self {
+        let mut producers = BTreeMap::new();
+        producers.extend(snapshot.iter().map(|it| (it.producer_id, (*it, None))));
+        Self(producers)
+    }
+
     /// Takes the next batch below the offset of the snapshot that `states` has loaded. A producer
     /// gets its window at the batch that the snapshot has of it. O(log producers).
-    pub(crate) fn push(&mut self, batch: &ProducerBatch, states: &mut ProducerStates) {
+    ///
+    /// A snapshot has the timestamps of the records, so its load skips an active producer of old
+    /// records as expired. Such a producer returns here, as it would in a replay.
+    pub(crate) fn push(
+        &mut self,
+        batch: &ProducerBatch,
+        states: &mut ProducerStates,
+        now: Timestamp,
+    ) {
         let Content::Data { base_sequence, .. } = batch.content else { return };
-        let slot = states.table.find(batch.producer_id);
-        let loaded = slot.and_then(|slot| states.table.slot_mut(slot, batch.producer_id));
-        let Some((loaded, _)) = loaded else { return };
-        let earlier = self.0.entry(batch.producer_id).or_insert(ProducerEntry::UNKNOWN);
+        let id = batch.producer_id;
+        let Some((in_snapshot, earlier)) = self.0.get_mut(&id) else { return };
+        let earlier = &mut **earlier.get_or_insert_with(|| Box::new(ProducerEntry::UNKNOWN));
         // A producer that has expired may use its sequences again, for other records.
         if !follows(earlier.window().last_sequence(), base_sequence) {
             *earlier = ProducerEntry::UNKNOWN;
@@ -27,14 +44,24 @@ impl EarlierBatches {
         let last_batch = |entry: &ProducerEntry| {
             entry.window().newest().map(|it| (entry.epoch(), it.last_sequence, it.last_offset))
         };
-        if last_batch(earlier) == last_batch(loaded) {
-            *loaded = ProducerEntry::new(
-                loaded.epoch(),
-                loaded.coordinator_epoch(),
-                loaded.last_timestamp(),
-                loaded.current_transaction(),
-                *earlier.window(),
-            );
+        let loaded = ProducerEntry::from(&*in_snapshot);
+        if last_batch(earlier) != last_batch(&loaded) {
+            return;
+        }
+        let restored = ProducerEntry::new(
+            loaded.epoch(),
+            loaded.coordinator_epoch(),
+            loaded.last_timestamp(),
+            loaded.current_transaction(),
+            *earlier.window(),
+        );
+        let last_seen = expiry_timestamp(&states.config, &restored, now);
+        if let Some((entry, _)) = states.table.find(id).and_then(|it| states.table.slot_mut(it, id))
+        {
+            *entry = restored;
+        } else if states.excess_producers(1) == 0 {
+            states.table.insert(id, &restored, last_seen);
+            states.eviction_heap = None;
         }
     }
 }

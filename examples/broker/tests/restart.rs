@@ -66,7 +66,8 @@ async fn intact_files(
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 1, "a snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
-    let is_only_log_tail = (5..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
+    // The batches below the snapshot that complete the window do not count as replayed.
+    let is_only_log_tail = (1..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
     checks.that(
         is_only_log_tail,
         format_args!("only the batches after the snapshot are replayed: {replayed} batches"),

@@ -157,9 +157,9 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<(), LogError> {
         let high_watermark = high_watermark.max(start_offset);
-        let mut log = self.restore_from(storage, high_watermark, now);
+        let (mut log, mut earlier) = self.restore_from(storage, high_watermark, now);
         let mut replay_result = Ok(());
-        let (checkpoint_offset, mut earlier) = (log.end_offset(), EarlierBatches::default());
+        let checkpoint_offset = log.end_offset();
         let mut replay = |batch: &RecordBatch<'_>| {
             if log.end_offset() > checkpoint_offset
                 || batch.header().last_offset() >= checkpoint_offset
@@ -167,7 +167,7 @@ impl PartitionLog {
                 return log.replay(batch, now);
             }
             batch.check_checksum()?;
-            earlier.push(&batch.producer_batch()?, &mut log.producers);
+            earlier.push(&batch.producer_batch()?, &mut log.producers, now);
             Ok(())
         };
         let read_result = storage.read_from(checkpoint_offset, &mut |batch| {
@@ -286,20 +286,21 @@ impl PartitionLog {
         storage: &mut impl LogStorage,
         high_watermark: i64,
         now: Timestamp,
-    ) -> Self {
+    ) -> (Self, EarlierBatches) {
         let (partition, config) = (self.partition(), self.producers.config());
         let mut at_most = high_watermark;
         while let Some(checkpoint) =
             storage.checkpoint(at_most).filter(|it| (0..=at_most).contains(&it.offset))
         {
             at_most = checkpoint.offset - 1;
+            let earlier = EarlierBatches::new(&checkpoint.producers);
             match Self::restore(partition.clone(), config.clone(), checkpoint, high_watermark, now)
             {
-                Ok(log) => return log,
+                Ok(log) => return (log, earlier),
                 Err(error) => warn!(?partition, %error, "checkpoint skipped"),
             }
         }
-        Self::new(partition.clone(), config.clone())
+        (Self::new(partition.clone(), config.clone()), EarlierBatches::default())
     }
 }
 

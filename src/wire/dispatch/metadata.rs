@@ -26,7 +26,8 @@ use crate::wire::str_bytes;
 /// unless the host advertises `OffsetForLeaderEpoch`.
 ///
 /// Also returns the missing topics that the client asks and is allowed to create. A host may
-/// ignore them, or create them and let the client retry, as Kafka does.
+/// ignore them, or create them and let the client retry, as Kafka does. They can include an
+/// internal topic, such as `__consumer_offsets`, which is no ordinary topic to create.
 ///
 /// ```
 /// use kafka_coordination::TopicId;

@@ -258,7 +258,9 @@ fn each_acknowledged_record_is_stored_once_through_failed_writes() {
         let mut below = |bound| random.below(NonZeroU32::new(bound).unwrap());
         let (mut sequences, mut acknowledged) = ([0; 4], Vec::new());
         let (mut requests, mut writes) = ([const { None }; 4], Vec::new());
+        let mut steps = 0..100_000;
         while acknowledged.len() < 600 {
+            assert!(steps.next().is_some(), "the producers make no progress");
             let producer = below(4) as usize;
             let records = record(producer as i64, sequences[producer]);
             let request = requests[producer].get_or_insert_with(|| host.produce(acks, records));

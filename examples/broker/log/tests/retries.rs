@@ -113,3 +113,20 @@ fn a_damaged_batch_before_the_snapshot_is_not_restored() {
     let opened = Log::open_after(LastShutdown::Clean, &context, directory.path(), NOW);
     assert_eq!(duplicates(&mut opened.unwrap().0, 0), [9]);
 }
+
+#[test]
+fn five_batches_of_old_records_are_duplicates_after_a_restart() {
+    let (mut log, context, directory) = new_log("retries-old", 1 << 30);
+    let produce_old = |log: &mut Log, sequence| {
+        let producer = BatchProducer { id: 0, epoch: 0, sequence, transactional: false };
+        let appended = log.produce(&batch_from(producer, &[1], 10).unwrap(), NOW).unwrap();
+        (appended.offsets.start, appended.is_duplicate)
+    };
+    for sequence in 0..10 {
+        assert_eq!(produce_old(&mut log, sequence), (sequence.into(), false));
+    }
+    let mut log = restart(log, &context, &directory);
+    for sequence in 5..10 {
+        assert_eq!(produce_old(&mut log, sequence), (sequence.into(), true));
+    }
+}
