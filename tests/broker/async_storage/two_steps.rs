@@ -82,14 +82,16 @@ fn a_request_is_written_only_with_a_verification_that_still_holds() {
     let nothing: fn(&mut Replica) = |_| {};
     let recover: fn(&mut Replica) = |replica| replica.fail_over(i64::MAX, 0);
     let abort: fn(&mut Replica) = |replica| {
-        let marker = TransactionMarker::new(PRODUCER, false, 0, TransactionVersion::V0);
+        // The request has version 12, so a marker in its own epoch would end an earlier transaction.
+        let bumped = ProducerKey::new(PRODUCER.id, PRODUCER.epoch + 1);
+        let marker = TransactionMarker::new(bumped, false, 0, TransactionVersion::V2);
         let write = replica.log.begin_marker_write(&marker, NOW).unwrap();
         write.written(&mut replica.log, 100, NOW).unwrap();
     };
     for (outcome, meanwhile, expected) in [
         (verified, nothing, Ok(500)),
         (AdmissionOutcome::failed(InvalidTxnState), nothing, Err(InvalidTxnState)),
-        (verified, abort, Err(InvalidTxnState)),
+        (verified, abort, Err(ErrorCode::InvalidProducerEpoch)),
         (verified, recover, Err(InvalidTxnState)),
     ] {
         let mut replica = Replica::new(ORDERS);
