@@ -151,7 +151,7 @@ impl World {
     pub(super) fn spawn(self: &Rc<Self>, lifetime: usize) -> Exit {
         let (world, (sender, exit)) = (Rc::clone(self), tokio::sync::oneshot::channel());
         let process = async move {
-            drop(sender.send(cancel_after(lifetime, Box::pin(world.process())).await))
+            drop(sender.send(cancel_after(lifetime, Box::pin(world.process())).await));
         };
         self.processes.borrow_mut().push(spawn_local(process));
         exit
