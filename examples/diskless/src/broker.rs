@@ -18,7 +18,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 const MAX_ENTRY_BYTES: usize = 16 << 20;
@@ -26,6 +26,8 @@ const MAX_ENTRY_BYTES: usize = 16 << 20;
 const REQUEST_BYTES: usize = 256 << 20;
 const TICK: Duration = Duration::from_millis(50);
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long the broker takes requests after it has found no successor. A successor waits as long.
+const LEASE: Duration = Duration::from_secs(2);
 const PRODUCER_EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
 
 pub(crate) struct Config {
@@ -47,6 +49,8 @@ pub(crate) struct Broker {
     state: Mutex<State>,
     /// The newest entries by number, and their size.
     cache: Mutex<(BTreeMap<u64, Bytes>, usize)>,
+    lease_end: Mutex<Instant>,
+    lease_renewed: Notify,
     /// Wakes the writer.
     queued: Notify,
     /// Wakes all that waits for an entry to be stored.
@@ -57,11 +61,25 @@ impl Broker {
     pub(crate) async fn take_over(store: Store, config: Config) -> Result<Self, Error> {
         let mut random = StdRng::from_seed(config.seed);
         let logs = take_over(&store, &*config.clock, random.random()).await?;
+        if logs.epoch > 1 {
+            sleep(LEASE).await;
+        }
         let last_entry = Name(Kind::Entry, logs.next_entry - 1);
         let state = Mutex::new(State::new(logs, &config, random).map_err(damaged(last_entry))?);
         let (queued, stored) = (Notify::new(), Notify::new());
+        let (lease_end, lease_renewed) = (Mutex::new(Instant::now()), Notify::new());
         let request_bytes = Arc::new(Semaphore::new(REQUEST_BYTES));
-        Ok(Self { config, request_bytes, store, state, cache: Mutex::default(), queued, stored })
+        Ok(Self {
+            config,
+            request_bytes,
+            store,
+            state,
+            cache: Mutex::default(),
+            lease_end,
+            lease_renewed,
+            queued,
+            stored,
+        })
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
@@ -87,6 +105,19 @@ impl Broker {
                 return result;
             }
             stored.await;
+        }
+    }
+
+    /// Waits until no successor can have served a client yet. The conditional puts keep the data
+    /// safe without this, but a client that returns from a successor would get errors from an old
+    /// state: an offset out of range, a sequence out of order, an unknown transactional id.
+    pub(crate) async fn await_lease(&self) {
+        loop {
+            let renewed = self.lease_renewed.notified();
+            if Instant::now() < *self.lease_end.lock().unwrap_or_else(PoisonError::into_inner) {
+                return;
+            }
+            renewed.await;
         }
     }
 
@@ -196,14 +227,19 @@ impl Broker {
         Ok(bytes)
     }
 
-    /// A conditional put fences this broker at its next write. An idle one would serve old offsets
-    /// until then, and a busy one could win each race for the next entry.
+    /// Renews the lease until there is a successor. A conditional put fences this broker only at
+    /// its next write, and a busy one could win each race for the next entry.
     async fn watch_owner(&self) -> Result<Infallible, Error> {
         let successor = Name(Kind::Owner, u64::from(self.lock().logs.epoch.unsigned_abs()) + 1);
-        while self.store.get(successor, None).await?.is_none() {
-            sleep(OWNER_CHECK_INTERVAL).await;
+        loop {
+            let start = Instant::now();
+            if self.store.get(successor, None).await?.is_some() {
+                return Err(Error::Fenced);
+            }
+            *self.lease_end.lock().unwrap_or_else(PoisonError::into_inner) = start + LEASE;
+            self.lease_renewed.notify_waiters();
+            sleep(OWNER_CHECK_INTERVAL.saturating_sub(start.elapsed())).await;
         }
-        Err(Error::Fenced)
     }
 
     /// A checkpoint that fails only makes the next takeover slower.

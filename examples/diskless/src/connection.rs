@@ -55,6 +55,7 @@ pub(crate) async fn serve(
     let read_requests = async move {
         while let Ok(length) = reader.read_u32().await {
             let frame = read_frame(broker, &mut reader, length).await?;
+            broker.await_lease().await;
             let preamble = Preamble::read(&frame)?;
             let (header, request) = decode_request(frame)?;
             let handler = Handler { broker, header, peer };

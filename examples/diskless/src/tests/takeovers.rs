@@ -4,10 +4,11 @@ use super::client::{BY_NAME, Client, produce_request};
 use super::world::{World, run};
 use crate::format::{self, Entry};
 use crate::store::{Error, Kind, Name, Store};
+use kafka_coordination::wire::kafka_protocol::messages::MetadataRequest;
 use object_store::ObjectStoreExt;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Starts a broker, and writes `count` entries with one record each.
 async fn with_records(world: &Rc<World>, count: usize) -> Client {
@@ -22,14 +23,13 @@ async fn with_records(world: &Rc<World>, count: usize) -> Client {
 }
 
 #[test]
-fn a_fenced_broker_acknowledges_nothing_whatever_its_successor_has_deleted() {
+fn a_fenced_broker_acknowledges_nothing() {
     run(0, async |world| {
-        world.store.behaviour().latency = Duration::from_millis(2);
         let (mut exit, mut stale) = (world.start().await, Client::new(&world));
         stale.create_topic(1).await;
-        let mut client = with_records(&world, 35).await;
+        world.spawn(usize::MAX);
+        sleep(Duration::from_millis(300)).await;
         let objects = world.store.contents().await;
-        assert_eq!(objects.iter().filter(|it| it.0.starts_with("checkpoints")).count(), 1);
         assert!(exit.try_recv().is_err(), "the first broker has not looked for a successor yet");
 
         let request = produce_request(((-1, -1), -1), None, [0], "stale").with_acks(1);
@@ -37,18 +37,43 @@ fn a_fenced_broker_acknowledges_nothing_whatever_its_successor_has_deleted() {
         assert_ne!(response.responses[0].partition_responses[0].error_code, 0);
         assert!(matches!(exit.await, Ok(Some(Error::Fenced))));
         assert_eq!(world.store.contents().await, objects);
-        assert_eq!(client.read_all(0).await.len(), 35);
+        assert_eq!(Client::new(&world).read_all(0).await, []);
     });
 }
 
 #[test]
-fn an_idle_broker_stops_within_a_second_of_a_takeover() {
+fn old_checkpoints_are_deleted_but_no_name_that_fences() {
     run(0, async |world| {
-        let exit = world.start().await;
+        with_records(&world, 35).await;
+        let (checkpoints, others): (Vec<_>, Vec<_>) = world
+            .store
+            .contents()
+            .await
+            .into_iter()
+            .map(|it| it.0)
+            .partition(|it| it.starts_with("checkpoints"));
+        assert_eq!(checkpoints.len(), 1);
+        let names = (1..=37).map(|it| Name(Kind::Entry, it)).chain([Name(Kind::Owner, 1)]);
+        assert_eq!(others, names.map(|it| it.to_string()).collect::<Vec<_>>());
+    });
+}
+
+#[test]
+fn an_idle_broker_stops_before_its_successor_serves() {
+    run(0, async |world| {
+        let mut exit = world.start().await;
         world.start().await;
-        let start = Instant::now();
-        assert!(matches!(exit.await, Ok(Some(Error::Fenced))));
-        assert!(start.elapsed() <= Duration::from_secs(1));
+        assert!(matches!(exit.try_recv(), Ok(Some(Error::Fenced))));
+    });
+}
+
+#[test]
+fn a_broker_that_cannot_look_for_a_successor_answers_no_request() {
+    run(0, async |world| {
+        let mut client = with_records(&world, 1).await;
+        world.store.behaviour().is_down = true;
+        sleep(Duration::from_secs(2)).await;
+        assert!(client.try_call(12, &MetadataRequest::default()).await.is_none());
     });
 }
 
