@@ -287,6 +287,9 @@ impl FetchExchange {
         if reading.reserved_bytes.is_some() {
             limits =
                 ReadLimits { max_bytes, min_one_batch, gapless: log.gapless.clone(), ..limits };
+        } else if self.sizes.has_size_before(call.index) {
+            // Only the first batch of the response may exceed a limit.
+            limits.min_one_batch = false;
         }
         let first = self.buffers.len();
         let selection = limits.select(&call.partition, buffers, |buffer| self.buffers.push(buffer));

@@ -30,6 +30,8 @@ impl AvailableBytes {
 pub(super) struct Sizes {
     /// Their sum, or `usize::MAX` if one has reached the limit of its partition.
     total_bytes: usize,
+    /// The lowest of their indexes.
+    first_index: Option<usize>,
     /// The index from which reads are still to be granted.
     next_index: Option<usize>,
     /// The index of the first call that has got no room.
@@ -42,6 +44,10 @@ pub(super) struct Sizes {
 impl Sizes {
     pub(super) const fn has_reads(&self) -> bool {
         self.next_index.is_some()
+    }
+
+    pub(super) fn has_size_before(&self, index: usize) -> bool {
+        self.first_index.is_some_and(|first| first < index)
     }
 
     pub(super) const fn release(&mut self, bytes: usize) {
@@ -73,6 +79,8 @@ impl FetchExchange {
         let counted = if total < reading.batches.max_bytes { total } else { usize::MAX };
         self.sizes.total_bytes = self.sizes.total_bytes.saturating_add(counted);
         self.sizes.next_index = Some(0);
+        self.sizes.first_index =
+            Some(self.sizes.first_index.map_or(call.index, |it| it.min(call.index)));
         state.progress = Progress::Sized(reading, AvailableBytes { total, ..bytes });
     }
 
