@@ -14,7 +14,6 @@ EFFECT_SECONDS = 60
 
 class Cause(Enum):
     NEW_LEADER = "a new leader"
-    BROKER_FAULT = "a fault of a broker"
     KAFKA_REPLACED = "the replacement of a leader of Kafka's"
     DAMAGE = "damage to that broker's logs"
 

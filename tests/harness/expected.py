@@ -30,21 +30,12 @@ KAFKA_NODES = [
     r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
-    # A heartbeat that waits behind such an event expires after half of its interval. The broker sends the next one.
-    r"controller event queue overloaded\. Timed out heartbeat|heartbeat request but received error REQUEST_TIMED_OUT",
     # The example broker gives it 2 s for a fetch or a handshake, and then tries again.
     r"cannot fetch the metadata log from \S+: timed out",
-    # It gives a registration or a heartbeat as long, the handshake included.
-    r'a request to the controller failed api="Broker(Registration|Heartbeat)" error=REQUEST_TIMED_OUT',
-    # A client has closed its connection while a request was pending.
-    r"Attempting to send response via channel for which there is no open connection",
     # Kafka logs this for each replica that it gets of a topic that exists already.
     r"Expected partition \S+ with topic id \S+ to exist, but it was missing",
     # The initial rebalance delay of a streams group ends before Kafka has configured its topology, or it is gone.
     r"Cannot compute delayed target assignment: configured topology is not|Group not found during initial rebalance",
-    # Retention reads the clock, and a record arrives before it looks at the active segment. A timestamp that is not
-    # in the same 100 s as the last write to the file is not here.
-    r"lastModifiedTime=(\d{8})\d{5}, largestRecordTimestamp=\1\d{5}\) contains future timestamp",
     # The cleaner or retention renames a segment while the background thread flushes it.
     r"Failed to flush file \S+(index|snapshot)\njava\.nio\.file\.NoSuchFileException",
     # Kafka dismantles itself while its threads still run, which then find their metrics, features or queues gone.
@@ -61,9 +52,7 @@ METADATA_CHANGES = [
     # Two brokers create a topic for their clients at the same time.
     r"Auto topic creation failed for \S+ with error 'TOPIC_ALREADY_EXISTS'",
     # A replica is deleted or reassigned while its broker reports its directory.
-    r"AssignReplicasToDirsRequest from broker \d+ references (unknown topic ID|non assigned partition)",
     r"handleResponse: error assigning \S+: (UNKNOWN_TOPIC_ID|NOT_LEADER_OR_FOLLOWER)",
-    r"replicas have no directory yet: (UNKNOWN_TOPIC_ID|NOT_LEADER_OR_FOLLOWER)",
     # A fenced follower waits for the new leader epoch. Kafka logs any other cause of a failure as an error first.
     r"ReplicaFetcher .* Partition \S+ marked as failed",
     r'not fetching until the next leader epoch .* reason="the leader has a newer epoch"',
@@ -76,28 +65,20 @@ METADATA_CHANGES = [
     # A leader has appended in an epoch in which nothing was replicated, or nothing at all.
     r"New epoch entry .* caused truncation of conflicting entries",
     r"Based on replica's leader epoch, leader replied with epoch \d+ unknown to the replica",
-    # A former leader of Kafka's truncates records that it is still sending to a slow follower, which fetches again.
-    r"Unexpected error from [^\n]*\n\S+\.KafkaException: Size of FileRecords \S+ has been truncated during write",
     # A coordinator's partition moves during a write. The client retries at the next coordinator.
     r"(the log has refused a write|transaction record refused).* code=NOT_(LEADER_OR_FOLLOWER|COORDINATOR)",
-    r"Failed to write empty metadata for group \S+: This is not the correct coordinator",
     r"The coordinator failed to write an epoch fence transition",
     r"coordinator fenced transactional_id=",
     RETRIED + r"(NotCoordinator|CoordinatorLoadInProgress|CoordinatorNotAvailable)Exception",
     # A partition refuses the marker of a transaction coordinator whose successor has already written one.
     r"(the log has refused a write|marker refused).*(TRANSACTION_COORDINATOR_FENCED|TransactionCoordinatorFenced)",
     r"^(WARN|ERROR) [^\n]*\n\S+\.TransactionCoordinatorFencedException",
-    # If the producer has begun its next transaction by then, the check of the producer epoch fails first.
-    r"marker refused .*outcome=Answered\(InvalidProducerEpoch\)",
-    r"the log has refused a write: rolling back code=INVALID_PRODUCER_EPOCH",
     # A transaction coordinator of Kafka's loads again when it stays the leader in a new epoch.
     r"Unloaded transaction metadata .* as part of loading metadata at epoch",
     # A former leader applies a change while its coordinator loads.
     r"Attempted to load transaction metadata from \S+, but found no log",
     r"Execution of \w+\(.*\) failed due to [^\n]*\n\S+\.NotCoordinatorException",
     r"Failed to load metadata from \S+ with epoch \d+ due to .*(not the correct coordinator|[Nn]ot the leader)",
-    r"Failed to load metadata from \S+ with epoch \d+ due to (Stopped loading|Could not load) records from "
-    r"[^\n]*\n\S+\.NotLeaderOrFollowerException",
 ]
 
 STOPPED_BROKERS = [
@@ -115,8 +96,6 @@ STOPPED_BROKERS = [
     r'api="BrokerRegistration" error=DUPLICATE_BROKER_REGISTRATION',
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
-    # A replica was deleted or moved while its broker was down.
-    r"marked (as )?stray and renamed|Loaded stray log|is no replica of this broker, and may be deleted",
     # A kill can interrupt a write.
     r"bytes of a torn write are removed",
     # Writes wait for a follower that is still in the ISR, or find too few replicas in it.
@@ -135,12 +114,9 @@ STOPPED_CONTROLLERS = [
     r"Unable to send broker heartbeat for \d+\. Retrying",
     r"sent a heartbeat request but received error (NOT_CONTROLLER|REQUEST_TIMED_OUT)",
     r"Timed out when requesting AllocateProducerIds",
-    r"Controller returned an unexpected top-level error .*: NOT_CONTROLLER",
-    r"AlterPartition failed error=(NotController|RequestTimedOut|NetworkException)",
     r"controller event queue overloaded",
     r"RegistrationResponseHandler: channel manager timed out",
-    # A leader that is replaced resigns, or is elected again, and a former one truncates what was not committed.
-    r"Renouncing the leadership due to a metadata log event|and are still the leader in the new epoch",
+    # A former leader truncates what was not committed.
     r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
@@ -156,22 +132,15 @@ DAMAGED_LOGS = [
     r"It is (replaced, and kept as|rebuilt from the log)",
     r"Found invalid messages in log segment|Corruption found in segment|Found a corrupted index file",
     r"Could not find offset index file|Found an orphaned index file",
-    r"Resetting first dirty offset|The last checkpoint dirty offset",
-    r"Trying to roll a new log segment .* is active with size 0",
     # The high watermark of the checkpoint is beyond what is left, or beyond that of the new leader.
     After(Cause.DAMAGE, r"Truncating \S+ to offset \d+ below high watermark"),
 ]
 
 # A broker that was suspended or cut off acts on what it knew before, and a client that waits for it times out.
 STALE_BROKERS = [
-    # The controller rejects a request of an earlier epoch.
-    r"Broker had a stale broker epoch|AlterPartition failed error=StaleBrokerEpoch",
     # The copy loop loses its membership or its transaction, and starts again with new clients.
     r"exception in a client\n\S+\.(CommitFailed|Timeout|ProducerFenced|InvalidProducerEpoch)Exception",
     r"exception in a client\n(?s:.*)Caused by: \S+\.(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
-    After(
-        Cause.BROKER_FAULT, r"Error processing append operation[^\n]*\n\S+\.Invalid(ProducerEpoch|TxnState)Exception"
-    ),
     # Kafka Streams does likewise.
     IN_STREAMS + r"(CommitFailed|ProducerFenced|InvalidProducerEpoch)Exception",
 ]
@@ -197,13 +166,9 @@ MOVED_SHARE_PARTITIONS = [
     r"kafka\.server\.share\.(?s:.*)\.(NotLeaderOrFollower|FencedLeaderEpoch|LeaderNotAvailable)Exception",
     # This line has no cause, which the one above states.
     r"Unable to perform (read|write) state RPC for key",
-    # Kafka's share coordinator logs each call that it fences, whichever broker has made it.
-    r"(Read|Write) request leader epoch is smaller than last recorded",
     # A new leader names no end offset until its high watermark has reached its own epoch.
     r"Partition end offset fetch failed for topicPartition (jobs|numbers)-",
-    # This periodic job of Kafka's also runs on a share coordinator that is loading or has just moved.
-    r"Received error while snapshotting cold partitions(?s:.*)\.(CoordinatorLoadInProgress|NotCoordinator)Exception",
-    # So does the one that deletes old records.
+    # Kafka's periodic deletion of old records also runs on a share coordinator that has just moved.
     r"(deleting records in __share_group_state|share-group state topic prune)(?s:.*)\.NotLeaderOrFollowerException",
     # A fetch of Kafka's ends, or a lock expires, while the partition is fenced or an acknowledgement is being written.
     r"Completing async fetch for group workers.* with empty response|Unable to release acquisition lock on timeout",
@@ -211,7 +176,6 @@ MOVED_SHARE_PARTITIONS = [
     r"Acknowledge data present in Initial Fetch Request for group workers",
     # A member closes a session that still names the partition, or that has ended with its last partition.
     r"No share partition found for groupId workers|Share session error for .*: no such share session found",
-    r"Releasing share session close .* failed with error .*share session was not found",
     # A former leader of Kafka's writes when its locks expire, by which time the group may be deleted.
     r"Failed to write the share group state(?s:.*)Write operation on uninitialized share partition not allowed",
 ]
@@ -221,12 +185,6 @@ SWAPPED_IN_PLACE = [
     r"these configs have no effect on this broker",
     # The two brokers are one observer of the quorum, and each has its own copy of the metadata log.
     r"Detected non-monotonic update of fetch offset",
-]
-
-# A broker of Kafka's that shuts down in the middle of a TLS handshake sends `close_notify`, which is an error there.
-STOPPED_KAFKA_WITH_TLS = [
-    r"(cannot fetch from broker \d+|gets no requests for [a-z ]+|topology description not stored .*)"
-    r": TLS: received fatal alert: CloseNotify",
 ]
 
 # A request to the controller times out if the broker is suspended meanwhile, or if the machine is overloaded.
@@ -249,9 +207,6 @@ SWAPPED = [
     # The first push comes while one of the three brokers is down. The topic is created when it is back.
     r"a topic was not created: __streams_topology_descriptions: Unable to replicate the partition 3 time",
     r"topology description not stored .*Transient.*the topic does not exist",
-    # A push has waited for that topic, and its time ends just after the creation or a move, before the leader serves.
-    r"topology description not stored .*Transient.*is not available: "
-    r"(UNKNOWN_TOPIC_(ID|OR_PARTITION)|(UNKNOWN|FENCED)_LEADER_EPOCH|OFFSET_NOT_AVAILABLE)",
 ]
 
 # What a scenario of `tests/cluster` provokes, and checks itself.
@@ -273,7 +228,7 @@ PROVOKED_IN_CLUSTER = {
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
     ],
     "in_place": SWAPPED_IN_PLACE,
-    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS, *STOPPED_KAFKA_WITH_TLS],
+    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS],
     "swap-faults": SWAPPED,
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "share": MOVED_SHARE_PARTITIONS,

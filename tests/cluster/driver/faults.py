@@ -145,7 +145,7 @@ def inject(cluster: Cluster, number: int, fault: Fault, rng: random.Random, topi
         cluster.move_leadership(broker, *topics)
     target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
     print(f"     {number}: {fault.__name__}{target}", flush=True)
-    with causing(Cause.NEW_LEADER, *[] if fault is move_partitions else [Cause.BROKER_FAULT]):
+    with causing(Cause.NEW_LEADER):
         fault(cluster, broker, rng)
         cluster.await_in_sync()
 
