@@ -1,10 +1,13 @@
 //! Fencing, and the starts that are refused.
 
-use super::client::{BY_NAME, Client, produce_request};
+use super::client::{BY_NAME, Client, TOPIC, name, produce_request};
 use super::world::{World, run};
 use crate::format::{self, Entry};
 use crate::store::{Error, Kind, Name, Store};
-use kafka_coordination::wire::kafka_protocol::messages::MetadataRequest;
+use kafka_coordination::wire::kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use kafka_coordination::wire::kafka_protocol::messages::{MetadataRequest, WriteTxnMarkersRequest};
 use object_store::ObjectStoreExt;
 use std::rc::Rc;
 use std::time::Duration;
@@ -39,6 +42,23 @@ fn a_fenced_broker_acknowledges_nothing() {
         assert_eq!(world.store.contents().await, objects);
         assert_eq!(Client::new(&world).read_all(0).await, []);
     });
+}
+
+#[test]
+fn a_marker_is_confirmed_only_if_its_put_succeeds() {
+    for is_lost in [false, true] {
+        run(0, async |world| {
+            let mut client = with_records(&world, 1).await;
+            world.store.behaviour().is_down = is_lost;
+            let topic = WritableTxnMarkerTopic::default().with_name(name(TOPIC));
+            let marker = WritableTxnMarker::default()
+                .with_topics(vec![topic.with_partition_indexes(vec![0])]);
+            let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+            let response = client.try_call(1, &request).await;
+            let code = response.map(|it| it.markers[0].topics[0].partitions[0].error_code);
+            assert_eq!(code == Some(0), !is_lost, "{code:?}");
+        });
+    }
 }
 
 #[test]
