@@ -73,6 +73,8 @@ METADATA_CHANGES = [
     # A partition refuses the marker of a transaction coordinator whose successor has already written one.
     r"(the log has refused a write|marker refused).*(TRANSACTION_COORDINATOR_FENCED|TransactionCoordinatorFenced)",
     r"^(WARN|ERROR) [^\n]*\n\S+\.TransactionCoordinatorFencedException",
+    # If the producer has begun its next transaction by then, the check of the producer epoch fails first.
+    After(Cause.NEW_LEADER, r"the log has refused a write: rolling back code=INVALID_PRODUCER_EPOCH"),
     # A transaction coordinator of Kafka's loads again when it stays the leader in a new epoch.
     r"Unloaded transaction metadata .* as part of loading metadata at epoch",
     # A former leader applies a change while its coordinator loads.
