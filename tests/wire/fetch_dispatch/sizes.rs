@@ -109,6 +109,34 @@ fn concurrent_reads_share_the_room_of_the_response() {
 }
 
 #[test]
+fn a_first_batch_of_unknown_size_takes_the_room_of_concurrent_reads() {
+    for (mut host, is_reversed) in
+        [false, true].into_iter().flat_map(|it| hosts().map(|host| (host, it)))
+    {
+        host.fill(ORDERS, 0, 1, 900);
+        host.fill(ORDERS, 1, 1, 200);
+        let mut wanted = request(18, &[0, 1].map(|it| from(ORDERS, it, 0)));
+        wanted.topics[0].partitions[0].partition_max_bytes = 400;
+        for (max_bytes, expected) in [(1_100, [vec![0], vec![0]]), (1_099, [vec![0], vec![]])] {
+            let mut fetch = host.begin(18, wanted.clone().with_max_bytes(max_bytes));
+            while let Some(call) = fetch.next_call() {
+                assert!(host.start(&mut fetch, &call).is_some());
+                fetch.available(&call, &log_of(&mut host, &call).state, AvailableBytes::UNKNOWN);
+            }
+            let mut reads = [(); 2].map(|()| fetch.next_read(host.now).unwrap());
+            if is_reversed {
+                reads.reverse();
+            }
+            for read in reads {
+                complete(&mut host, &mut fetch, read);
+            }
+            assert!(fetch.is_ready(host.now));
+            assert_eq!(offsets(&host.finish(fetch)), expected, "reversed: {is_reversed}");
+        }
+    }
+}
+
+#[test]
 fn a_read_that_fails_leaves_its_room_to_the_next_partition() {
     for mut host in hosts() {
         (0..3).for_each(|partition| host.fill(ORDERS, partition, 1, 200));

@@ -285,6 +285,8 @@ impl FetchExchange {
         let BatchRead { ref offsets, max_bytes, min_one_batch } = reading.batches;
         let mut limits = self.limits(call, log, offsets);
         if reading.reserved_bytes.is_some() {
+            // A first batch of unknown size may have taken some of the reserved room.
+            let max_bytes = max_bytes.min(limits.max_bytes);
             limits =
                 ReadLimits { max_bytes, min_one_batch, gapless: log.gapless.clone(), ..limits };
         } else if self.sizes.has_size_before(call.index) {
@@ -300,7 +302,13 @@ impl FetchExchange {
             Ok(selection)
         });
         match selection {
-            Ok(selection) => self.answer_with(call, log, &reading, selection, first),
+            Ok(selection) => {
+                // Only such a batch does not fit, and it goes before the reads that ended earlier.
+                if self.record_bytes > 0 && self.record_bytes + selection.size > self.max_bytes() {
+                    self.omit_records();
+                }
+                self.answer_with(call, log, &reading, selection, first);
+            }
             Err(error) => {
                 self.buffers.truncate(first);
                 self.fail(call, error);
@@ -345,6 +353,11 @@ impl FetchExchange {
     /// The next pass reads them again. A fetch [by sizes](Self::available) waits without records. O(partitions in the pass).
     pub fn release_records(&mut self) {
         self.buffers.clear();
+        self.omit_records();
+    }
+
+    /// Leaves the records that this pass has read to the next pass or request.
+    fn omit_records(&mut self) {
         self.record_bytes = 0;
         for (state, read) in self.partitions.iter_mut().zip(&mut self.reads) {
             if let Some(aborted) = state.aborted_transactions.as_mut() {

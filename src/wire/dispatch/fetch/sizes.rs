@@ -11,8 +11,8 @@ use crate::time::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct AvailableBytes {
-    /// The size of the first batch, or 0 if it is not known. Without it a partition may be read in
-    /// vain, and concurrent reads may exceed the response's limit by that batch.
+    /// The size of the first batch, or 0 if it is not known. Without it partitions may be read in
+    /// vain.
     pub first_batch: usize,
     /// The size of all batches. Counting may stop once it exceeds [`BatchRead::max_bytes`]. A size
     /// that is too large only ends the wait early.
