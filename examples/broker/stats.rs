@@ -2,18 +2,24 @@
 
 use crate::log::RecoveryStats;
 use crate::sync::lock;
+use crate::topics::Topic;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_protocol::messages::ApiKey;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The maximum number of client software versions with their own counters, since clients choose the
 /// names.
 const MAX_CLIENTS: usize = 64;
+/// The maximum number of topics with their own counters.
+pub(crate) const MAX_TOPICS: usize = 1_000;
 /// An upper bound on the number of API keys.
 const API_KEYS: usize = 128;
 
@@ -29,6 +35,127 @@ impl Counter {
 
     pub(crate) fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// A sum of durations, in microseconds.
+#[derive(Debug, Default)]
+pub(crate) struct TotalTime(Counter);
+
+impl TotalTime {
+    fn add(&self, time: Duration) {
+        self.0.add(time.as_micros().try_into().unwrap_or(0));
+    }
+
+    pub(crate) fn seconds(&self) -> f64 {
+        Duration::from_micros(self.0.value()).as_secs_f64()
+    }
+}
+
+/// A distribution of durations.
+#[derive(Debug, Default)]
+pub(crate) struct Histogram {
+    buckets: [Counter; Self::BUCKETS],
+    pub(crate) sum: TotalTime,
+}
+
+impl Histogram {
+    /// The inclusive upper bounds of all buckets but the last.
+    pub(crate) const BOUNDS_MICROS: [u32; 15] = [
+        100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
+        1_000_000, 5_000_000, 30_000_000,
+    ];
+    const BUCKETS: usize = Self::BOUNDS_MICROS.len() + 1;
+
+    pub(crate) fn record(&self, time: Duration) {
+        let index = Self::BOUNDS_MICROS.partition_point(|it| u128::from(*it) < time.as_micros());
+        if let Some(bucket) = self.buckets.get(index) {
+            bucket.add(1);
+        }
+        self.sum.add(time);
+    }
+
+    /// The number of durations up to each bound, and then of all.
+    pub(crate) fn cumulative_counts(&self) -> [u64; Self::BUCKETS] {
+        let mut count = 0;
+        self.buckets.each_ref().map(|bucket| {
+            count += bucket.value();
+            count
+        })
+    }
+}
+
+/// The counters of a listener's connections.
+#[derive(Debug, Default)]
+pub(crate) struct ListenerCounters {
+    pub(crate) accepted: Counter,
+    pub(crate) closed: Counter,
+    pub(crate) failed_authentications: Counter,
+}
+
+impl ListenerCounters {
+    pub(crate) fn open(&self) -> u64 {
+        self.accepted.value().saturating_sub(self.closed.value())
+    }
+}
+
+/// The traffic of a topic. Kafka: `BrokerTopicMetrics`.
+#[derive(Debug, Default)]
+pub(crate) struct TopicCounters {
+    pub(crate) records_in: Counter,
+    pub(crate) bytes_in: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) share_read_bytes: Counter,
+    pub(crate) produces: Counter,
+    pub(crate) failed_produces: Counter,
+    pub(crate) fetches: Counter,
+    pub(crate) failed_fetches: Counter,
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+/// Issues the counters of topics. A topic holds its own, so they need no lock, and end with it.
+#[derive(Debug)]
+pub(crate) struct TopicStats {
+    slots: Arc<Semaphore>,
+    /// Shared by the topics that have none of their own, and by those that do not exist.
+    pub(crate) other: TopicCounters,
+}
+
+impl Default for TopicStats {
+    fn default() -> Self {
+        Self { slots: Arc::new(Semaphore::new(MAX_TOPICS)), other: TopicCounters::default() }
+    }
+}
+
+impl TopicStats {
+    /// New counters, unless `MAX_TOPICS` are in use.
+    pub(crate) fn allocate(&self) -> Option<Arc<TopicCounters>> {
+        let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
+        Some(Arc::new(TopicCounters { _slot: Some(slot), ..TopicCounters::default() }))
+    }
+
+    pub(crate) fn of<'a>(&'a self, topic: Option<&'a Arc<Topic>>) -> &'a TopicCounters {
+        topic.and_then(|it| it.counters.as_deref()).unwrap_or(&self.other)
+    }
+}
+
+/// The counters of compaction.
+#[derive(Debug, Default)]
+pub(crate) struct CleanerCounters {
+    pub(crate) completed: Counter,
+    pub(crate) failed: Counter,
+    pub(crate) time: TotalTime,
+}
+
+impl CleanerCounters {
+    /// Counts a call that returns whether it has compacted its log.
+    pub(crate) fn count(&self, compact: impl FnOnce() -> io::Result<bool>) -> io::Result<bool> {
+        let started_at = Instant::now();
+        let result = compact();
+        self.time.add(started_at.elapsed());
+        self.completed.add(matches!(result, Ok(true)).into());
+        self.failed.add(result.is_err().into());
+        result
     }
 }
 
@@ -145,6 +272,7 @@ impl RecoveryCounters {
 pub(crate) struct RequestCounters {
     /// By API key.
     requests: [Counter; API_KEYS],
+    durations: Vec<Histogram>,
     /// By API key and error code. Locked only for a response that has an error.
     errors: Mutex<BTreeMap<(i16, i16), u64>>,
     pub(crate) bytes_received: Counter,
@@ -155,6 +283,7 @@ impl Default for RequestCounters {
     fn default() -> Self {
         Self {
             requests: std::array::from_fn(|_| Counter::default()),
+            durations: (0..API_KEYS).map(|_| Histogram::default()).collect(),
             errors: Mutex::default(),
             bytes_received: Counter::default(),
             bytes_sent: Counter::default(),
@@ -167,6 +296,17 @@ impl RequestCounters {
         if let Some(counter) = usize::try_from(api_key).ok().and_then(|it| self.requests.get(it)) {
             counter.add(1);
         }
+    }
+
+    pub(crate) fn add_duration(&self, api_key: i16, time: Duration) {
+        if let Some(it) = usize::try_from(api_key).ok().and_then(|it| self.durations.get(it)) {
+            it.record(time);
+        }
+    }
+
+    /// The name and the request durations of each known API.
+    pub(crate) fn durations(&self) -> impl Iterator<Item = (String, &Histogram)> {
+        (0..).map(api_name).zip(&self.durations).filter(|(name, _)| !name.is_empty())
     }
 
     /// Counts the error codes of a response, other than `NONE`.
@@ -201,7 +341,9 @@ pub(crate) struct Stats {
     pub(crate) duplicates: Counter,
     pub(crate) responses_dropped: Counter,
     pub(crate) broken_connections: Counter,
+    pub(crate) replication_bytes_out: Counter,
     pub(crate) requests: RequestCounters,
+    pub(crate) topics: TopicStats,
     pub(crate) recovery: RecoveryCounters,
     clients: Mutex<BTreeMap<(String, String), Arc<ClientStats>>>,
 }

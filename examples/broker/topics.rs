@@ -8,6 +8,7 @@ use crate::internal::METADATA_TOPIC;
 use crate::net::Credentials;
 use crate::net::Listeners;
 use crate::partition::Partition;
+use crate::stats::TopicCounters;
 use crate::sync::lock;
 use kafka_coordination::metadata::{
     BrokerNode, ClusterImage, CoordinatorPartitions, CoordinatorType, MetadataImage,
@@ -33,6 +34,8 @@ pub(crate) struct Topic {
     pub(crate) config: Arc<TopicConfig>,
     /// One entry for each partition of the topic; `None` if this broker has no replica of it.
     pub(crate) replicas: Vec<Option<Arc<Partition>>>,
+    /// `None` without a replica, or beyond the limit on topics with their own counters.
+    pub(crate) counters: Option<Arc<TopicCounters>>,
 }
 
 impl Topic {
@@ -144,6 +147,11 @@ impl Topics {
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_id(self.image.topic_by_name(name)?.id())
+    }
+
+    /// The topic of a message, which has an id or a name, depending on its version.
+    pub(crate) fn by_id_or_name(&self, id: TopicId, name: &str) -> Option<&Arc<Topic>> {
+        if name.is_empty() { self.by_id(id) } else { self.by_name(name) }
     }
 
     /// This broker's replica of a partition, or the error for a request that needs it.

@@ -15,7 +15,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::dispatch::{
     AppendCall, Call, ProduceExchange, ProduceOutcome, Reply,
 };
-use kafka_protocol::messages::{ProduceRequest, RequestHeader};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The parts of the broker that serve a `Produce` request.
@@ -44,6 +44,10 @@ impl ProduceHandler<'_> {
         needs_codec: bool,
     ) -> ProduceOutcome {
         let (topics, mut waits) = (self.cache.topics(), Vec::new());
+        for data in &request.topic_data {
+            let topic = topics.by_id_or_name(data.topic_id.into(), &data.name);
+            self.stats.topics.of(topic).produces.add(data.partition_data.len());
+        }
         let has_response = request.acks != 0;
         // All batches of a request share one `block_in_place`, which begins before any log is locked.
         let cost = if self.has_files { usize::MAX } else { cost };
@@ -76,7 +80,22 @@ impl ProduceHandler<'_> {
         }
         let throttle_time_ms = requester.meter.record_produce(has_response);
         mute(peer, throttle_time_ms);
-        exchange.into_response(&requester.context(&self.cache.topics(), header), throttle_time_ms)
+        let topics = self.cache.topics();
+        let outcome = exchange.into_response(&requester.context(&topics, header), throttle_time_ms);
+        if let ProduceOutcome::Respond(response) | ProduceOutcome::Close(response) = &outcome {
+            self.count_failures(&topics, response);
+        }
+        outcome
+    }
+
+    fn count_failures(self, topics: &Topics, response: &ProduceResponse) {
+        for data in &response.responses {
+            let failed = data.partition_responses.iter().filter(|it| it.error_code != 0).count();
+            if failed > 0 {
+                let topic = topics.by_id_or_name(data.topic_id.into(), &data.name);
+                self.stats.topics.of(topic).failed_produces.add(failed);
+            }
+        }
     }
 
     fn append(
@@ -95,7 +114,7 @@ impl ProduceHandler<'_> {
         let prepared =
             call.validate_with(&topic.config.validator, self.replicas.timestamp(), &mut codec);
         drop(permit);
-        let AppendResult { reply, appended, replication_wait } = partition.append(prepared);
+        let AppendResult { reply, appended, bytes, replication_wait } = partition.append(prepared);
         match appended {
             Some(appended) if appended.is_duplicate => {
                 self.stats.duplicates.add(1);
@@ -105,6 +124,9 @@ impl ProduceHandler<'_> {
                 let count = appended.offsets.count();
                 self.stats.records_appended.add(count);
                 client.records_appended.add(count);
+                let counters = self.stats.topics.of(Some(topic));
+                counters.records_in.add(count);
+                counters.bytes_in.add(bytes);
             }
             None => {}
         }

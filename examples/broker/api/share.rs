@@ -28,7 +28,8 @@ pub(super) async fn handle(
         }
     });
     drop(request);
-    let Some(outcome) = pending.outcome(network, requester.meter.max_fetch_bytes()).await else {
+    let max_bytes = requester.meter.max_fetch_bytes();
+    let Some(outcome) = pending.outcome(network, &broker.stats.topics, max_bytes).await else {
         return RequestOutcome::Close;
     };
     broker.stats.requests.add_errors(header.request_api_key, outcome.errors().map(ErrorCode::code));

@@ -43,6 +43,7 @@ pub(crate) use descriptions::descriptions_topic;
 use groups::GroupShardState;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
+use kafka_coordination::transaction::TransactionStats;
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, partition_of};
 use markers::MarkerRouter;
@@ -52,9 +53,10 @@ pub(crate) use plugin::StallPoint;
 pub(crate) use regexes::is_valid_regex;
 use runtime::CoordinatorRuntime;
 use share::ShareShardState;
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 use tokio::sync::oneshot::Receiver;
 use transactions::TransactionShardState;
@@ -70,6 +72,8 @@ pub(crate) struct Coordinators {
     groups: Arc<CoordinatorRuntime<GroupShardState>>,
     transactions: Arc<CoordinatorRuntime<TransactionShardState>>,
     shares: Arc<CoordinatorRuntime<ShareShardState>>,
+    last_group_stats: Mutex<BTreeMap<u32, GroupStats>>,
+    last_transaction_stats: Mutex<BTreeMap<u32, TransactionStats>>,
     pub(crate) persister: Arc<Persister>,
     persister_calls: persister::Calls,
     pub(crate) brokers: Arc<BrokerPool>,
@@ -127,6 +131,8 @@ impl Coordinators {
             groups,
             transactions,
             shares: CoordinatorRuntime::new(share_config, clock, spawner.clone()),
+            last_group_stats: Mutex::default(),
+            last_transaction_stats: Mutex::default(),
             persister,
             persister_calls,
             brokers,
@@ -220,15 +226,16 @@ impl Coordinators {
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
-        let all = self.transactions.all();
-        let stats = all.iter().filter_map(|context| context.with(|it| it.stats()));
-        stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
+        let all =
+            self.transactions.stats(&self.last_transaction_stats, TransactionShardState::stats);
+        all.values()
+            .fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
     /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
-        for stats in self.groups.all().iter().filter_map(|context| context.with(|it| it.stats())) {
+        for stats in self.groups.stats(&self.last_group_stats, GroupShardState::stats).values() {
             sum.groups += stats.groups;
             sum.members += stats.members;
             sum.offsets += stats.offsets;
@@ -239,9 +246,11 @@ impl Coordinators {
         sum
     }
 
-    /// The statistics of one partition of `__consumer_offsets`, if its coordinator is loaded here.
-    pub(crate) fn group_stats_of(&self, partition: u32) -> Option<GroupStats> {
-        self.groups.get(partition).ok()?.with(|it| it.stats())
+    /// The statistics of each partition of `__consumer_offsets` whose coordinator is loaded here.
+    pub(crate) fn group_stats_by_partition(&self) -> BTreeMap<u32, GroupStats> {
+        let mut all = self.groups.stats(&self.last_group_stats, GroupShardState::stats);
+        all.retain(|partition, _| self.groups.get(*partition).is_ok());
+        all
     }
 
     /// Runs the calls of a request until each has its reply. All calls start before any is awaited,

@@ -11,14 +11,14 @@
 
 use crate::partition::Partition;
 use crate::storage::Priority;
-use crate::sync::lock;
+use crate::sync::{lock, try_lock_until};
 use crate::tasks::Spawner;
 use crate::topics::Topics;
 use kafka_coordination::broker::{LogError, Shard};
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType};
 use kafka_coordination::wire::dispatch::{Reply, ShardCall};
 use kafka_coordination::{Clock, Coordinators, ErrorCode, Monotonic, RequestId, SystemClock};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, Mutex, Weak};
@@ -28,6 +28,9 @@ use tokio::sync::oneshot::{self, Receiver, Sender};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info};
+
+/// How long a query of statistics waits for all coordinators together.
+const STATS_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) type Env<'a, C> = <<C as Coordinator>::Shard as Shard>::Env<'a>;
 pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
@@ -179,6 +182,26 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// All coordinators, including those that are loading.
     pub(super) fn all(&self) -> Vec<Arc<CoordinatorContext<C>>> {
         lock(&self.coordinators).all().map(|context| Arc::clone(context)).collect()
+    }
+
+    /// The statistics of all coordinators, by partition. One that stays locked, as on a slow disk,
+    /// has those of the `last` call.
+    pub(super) fn stats<T: Copy>(
+        &self,
+        last: &Mutex<BTreeMap<u32, T>>,
+        read: fn(&C) -> T,
+    ) -> BTreeMap<u32, T> {
+        let deadline = Instant::now() + STATS_TIMEOUT;
+        let of = |context: &Arc<CoordinatorContext<C>>| {
+            let index = context.partition_index;
+            match try_lock_until(&context.state, deadline) {
+                Some(state) => Some((index, read(&state.as_ref()?.coordinator))),
+                None => Some((index, *lock(last).get(&index)?)),
+            }
+        };
+        let all = self.all().iter().filter_map(of).collect();
+        lock(last).clone_from(&all);
+        all
     }
 
     pub(super) fn get(

@@ -17,12 +17,14 @@ use crate::net::server::ConnectionState;
 use crate::partition::Replicas;
 use crate::stats::{ClientStats, Stats};
 use crate::tasks::block_if_large;
-use crate::topics::MetadataCache;
+use crate::topics::{MetadataCache, Topics};
+use bytes::Bytes;
 use kafka_coordination::fetch::ContextKind;
 use kafka_coordination::wire::dispatch::{Context, FetchCall, FetchExchange, FetchOutcome};
 use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition};
-use kafka_protocol::messages::{FetchRequest, RequestHeader};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, RequestHeader};
 use sessions::State;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -60,7 +62,7 @@ impl FetchHandler<'_> {
         self.inject_fault(&peer.client, &mut request);
         let principal =
             self.replicas.sessions.principal(requester.address, header.client_id.as_deref());
-        let mut fetch = self.with_sessions(origin, |state, context| {
+        let (mut fetch, _) = self.with_sessions(origin, |state, context| {
             FetchExchange::new(
                 &request,
                 principal,
@@ -75,31 +77,37 @@ impl FetchHandler<'_> {
         peer.response_memory =
             Some(self.wait(origin, &mut fetch, positions, &peer.half_closed).await);
         block_if_large(fetch.partition_count() * PARTITION_COST, || {
-            let outcome = self.with_sessions(origin, |State { fetches, random, .. }, context| {
-                let throttle_time_ms = if fetch.is_from_follower() {
-                    0
-                } else {
-                    requester.meter.record_fetch(|| fetch.response_size(fetches))
-                };
-                mute(peer, throttle_time_ms);
-                fetch.finish(context, fetches, random, throttle_time_ms, self.replicas.now())
-            });
+            let is_from_follower = fetch.is_from_follower();
+            let (outcome, topics) =
+                self.with_sessions(origin, |State { fetches, random, .. }, context| {
+                    let throttle_time_ms = if is_from_follower {
+                        0
+                    } else {
+                        requester.meter.record_fetch(|| fetch.response_size(fetches))
+                    };
+                    mute(peer, throttle_time_ms);
+                    fetch.finish(context, fetches, random, throttle_time_ms, self.replicas.now())
+                });
             self.count(&peer.client, header.request_api_version, &outcome);
-            encode(&outcome)
+            let encoded = encode(&outcome);
+            // Each partition's records are in one buffer, so this copies none.
+            self.count_by_topic(&topics, &outcome.into_response(), is_from_follower);
+            encoded
         })
     }
 
     /// Takes the topics while the sessions are locked. A metadata update publishes the topics first
     /// and marks partitions as changed afterwards, so a pass that includes such a partition sees
-    /// the new topics.
+    /// the new topics. Also returns those topics.
     fn with_sessions<T>(
         &self,
         (header, requester): Origin<'_>,
         call: impl FnOnce(&mut State, &Context<'_>) -> T,
-    ) -> T {
-        self.replicas
-            .sessions
-            .update(|state| call(state, &requester.fetch_context(&self.metadata.topics(), header)))
+    ) -> (T, Arc<Topics>) {
+        self.replicas.sessions.update(|state| {
+            let topics = self.metadata.topics();
+            (call(state, &requester.fetch_context(&topics, header)), topics)
+        })
     }
 
     /// Makes a pass after each change, until the fetch is ready. Returns the memory for its response.
@@ -184,6 +192,21 @@ impl FetchHandler<'_> {
             self.replicas.update(|replication, now| fetch.end_pass_replicated(replication, now));
         }
         self.stats.partitions_read.add(fetch.partition_count());
+    }
+
+    fn count_by_topic(&self, topics: &Topics, response: &FetchResponse, is_from_follower: bool) {
+        for data in &response.responses {
+            let topic = topics.by_id_or_name(data.topic_id.into(), &data.topic);
+            let (counters, partitions) = (self.stats.topics.of(topic), &data.partitions);
+            counters.fetches.add(partitions.len());
+            counters.failed_fetches.add(partitions.iter().filter(|it| it.error_code != 0).count());
+            let bytes_out = if is_from_follower {
+                &self.stats.replication_bytes_out
+            } else {
+                &counters.bytes_out
+            };
+            bytes_out.add(partitions.iter().flat_map(|it| &it.records).map(Bytes::len).sum());
+        }
     }
 
     fn count(&self, client: &ClientStats, version: i16, outcome: &FetchOutcome) {

@@ -263,7 +263,12 @@ impl Publisher {
                     *entry = replica;
                 }
             }
-            let topic = Topic { id, name: view.name().into(), config, replicas: by_index };
+            let counters = by_index.iter().flatten().next().and_then(|_| {
+                let kept = before.by_id(id).and_then(|it| it.counters.clone());
+                kept.or_else(|| self.stats.topics.allocate())
+            });
+            let topic =
+                Topic { id, name: view.name().into(), config, replicas: by_index, counters };
             if self.logs.user_topic_resources.is_replicated {
                 warn_of_ignored_configs(&topic, before.by_id(id).map(AsRef::as_ref));
             }

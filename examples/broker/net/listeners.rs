@@ -7,6 +7,7 @@ use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
 use crate::config::file::{ConfigError, ConfigFile, ListenerConfig};
+use crate::stats::ListenerCounters;
 use kafka_coordination::lifecycle::AdvertisedListener;
 use kafka_coordination::metadata::SecurityProtocol;
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ pub(crate) struct Listener {
     /// The name, in upper case.
     pub(crate) name: String,
     pub(crate) protocol: SecurityProtocol,
+    pub(crate) counters: ListenerCounters,
     /// The `HOST:PORT` to bind. An empty host is every interface.
     pub(crate) address: String,
     /// The option or the key that has the address.
@@ -118,6 +120,7 @@ impl Listeners {
         let listener = Listener {
             name: args.cluster.listener.clone(),
             protocol: SecurityProtocol::Plaintext,
+            counters: ListenerCounters::default(),
             address: args.listen.clone(),
             source: "--listen",
             advertised: args.advertised.clone(),
@@ -188,6 +191,7 @@ impl Listeners {
                 admission: Admission::default(),
                 address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
                 source: if is_overridden { "--listen" } else { LISTENERS },
+                counters: ListenerCounters::default(),
                 is_registered: advertised.is_none() || for_clients.is_some(),
                 advertised: for_clients.map(|it| reachable(&name, it)).transpose()?,
                 name,
@@ -331,7 +335,7 @@ fn check_names(
     Err(ConfigError::new(key, message))
 }
 
-fn address(Endpoint { host, port }: &Endpoint) -> String {
+pub(crate) fn address(Endpoint { host, port }: &Endpoint) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

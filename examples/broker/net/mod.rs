@@ -23,7 +23,7 @@ pub(crate) use bound_socket::BoundSocket;
 use bytes::{Buf, Bytes};
 pub(crate) use credentials::Credentials;
 use frame::{IncomingFrame, MAX_REQUEST_BYTES};
-pub(crate) use listeners::{Connector, Listener, Listeners, protocol_name};
+pub(crate) use listeners::{Connector, Listener, Listeners, address, protocol_name};
 use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

@@ -170,8 +170,9 @@ impl<H: Handler> Server<H> {
             let (server, listener) = (Arc::clone(self), Arc::clone(&listener));
             let connections = Arc::clone(connections);
             tokio::spawn(async move {
+                listener.counters.accepted.add(1);
                 if let Err(error) =
-                    server.serve(id, listener, &connections, connection, stream).await
+                    server.serve(id, Arc::clone(&listener), &connections, connection, stream).await
                 {
                     // The other errors are disconnects, or were logged with their request.
                     if let Some(reason) = error.get_ref() {
@@ -179,6 +180,7 @@ impl<H: Handler> Server<H> {
                     }
                     server.stats.broken_connections.add(1);
                 }
+                listener.counters.closed.add(1);
                 server.handler.disconnected(id);
             });
         }
@@ -284,7 +286,7 @@ impl<H: Handler> Server<H> {
                 return Ok(());
             };
             let api_key = Preamble::read(&request).map_or(-1, |it| it.api_key);
-            let counters = &self.stats.requests;
+            let (counters, received_at) = (&self.stats.requests, Instant::now());
             counters.add_request(api_key);
             counters.bytes_received.add(size_of::<i32>() + request.len());
             let is_renewal = session.as_ref().is_some_and(|it| it.is_renewed_by(api_key));
@@ -324,6 +326,7 @@ impl<H: Handler> Server<H> {
                 RequestOutcome::Disconnect => return Ok(()),
                 RequestOutcome::Close => return Err(io::ErrorKind::InvalidData.into()),
             }
+            counters.add_duration(api_key, received_at.elapsed());
         }
     }
 }
@@ -337,6 +340,7 @@ fn authenticated<T>(
     let result = result.unwrap_or_else(|_| Err(io::Error::other("it has timed out")));
     result.map_err(|error| {
         if let Some(reason) = error.get_ref() {
+            peer.listener.counters.failed_authentications.add(1);
             let (client, listener) = (peer.remote_address, &peer.listener.name);
             info!(%client, %listener, "failed authentication: {reason}");
         }

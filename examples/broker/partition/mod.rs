@@ -34,6 +34,7 @@ use kafka_coordination::wire::dispatch::{
 };
 use kafka_coordination::{ErrorCode, OffsetAndEpoch, Timestamp, TopicIdPartition, TopicName};
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tracing::error;
@@ -47,6 +48,8 @@ pub(crate) struct Partition {
     pub(crate) id: TopicIdPartition,
     pub(crate) topic: TopicName,
     log: Mutex<Log>,
+    /// The size of the log when it was last locked.
+    size: AtomicUsize,
     /// Held during a compaction, which changes files while the log is not locked. Lock it before
     /// the log.
     compacting: Mutex<()>,
@@ -61,6 +64,8 @@ pub(crate) struct AppendResult {
     pub(crate) reply: Reply,
     /// `Some` if the batch is in the log.
     pub(crate) appended: Option<Appended>,
+    /// The size of the batch as it is stored, if this call has stored it.
+    pub(crate) bytes: usize,
     /// `Some` if the response waits for the followers.
     pub(crate) replication_wait: Option<ReplicationWait>,
 }
@@ -69,13 +74,21 @@ impl Partition {
     /// Creates a replica that is neither leader nor follower until it is [opened](Self::open).
     pub(crate) fn new(id: TopicIdPartition, log: Log, replicas: &Arc<Replicas>) -> Arc<Self> {
         let (topic, replicas) = (log.state.partition().topic.clone(), Arc::clone(replicas));
+        let size = log.size().into();
         let (log, compacting) = (Mutex::new(log), Mutex::default());
-        Arc::new(Self { id, topic, log, compacting, replicas, changed: Notify::new() })
+        Arc::new(Self { id, topic, log, size, compacting, replicas, changed: Notify::new() })
     }
 
     /// Locks the log. Its high watermark may lag the high watermark in `Replicas`.
     pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
-        lock(&self.log)
+        let log = lock(&self.log);
+        self.size.store(log.size(), Ordering::Relaxed);
+        log
+    }
+
+    /// The size of the log in bytes. It does not wait for a change that is in progress.
+    pub(crate) fn size(&self) -> usize {
+        try_lock(&self.log).map_or_else(|| self.size.load(Ordering::Relaxed), |log| log.size())
     }
 
     /// Applies the first `PartitionRegistration` that the metadata has for this replica.
@@ -132,13 +145,15 @@ impl Partition {
     pub(crate) fn append(&self, mut append: PreparedAppend) -> AppendResult {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let request = self.replicas.begin_produce(&mut append, &mut log.state);
+        let size_before = log.size();
         let appended =
             log.write(Priority::Normal, now, |state, store| append.append(state, now, store));
+        let bytes = log.size().saturating_sub(size_before);
         let (reply, replication_wait) = self.replicas.produced(append, request, &mut log.state);
         if appended.is_some() {
             self.enforce_retention_bytes(&mut log);
         }
-        AppendResult { reply, appended, replication_wait }
+        AppendResult { reply, appended, bytes, replication_wait }
     }
 
     /// Appends a transaction marker to a partition that does not host a coordinator.

@@ -5,6 +5,7 @@ use super::Partition;
 use crate::fetch::Sessions;
 use crate::internal::is_internal;
 use crate::share::SharePartitions;
+use crate::stats::CleanerCounters;
 use crate::sync::lock;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
@@ -29,6 +30,7 @@ use tokio::time::timeout;
 pub(crate) struct Replicas {
     state: Mutex<State>,
     pub(crate) sessions: Sessions,
+    pub(crate) cleaner: CleanerCounters,
     /// Set by the first request of a share consumer, so that appends cost no more without one.
     pub(crate) shares: OnceLock<Weak<SharePartitions>>,
     /// Wakes the task that [sends](Self::next_request) requests.
@@ -133,6 +135,7 @@ impl Replicas {
         Arc::new(Self {
             state,
             sessions,
+            cleaner: CleanerCounters::default(),
             shares: OnceLock::new(),
             has_requests: Notify::new(),
             timer: Notify::new(),

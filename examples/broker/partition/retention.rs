@@ -71,7 +71,7 @@ impl Partition {
     /// Runs a round of compaction if the log is due, and returns whether it was.
     pub(crate) fn compact(&self) -> io::Result<bool> {
         let _compacting = lock(&self.compacting);
-        log::compact(&self.log, self.replicas.timestamp())
+        self.replicas.cleaner.count(|| log::compact(&self.log, self.replicas.timestamp()))
     }
 
     /// Compacts a coordinator's log ahead of schedule, if it `is_due`. Most records in such a log
@@ -79,7 +79,8 @@ impl Partition {
     pub(crate) fn reclaim(&self, is_due: fn(&Log) -> bool) -> io::Result<()> {
         let _compacting = lock(&self.compacting);
         let is_due = is_due(&self.log_with_current_hwm());
-        if is_due { log::reclaim(&self.log, self.replicas.timestamp()) } else { Ok(()) }
+        let reclaim = || log::reclaim(&self.log, self.replicas.timestamp()).map(|()| true);
+        if is_due { self.replicas.cleaner.count(reclaim).map(drop) } else { Ok(()) }
     }
 
     /// Unlinks the deleted segments, and fsyncs the sealed ones.

@@ -14,6 +14,7 @@ use crate::log::{DiskPermit, Positions};
 use crate::net::Network;
 use crate::peers::BrokerPool;
 use crate::records::Codec;
+use crate::stats::TopicStats;
 use crate::sync::lock;
 use crate::tasks::{Spawner, block_if_large};
 use crate::topics::{MetadataCache, Topics};
@@ -199,15 +200,24 @@ impl SharePartitions {
         }
     }
 
-    async fn read_logs(&self, read: &mut ShareRead, positions: &mut Positions, network: &Network) {
+    async fn read_logs(
+        &self,
+        read: &mut ShareRead,
+        positions: &mut Positions,
+        network: &Network,
+        stats: &TopicStats,
+    ) {
         let mut permit = DiskPermit::new(&network.disk_permits);
         loop {
             let topics = self.cache.topics();
             while let Some(id) = read.partition().filter(|_| !permit.is_denied()) {
+                let bytes_before = read.record_bytes();
                 match topics.partition_by_id(id) {
                     Some(partition) => partition.share_read(read, positions, &mut permit),
                     None => read.fail(ErrorCode::NotLeaderOrFollower),
                 }
+                let bytes = read.record_bytes().saturating_sub(bytes_before);
+                stats.of(topics.by_id(id.topic_id)).share_read_bytes.add(bytes);
             }
             if permit.end_pass() {
                 return;
@@ -228,6 +238,7 @@ impl PendingRequest<'_> {
     pub(crate) async fn outcome(
         mut self,
         network: &Network,
+        stats: &TopicStats,
         max_bytes: usize,
     ) -> Option<ShareOutcome> {
         let positions = &mut Positions::default();
@@ -237,13 +248,13 @@ impl PendingRequest<'_> {
                 Step::Read(read) => self.read.insert(read),
             };
             read.set_max_bytes(max_bytes.min(network.max_record_bytes()));
-            self.shares.read_logs(read, positions, network).await;
+            self.shares.read_logs(read, positions, network, stats).await;
             let (bytes, pool) = (read.record_bytes(), &network.responses);
             let mut reservation = pool.try_reserve(bytes);
             if reservation.is_none() && bytes > 0 {
                 read.rewind();
                 reservation = Some(pool.reserve(bytes).await);
-                self.shares.read_logs(read, positions, network).await;
+                self.shares.read_logs(read, positions, network, stats).await;
             }
             self.shares.read_completed(self.read.take()?);
             drop(reservation);

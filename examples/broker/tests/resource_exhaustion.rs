@@ -240,6 +240,10 @@ async fn a_full_disk_allows_compaction() {
     let filler = fill_disk(&mut client, &directory).await;
 
     scheduler::compact_logs(&test_broker.broker.topics());
+    crate::metrics::assert_has(
+        &test_broker.broker,
+        &["compactions_total 1", "failed_compactions_total 0"],
+    );
     scheduler::flush_logs(&test_broker.broker.topics());
     assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY_BYTES, 11);
     assert_eq!(

@@ -99,6 +99,9 @@ async fn a_share_fetch_is_woken_by_an_append_and_by_a_disconnect() {
     assert!(test_broker.broker.replicas.shares.get().is_none(), "appends notify nothing yet");
     let mut first = Member::connect(test_broker.address, "first", &topic).await;
     assert_eq!(first.fetch().await, [(0, 0, 1)]);
+    let (name, bytes) = (&*topic.name, batch(&[1], 10).unwrap().len());
+    let read = format!(r#"topic_share_read_bytes_total{{topic="{name}"}} {bytes}"#);
+    crate::metrics::assert_has(&test_broker.broker, &[&read]);
     first.acknowledge(0, ACCEPT).await;
     let append = async {
         sleep(Duration::from_millis(50)).await;

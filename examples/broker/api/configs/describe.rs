@@ -9,7 +9,8 @@ use crate::config::static_config::is_ignored_topic_config;
 use crate::config::{
     BrokerDefaults, ConfigOverrides, ConfigSource, dynamic_broker, group, overrides_in,
 };
-use crate::topics::{MetadataCache, Topics};
+use crate::net::{self, Listener, protocol_name};
+use crate::topics::{MetadataCache, Node, Topics};
 use kafka_coordination::access::{Operation, Resource};
 use kafka_coordination::log::{ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::ConfigResourceType;
@@ -110,6 +111,8 @@ fn describe(
             };
             if name.is_empty() {
                 configs.clear();
+            } else {
+                configs.extend(node_configs(&cache.node, &topics, defaults, options));
             }
             for (key, value) in topics.image().configs(ConfigResourceType::BROKER, name) {
                 if !configs.iter().any(|config| *config.name == *key) {
@@ -178,6 +181,54 @@ fn broker_configs(
         config.with_read_only(!is_dynamic).with_synonyms(synonyms.collect())
     };
     dynamic_broker::definitions().map(describe_one).collect()
+}
+
+/// Describes the broker's id, listeners and directories, whether they are from options or a file.
+fn node_configs(
+    node: &Node,
+    topics: &Topics,
+    defaults: &BrokerDefaults,
+    options: DescribeOptions,
+) -> impl Iterator<Item = DescribeConfigsResourceResult> {
+    const INT: ConfigType = ConfigType::Int(0, i32::MAX);
+    const LIST: ConfigType = ConfigType::ListOf(&[]);
+    let list = |entry: fn(&Listener) -> Option<String>| {
+        node.listeners.all.iter().filter_map(|it| entry(it)).collect::<Vec<_>>().join(",")
+    };
+    let advertised =
+        list(|it| Some(format!("{}://{}", it.name, net::address(it.advertised.as_ref()?))));
+    let protocols = list(|it| Some(format!("{}:{}", it.name, protocol_name(it.protocol.id()))));
+    let log_dirs: Vec<_> = defaults.log_dirs.iter().map(|it| it.to_string_lossy()).collect();
+    let configs = [
+        ("node.id", INT, node.id.to_string()),
+        ("broker.id", INT, node.id.to_string()),
+        ("listeners", LIST, list(|it| Some(format!("{}://{}", it.name, it.address)))),
+        ("advertised.listeners", LIST, advertised),
+        ("listener.security.protocol.map", ConfigType::AnyString, protocols),
+        (
+            "inter.broker.listener.name",
+            ConfigType::AnyString,
+            node.listeners.inter_broker.listener.clone(),
+        ),
+        ("log.dirs", LIST, log_dirs.join(",")),
+    ];
+    // A dynamic value has no effect, but tools must see it to delete it.
+    let mut dynamic =
+        overrides_in(topics.image(), ConfigResourceType::BROKER, &node.id.to_string());
+    configs.into_iter().map(move |(name, kind, value)| {
+        let dynamic = dynamic.remove(name).map(|it| synonym(name, it, ConfigSource::DynamicBroker));
+        let fixed = (!value.is_empty()).then(|| synonym(name, value, ConfigSource::StaticBroker));
+        let synonyms: Vec<_> = dynamic.into_iter().chain(fixed).collect();
+        let source = synonyms.first().map_or(source_id(ConfigSource::Default), |it| it.source);
+        DescribeConfigsResourceResult::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_value(synonyms.first().and_then(|it| it.value.clone()))
+            .with_read_only(true)
+            .with_config_source(source)
+            .with_config_type(kind.id())
+            .with_synonyms(if options.include_synonyms { synonyms } else { Vec::new() })
+            .with_documentation(None)
+    })
 }
 
 /// Describes a dynamic broker config. As in Kafka, a config of unknown type counts as sensitive, so

@@ -181,6 +181,30 @@ async fn the_broker_configs_that_have_an_effect_are_described() {
 }
 
 #[tokio::test]
+async fn a_broker_describes_its_id_listeners_and_directories() {
+    let options = "--listen 127.0.0.1:0 --listener INSIDE --advertised [::1]:19092";
+    let mut member = Member::start("node-configs", options).await;
+    member.set_config((BROKER, "7"), "listener.security.protocol.map", "A:PLAINTEXT");
+    let configs = describe(&mut member, BROKER, "7").await;
+    // The value, and the ids of the source and the type.
+    for (name, expected) in [
+        ("node.id", ("7", 4, 3)),
+        ("broker.id", ("7", 4, 3)),
+        ("listeners", ("INSIDE://127.0.0.1:0", 4, 7)),
+        ("advertised.listeners", ("INSIDE://[::1]:19092", 4, 7)),
+        ("inter.broker.listener.name", ("INSIDE", 4, 2)),
+        ("listener.security.protocol.map", ("A:PLAINTEXT", 2, 2)),
+        ("log.dirs", (&member.log_dir(), 4, 7)),
+    ] {
+        let found = configs.iter().filter(|it| *it.name == *name);
+        let found =
+            found.map(|it| (it.value.as_deref().unwrap(), it.config_source, it.config_type));
+        assert_eq!(found.collect::<Vec<_>>(), [expected], "{name}");
+    }
+    assert_eq!(describe(&mut member, BROKER, "").await, []);
+}
+
+#[tokio::test]
 async fn config_resources_are_listed_by_type() {
     let mut member = Member::start("config-resources", "").await;
     member.set_config((GROUP, "idle"), "consumer.session.timeout.ms", "50000");

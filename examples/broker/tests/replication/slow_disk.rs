@@ -137,7 +137,8 @@ fn a_held_append_stalls_only_the_requests_for_its_log() {
         let mut fetcher = Fetcher::connect(waiters.address, 12).await.unwrap();
         let response = fetcher.fetch(&[(&other, 0, 0)]).await.unwrap();
         assert_eq!(response.partitions_with_records(), [0]);
-        assert!(metrics::render(&waiters.broker).contains("\nkafka_group_members 1\n"));
+        let size = format!(r#"log_size_bytes{{topic="slow",partition="0"}} {}"#, record().len());
+        metrics::assert_has(&waiters.broker, &["group_members 1", &size]);
         waiters.assert_only_they_wait(hold, &other).await;
     });
 }
@@ -183,6 +184,7 @@ fn a_held_append_of_a_coordinator_stalls_neither_metadata_nor_producers() {
     on_two_workers(async {
         let (directory, mut waiters, [_, other]) = single_node("held-coordinator").await;
         let mut member = stable_member(waiters.address).await;
+        wait_until("a scrape", || waiters.broker.coordinators.group_stats().members == 1).await;
         let hold = hold_log(&directory, "__consumer_offsets");
         let left = tokio::spawn(async move { member.leave().await.unwrap() });
         wait_until("the write", || hold.is_reached()).await;
@@ -193,6 +195,7 @@ fn a_held_append_of_a_coordinator_stalls_neither_metadata_nor_producers() {
         waiters.add(1, 7, &CreateTopicsRequest::default().with_topics(topics)).await;
         wait_until("the topic", || waiters.broker.topics().by_name("new").is_some()).await;
         waiters.add(FEW, 12, &auto_create("missing")).await;
+        metrics::assert_has(&waiters.broker, &["group_members 1"]);
         waiters.assert_only_they_wait(hold, &other).await;
         assert_eq!(left.await.unwrap(), 0);
     });

@@ -239,3 +239,30 @@ async fn only_an_authenticated_connection_evicts_an_authenticated_one() {
     log_in(&mut bob, "bob").await;
     assert!(is_closed(&mut alice).await);
 }
+
+#[tokio::test]
+async fn connections_and_failed_authentications_are_counted_by_listener() {
+    let keys = format!(
+        "listeners=A://127.0.0.1:0,B://127.0.0.1:0\n\
+         listener.security.protocol.map=A:SASL_PLAINTEXT,B:PLAINTEXT\n{}sasl.enabled.mechanisms=PLAIN",
+        sasl_keys("PLAIN", "alice", &PASSWORD)
+    );
+    let args = Args::with_properties(keys, "").unwrap();
+    let (TestBroker { address, broker }, _server) = TestBroker::start(args).await.unwrap();
+    let mut probe = Client::connect(address).await.unwrap();
+    probe.shut_down().await.unwrap();
+    assert!(is_closed(&mut probe).await);
+    let mut client = Client::connect(address).await.unwrap();
+    assert!(log_in(&mut client, "nobody").await.error_code == 58 && is_closed(&mut client).await);
+    let mut client = Client::connect(address).await.unwrap();
+    assert_eq!(log_in(&mut client, "alice").await.error_code, 0);
+    metrics::assert_has(
+        &broker,
+        &[
+            r#"accepted_connections_total{listener="A"} 3"#,
+            r#"connections{listener="A"} 1"#,
+            r#"connections{listener="B"} 0"#,
+            r#"failed_authentications_total{listener="A"} 1"#,
+        ],
+    );
+}

@@ -88,7 +88,9 @@ async fn a_fetch_is_cut_to_the_quota_and_beyond_it_gets_no_records() {
     assert!(response.responses[0].partitions[0].records.as_ref().unwrap().len() > 900_000);
     let response = client.call(12, &fetch(&topic, 4)).await.unwrap();
     assert!(response.throttle_time_ms > HOUR_MS && response.responses.is_empty(), "{response:?}");
-    assert!(metrics::render(&secured.broker).contains("\nkafka_throttled_requests_total 1\n"));
+    let sent = bytes + batch(&[1], 900_000).unwrap().len();
+    let sent = format!(r#"topic_bytes_out_total{{topic="{}"}} {sent}"#, &*topic.name);
+    metrics::assert_has(&secured.broker, &["throttled_requests_total 1", &sent]);
     assert_muted(&secured, client).await;
 }
 

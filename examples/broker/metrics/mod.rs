@@ -1,14 +1,27 @@
 //! `--metrics`: the `stats()` of the state machines, in the text format of Prometheus.
+//!
+//! A scrape does not wait for the disk: a log or a coordinator that stays locked reports its last
+//! known values.
+
+mod process;
+mod text;
+pub(crate) mod topics;
 
 use crate::broker::Broker;
+use crate::config::ConfigSource;
+use crate::config::definitions::{DEFINITIONS, find};
+use crate::stats::ListenerCounters;
+use crate::tasks::block;
+use crate::topics::Topic;
+use bytes::Buf;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::lifecycle::BrokerState;
-use kafka_coordination::metadata::{CoordinatorType, TopicView};
+use kafka_coordination::metadata::TopicView;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use text::{Metrics, label};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -18,6 +31,9 @@ use tokio::time::{sleep, timeout};
 const MAX_SCRAPES: usize = 16;
 const MAX_REQUEST_BYTES: u64 = 16 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limits the responses in memory, which can have some megabytes each.
+static RESPONSES: Semaphore = Semaphore::const_new(4);
 
 /// Serves `GET /metrics` forever.
 pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
@@ -39,41 +55,17 @@ async fn serve(broker: &Broker, mut stream: TcpStream) -> io::Result<()> {
     let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
     let request = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|header| !header.is_empty()) {}
+    let _permit = RESPONSES.acquire().await;
     let (status, body) = match request.split([' ', '?']).collect::<Vec<_>>()[..] {
-        ["GET", "/" | "/metrics", ..] => ("200 OK", render(broker)),
+        ["GET", "/" | "/metrics", ..] => ("200 OK", block(|| render(broker))),
         _ => ("404 Not Found", "only GET /metrics is served\n".to_owned()),
     };
-    let response = format!(
+    let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
+         Connection: close\r\n\r\n",
         body.len()
     );
-    stream.write_all(response.as_bytes()).await
-}
-
-/// The text of a scrape. Names that end in `_total` are counters, the others gauges.
-#[derive(Default)]
-struct Metrics(String);
-
-impl Metrics {
-    fn add(&mut self, name: &str, value: impl Display, help: &str) {
-        self.add_series(name, [(String::new(), value)], help);
-    }
-
-    /// Adds a metric with a value for each set of labels, such as `{api="Fetch"}`.
-    fn add_series(
-        &mut self,
-        name: &str,
-        series: impl IntoIterator<Item = (String, impl Display)>,
-        help: &str,
-    ) {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let _infallible =
-            writeln!(self.0, "# HELP kafka_{name} {help}\n# TYPE kafka_{name} {kind}");
-        for (labels, value) in series {
-            let _infallible = writeln!(self.0, "kafka_{name}{labels} {value}");
-        }
-    }
+    stream.write_all_buf(&mut Buf::chain(head.as_bytes(), body.as_bytes())).await
 }
 
 pub(crate) fn render(broker: &Broker) -> String {
@@ -82,6 +74,10 @@ pub(crate) fn render(broker: &Broker) -> String {
     add_replication(&mut metrics, broker);
     add_coordinators(&mut metrics, broker);
     add_requests(&mut metrics, broker);
+    add_listeners(&mut metrics, broker);
+    topics::add_traffic(&mut metrics, broker);
+    topics::add_logs(&mut metrics, broker);
+    process::add(&mut metrics);
     metrics.0
 }
 
@@ -124,6 +120,8 @@ fn add_replication(metrics: &mut Metrics, broker: &Broker) {
     metrics.add("under_replicated_partitions", under_replicated, help);
     let help = "Leader partitions below min.insync.replicas.";
     metrics.add("under_min_isr_partitions", under_min_isr, help);
+    let help = "Leader partitions with exactly min.insync.replicas in the ISR.";
+    metrics.add("at_min_isr_partitions", count_at_min_isr(broker), help);
     let help = "The most records by which a follower of a leader partition is behind.";
     metrics.add("max_follower_lag", broker.replicas.max_follower_lag(), help);
     let help = "The most records by which a replica on this broker is behind its leader.";
@@ -132,6 +130,22 @@ fn add_replication(metrics: &mut Metrics, broker: &Broker) {
     metrics.add("isr_shrinks_total", stats.isr_shrinks, "ISR shrinks.");
     metrics.add("isr_failed_updates_total", stats.failed_isr_updates, "Failed ISR updates.");
     metrics.add("delayed_operations", stats.delayed_operations, "Writes that await replication.");
+    let bytes = broker.stats.replication_bytes_out.value();
+    metrics.add("replication_bytes_out_total", bytes, "Bytes of batches fetched by followers.");
+}
+
+/// As for writes, `min.insync.replicas` is capped at the number of replicas.
+fn count_at_min_isr(broker: &Broker) -> usize {
+    let (topics, definition) = (broker.topics(), find(DEFINITIONS, "min.insync.replicas"));
+    let defaults = broker.publisher.broker_configs(topics.image());
+    let count = |topic: &Arc<Topic>| {
+        let (min, _) = defaults.resolve(topic.config.overrides(), ConfigSource::Topic, definition?);
+        let min: usize = min.trim().parse().ok()?;
+        let partitions = topics.image().partitions(topic.id).map(|(_, it)| it);
+        let led = partitions.filter(|it| it.leader() == Some(broker.cache.node.id));
+        Some(led.filter(|it| it.isr().len() == min.min(it.replicas().len())).count())
+    };
+    topics.all().filter_map(count).sum()
 }
 
 fn add_coordinators(metrics: &mut Metrics, broker: &Broker) {
@@ -144,31 +158,44 @@ fn add_coordinators(metrics: &mut Metrics, broker: &Broker) {
     metrics.add("group_members", groups.members, "Members of the coordinated groups.");
     metrics.add("group_offsets", groups.offsets, "Committed offsets of the coordinated groups.");
 
-    let partitions = 0..broker.topics().coordinator_partition_count(CoordinatorType::Group);
-    let by_partition: Vec<_> =
-        partitions.filter_map(|it| Some((it, broker.coordinators.group_stats_of(it)?))).collect();
+    let by_partition = broker.coordinators.group_stats_by_partition();
     let mut by_state = BTreeMap::<_, u64>::new();
     // The default gives a broker without coordinators its zeros.
-    let all = by_partition.iter().map(|(_, stats)| *stats).chain([GroupStats::default()]);
+    let all = by_partition.values().copied().chain([GroupStats::default()]);
     for (kind, state, count) in all.flat_map(|stats| stats.groups_by_state()) {
-        *by_state.entry(format!("{{type=\"{kind}\",state=\"{state}\"}}")).or_default() += count;
+        *by_state.entry(format!("type=\"{kind}\",state=\"{state}\"")).or_default() += count;
     }
     metrics.add_series("groups_by_state", by_state, "Coordinated groups, empty ones included.");
     // A sum would fall when one coordinator moves away, and `rate` would take that for a restart.
     let rebalances = by_partition.iter().map(|(partition, stats)| {
-        (format!("{{partition=\"{partition}\"}}"), stats.generations + stats.epochs)
+        (format!("partition=\"{partition}\""), stats.generations + stats.epochs)
     });
     let help = "Rebalances, by partition of __consumer_offsets, since its coordinator was loaded.";
     metrics.add_series("group_rebalances_total", rebalances, help);
 }
 
+fn add_listeners(metrics: &mut Metrics, broker: &Broker) {
+    let mut add = |name, value: fn(&ListenerCounters) -> u64, help| {
+        let listeners = broker.cache.node.listeners.all.iter();
+        let series = listeners.map(|it| (label("listener", &it.name), value(&it.counters)));
+        metrics.add_series(name, series, help);
+    };
+    add("connections", ListenerCounters::open, "Open connections.");
+    add("accepted_connections_total", |it| it.accepted.value(), "Connections that were accepted.");
+    let help = "Handshakes of TLS or SASL that failed or timed out, re-authentications included.";
+    add("failed_authentications_total", |it| it.failed_authentications.value(), help);
+}
+
 fn add_requests(metrics: &mut Metrics, broker: &Broker) {
     let (stats, counters) = (&broker.stats, &broker.stats.requests);
-    let requests = counters.requests().map(|(api, count)| (format!("{{api=\"{api}\"}}"), count));
+    let requests = counters.requests().map(|(api, count)| (label("api", &api), count));
     metrics.add_series("requests_total", requests, "Requests of clients and of other brokers.");
+    let durations = counters.durations().map(|(api, it)| (label("api", &api), it));
+    let help = "Time from the end of a request to the end of its response, with all waits.";
+    metrics.add_histograms("request_duration_seconds", durations, help);
     let errors = counters.errors().into_iter();
     let errors =
-        errors.map(|(api, error, count)| (format!("{{api=\"{api}\",error=\"{error}\"}}"), count));
+        errors.map(|(api, error, count)| (format!("api=\"{api}\",error=\"{error}\""), count));
     let help = "Error codes in responses, other than to admin requests.";
     metrics.add_series("request_errors_total", errors, help);
     let help = "Connections that ended with an I/O error or an invalid request.";
@@ -184,4 +211,14 @@ fn add_requests(metrics: &mut Metrics, broker: &Broker) {
     metrics.add("fetch_session_partitions", cache.partitions, help);
     let help = "Fetch sessions that were evicted.";
     metrics.add("fetch_session_evictions_total", cache.evictions(), help);
+}
+
+/// Asserts that a scrape has these lines, after the prefix `kafka_`.
+#[cfg(test)]
+#[track_caller]
+pub(crate) fn assert_has(broker: &Broker, samples: &[&str]) {
+    let metrics = render(broker);
+    for sample in samples {
+        assert!(metrics.contains(&format!("\nkafka_{sample}\n")), "{sample} in {metrics}");
+    }
 }
