@@ -6,6 +6,8 @@
 //! wait, and each wait for a [lock](crate::sync::lock), is in [`block`]. That still stalls the
 //! calling task, so a task that serves several logs spawns the work for each.
 
+#[cfg(test)]
+use crate::storage::disk::injection::IS_BLOCKING;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::{io, panic, thread};
@@ -22,9 +24,7 @@ const MAX_BLOCKING_THREADS: usize = 1 << 24;
 
 #[cfg(test)]
 thread_local! {
-    /// Whether this thread runs work for which a multi-threaded runtime would replace it.
-    pub(crate) static IS_BLOCKING: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-    /// How often such a runtime would have replaced this thread.
+    /// How often a multi-threaded runtime would have replaced this thread.
     pub(crate) static HANDOFFS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 

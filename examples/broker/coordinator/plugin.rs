@@ -186,7 +186,7 @@ impl Plugin {
         }
         if let Some(directory) = &self.directory {
             let written = block(|| {
-                disk::mutate(|| fs::create_dir_all(directory))?;
+                fs::create_dir_all(directory)?;
                 disk::replace(&directory.join(file_id.to_string()), &stored.encode(group_id))
             });
             if let Err(error) = written {

@@ -10,7 +10,7 @@
 //! ```
 
 use super::directory::LogDir;
-use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_path, with_suffix};
+use super::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_suffix};
 use super::folder::{Suffix, duplicate_error};
 use super::{Priority, in_parallel};
 use kafka_coordination::partition::checkpoint::{
@@ -18,8 +18,8 @@ use kafka_coordination::partition::checkpoint::{
 };
 use kafka_coordination::{TopicId, TopicIdPartition, TopicName, TopicPartition};
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 use tracing::info;
 
 pub(super) const TOPICS: &str = "topics";
@@ -104,7 +104,7 @@ fn remove_topics(directory: &LogDir) -> io::Result<()> {
     let remove_if_empty = |path: &Path| {
         let is_empty = path.is_dir() && disk::names(path)?.is_empty();
         if is_empty {
-            disk::mutate(|| fs::remove_dir(path)).map_err(with_path(path))?;
+            disk::remove_dir(path)?;
         }
         Ok::<_, io::Error>(is_empty)
     };

@@ -34,6 +34,7 @@ mod tests;
 
 use crate::internal::TRANSACTION_STATE_TOPIC;
 use crate::sync::lock;
+use crate::tasks::block;
 pub(crate) use checkpoints::{CheckpointedOffsets, Checkpoints};
 pub(crate) use directory::LogDir;
 use identity::Identity;

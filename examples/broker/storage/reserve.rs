@@ -135,7 +135,7 @@ impl DiskReserve {
 
     fn grow(&self, bytes: usize) -> io::Result<()> {
         let path = &self.path;
-        let opened = disk::mutate(|| OpenOptions::new().create(true).append(true).open(path));
+        let opened = disk::open(path, OpenOptions::new().create(true).append(true));
         let file = opened.map_err(with_path(path))?;
         let mut steps =
             (0..bytes).step_by(GROWTH_STEP_BYTES).map(|done| GROWTH_STEP_BYTES.min(bytes - done));

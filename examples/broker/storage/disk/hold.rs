@@ -1,12 +1,10 @@
 //! Fault injection for a slow disk: the writes and fsyncs of one file wait, on any thread.
 
-use crate::sync::lock;
-use std::fs::{self, Metadata};
-use std::io;
+use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// After this time a hold expires, so that a test of a stalled broker fails instead of hanging.
@@ -54,10 +52,14 @@ impl Drop for Hold {
     }
 }
 
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Blocks the thread while the file is held.
-pub(super) fn wait(file: io::Result<Metadata>) {
-    let Ok(id) = file.map(|it| (it.dev(), it.ino())) else { return };
-    let gate = lock(&GATES).iter().find(|gate| gate.device_and_inode == id).cloned();
+pub(super) fn wait(file: &File) {
+    let id = || file.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let gate = lock(&GATES).iter().find(|gate| Some(gate.device_and_inode) == id()).cloned();
     if let Some(gate) = gate {
         let is_open = lock(&gate.is_open);
         gate.is_reached.store(true, SeqCst);

@@ -1,12 +1,14 @@
-//! The file operations of the broker. Every mutating operation goes through [`mutate`], where tests
-//! inject failures and crashes.
+//! The file operations of the broker, into which tests inject faults. The `controller` example also
+//! includes this module, which needs only a function `block` of its parent.
 
+#[cfg(test)]
+mod durability;
 #[cfg(test)]
 pub(crate) mod hold;
 #[cfg(test)]
 pub(crate) mod injection;
 
-use crate::tasks::block;
+use super::block;
 use std::cmp::Ordering;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
@@ -81,16 +83,68 @@ pub(crate) fn corrupt_file_error(path: &Path, reason: impl Display) -> io::Error
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }
 
-/// Runs one mutating file operation. Tests inject failures here.
-pub(crate) fn mutate<T>(operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+/// A change of a file or a directory, other than by [`open`] and [`write_all`].
+#[derive(Clone, Copy, Debug)]
+enum Mutation<'a> {
+    CreateDir(&'a Path),
+    Rename(&'a Path, &'a Path),
+    Remove(&'a Path),
+    RemoveDir(&'a Path),
+    RemoveAll(&'a Path),
+    SetLen(&'a File, u64),
+    Overwrite(&'a File, u64, &'a [u8]),
+    SetModified(&'a File, SystemTime),
+}
+
+fn mutate(mutation: Mutation<'_>) -> io::Result<()> {
     block(|| {
         #[cfg(test)]
         injection::check()?;
-        operation()
+        match mutation {
+            Mutation::CreateDir(path) => fs::create_dir(path),
+            Mutation::Rename(from, to) => fs::rename(from, to),
+            Mutation::Remove(path) => fs::remove_file(path),
+            Mutation::RemoveDir(path) => fs::remove_dir(path),
+            Mutation::RemoveAll(path) => fs::remove_dir_all(path),
+            Mutation::SetLen(file, len) => file.set_len(len),
+            Mutation::Overwrite(mut file, position, bytes) => {
+                file.seek(SeekFrom::Start(position)).and_then(|_| file.write_all(bytes))
+            }
+            Mutation::SetModified(file, time) => file.set_modified(time),
+        }?;
+        #[cfg(test)]
+        injection::record(mutation);
+        Ok(())
     })
 }
 
-/// Writes all bytes, normally with one system call. A failure may leave some of them in the file.
+/// Opens an existing file for one mutation.
+fn mutate_file(path: &Path, change: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    block(|| change(&OpenOptions::new().write(true).open(path)?)).map_err(with_path(path))
+}
+
+/// Opens a file for writing.
+pub(crate) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    block(|| {
+        #[cfg(test)]
+        injection::check()?;
+        let file = options.open(path)?;
+        #[cfg(test)]
+        injection::record_open(path, &file);
+        Ok(file)
+    })
+}
+
+/// Creates or empties a file.
+pub(crate) fn create(path: &Path) -> io::Result<File> {
+    open(path, OpenOptions::new().write(true).create(true).truncate(true))
+}
+
+pub(crate) fn set_len(file: &File, len: u64) -> io::Result<()> {
+    mutate(Mutation::SetLen(file, len))
+}
+
+/// Appends all bytes, normally with one system call. A failure may leave some of them in the file.
 pub(crate) fn write_all<const N: usize>(mut file: &File, parts: [&[u8]; N]) -> io::Result<()> {
     block(|| {
         #[cfg(test)]
@@ -106,23 +160,25 @@ pub(crate) fn write_all<const N: usize>(mut file: &File, parts: [&[u8]; N]) -> i
                 Err(error) => return Err(error),
             }
         }
+        #[cfg(test)]
+        injection::record_write(file, &parts.concat());
         Ok(())
     })
 }
 
 /// Creates a directory, which must not exist.
 pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
-    mutate(|| fs::create_dir(path)).map_err(with_path(path))
+    mutate(Mutation::CreateDir(path)).map_err(with_path(path))
 }
 
 /// Opens a file that has `len` valid bytes for reading and appending, and removes any partial write
 /// after them.
 pub(crate) fn open_at_end(path: &Path, len: u64) -> io::Result<File> {
-    let file = mutate(|| OpenOptions::new().create(len == 0).read(true).append(true).open(path))?;
+    let file = open(path, OpenOptions::new().create(len == 0).read(true).append(true))?;
     match file.metadata()?.len().cmp(&len) {
         Ordering::Less => return Err(io::Error::other("another process truncated the file")),
         Ordering::Equal => {}
-        Ordering::Greater => mutate(|| file.set_len(len))?,
+        Ordering::Greater => set_len(&file, len)?,
     }
     Ok(file)
 }
@@ -134,7 +190,7 @@ pub(crate) fn append_to<const N: usize>(
     len: u64,
     parts: [&[u8]; N],
 ) -> io::Result<()> {
-    write_all(file, parts).inspect_err(|_| drop(mutate(|| file.set_len(len))))
+    write_all(file, parts).inspect_err(|_| drop(set_len(file, len)))
 }
 
 /// Appends to a file that has `len` valid bytes. After an error those bytes are intact. Any partial
@@ -177,6 +233,8 @@ pub(crate) fn read_at(
     len: usize,
     mode: ReadMode,
 ) -> io::Result<Vec<u8>> {
+    #[cfg(test)]
+    injection::check_read()?;
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         match read_some(file, position + filled as u64, rest, mode) {
@@ -229,21 +287,16 @@ fn read_cached(file: &File, position: u64, buffer: &mut [u8]) -> Option<io::Resu
 
 /// Overwrites bytes inside a file.
 pub(crate) fn overwrite(path: &Path, position: u64, bytes: &[u8]) -> io::Result<()> {
-    let written = mutate(|| {
-        let mut file = OpenOptions::new().write(true).open(path)?;
-        file.seek(SeekFrom::Start(position))?;
-        file.write_all(bytes)
-    });
-    written.map_err(with_path(path))
+    mutate_file(path, |file| mutate(Mutation::Overwrite(file, position, bytes)))
 }
 
 pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
-    mutate(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(with_path(path))
+    mutate_file(path, |file| set_len(file, len))
 }
 
 /// Creates or overwrites a file. On error the file is removed, to free its space.
 pub(crate) fn write(path: &Path, slices: &[impl AsRef<[u8]>]) -> io::Result<()> {
-    let written = mutate(|| File::create(path))
+    let written = create(path)
         .and_then(|file| slices.iter().try_for_each(|slice| write_all(&file, [slice.as_ref()])));
     written.inspect_err(|_| drop(remove(path))).map_err(with_path(path))
 }
@@ -266,7 +319,7 @@ pub(crate) fn replace_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub(crate) fn copy_tail(from: &Path, mut position: u64, to: &Path) -> io::Result<()> {
     let (source, temp) =
         (File::open(from).map_err(with_path(from))?, with_suffix(to, TEMP_EXTENSION));
-    let copied = mutate(|| File::create(&temp)).and_then(|copy| {
+    let copied = create(&temp).and_then(|copy| {
         loop {
             let bytes = read_at(&source, position, 64 * DISK_BLOCK_BYTES, ReadMode::Blocking)?;
             if bytes.is_empty() {
@@ -281,32 +334,43 @@ pub(crate) fn copy_tail(from: &Path, mut position: u64, to: &Path) -> io::Result
 }
 
 pub(crate) fn set_modified(path: &Path, time: SystemTime) -> io::Result<()> {
-    mutate(|| OpenOptions::new().write(true).open(path)?.set_modified(time))
-        .map_err(with_path(path))
+    mutate_file(path, |file| mutate(Mutation::SetModified(file, time)))
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    mutate(|| fs::rename(from, to)).map_err(with_path(from))
+    mutate(Mutation::Rename(from, to)).map_err(with_path(from))
 }
 
 /// Deletes a file, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    if_found(mutate(|| fs::remove_file(path))).map(drop).map_err(with_path(path))
+    if_found(mutate(Mutation::Remove(path))).map(drop).map_err(with_path(path))
+}
+
+/// Deletes an empty directory.
+pub(crate) fn remove_dir(path: &Path) -> io::Result<()> {
+    mutate(Mutation::RemoveDir(path)).map_err(with_path(path))
 }
 
 /// Deletes a directory recursively, if it exists.
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
-    if_found(mutate(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
+    if_found(mutate(Mutation::RemoveAll(path))).map(drop).map_err(with_path(path))
 }
 
-/// Fsyncs a file or a directory, if it exists. Any error of the fsync itself is a disk failure, also
-/// a lack of space: the system may have dropped the pages that it could not write.
+/// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    let opened = if_found(mutate(|| File::open(path))).map_err(with_path(path))?;
-    let Some(file) = opened else { return Ok(()) };
-    // The tests simulate power failures, and would wait for thousands of fsyncs.
+    block(|| {
+        let opened = if_found(File::open(path)).map_err(with_path(path))?;
+        opened.map_or(Ok(()), |file| sync_file(&file, path))
+    })
+}
+
+/// Fsyncs an open file. Any error is a disk failure, also a lack of space: the system may have dropped
+/// the pages that it could not write.
+pub(crate) fn sync_file(file: &File, path: &Path) -> io::Result<()> {
     #[cfg(test)]
-    let synced = if_found(block(|| injection::record_flush(path))).map(|_| drop(file));
+    block(injection::check).map_err(with_path(path))?;
+    #[cfg(test)]
+    let synced = block(|| injection::sync(file, path));
     #[cfg(not(test))]
     let synced = block(|| file.sync_all());
     synced.inspect_err(|error| record_failure(path, error)).map_err(with_path(path))
@@ -314,17 +378,22 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 
 /// The bytes of a file, if it exists.
 pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    #[cfg(test)]
+    injection::check_read().map_err(with_path(path))?;
     if_found(fs::read(path)).map_err(with_path(path))
 }
 
-/// The names in a directory; none if it does not exist.
+/// The names in a directory, sorted; none if it does not exist.
 pub(crate) fn names(directory: &Path) -> io::Result<Vec<String>> {
+    #[cfg(test)]
+    injection::check_read().map_err(with_path(directory))?;
     let mut names = Vec::new();
     for entry in
         if_found(fs::read_dir(directory)).map_err(with_path(directory))?.into_iter().flatten()
     {
         names.extend(entry.map_err(with_path(directory))?.file_name().into_string());
     }
+    names.sort_unstable();
     Ok(names)
 }
 
