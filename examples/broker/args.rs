@@ -2,11 +2,14 @@
 
 mod environment;
 mod file;
+mod unsupported;
 
 use crate::api::Probability;
 use crate::config::access::FileValues;
-use crate::config::file::ConfigFile;
+use crate::config::environment::Environment;
+use crate::config::file::{ConfigFile, read_stream};
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
+use crate::config::providers::Providers;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::net::Listeners;
@@ -18,7 +21,7 @@ use kafka_coordination::access::AuthorizerConfig;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
-use std::{fs, io};
+use std::{env, io};
 
 const PROGRAM_NAME: &str = "kafka-coordination-broker";
 
@@ -183,6 +186,9 @@ pub(crate) struct Args {
     /// The listeners of the config file.
     #[arg(skip)]
     pub(crate) listeners: Option<Arc<Listeners>>,
+    /// The config providers of the config file.
+    #[arg(skip)]
+    pub(crate) providers: Providers,
     /// What is logged at startup about the config file.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -229,6 +235,10 @@ pub(crate) struct ClusterArgs {
     #[arg(requires = "has_controllers", value_parser = PossibleValuesParser::new(["share.version"]))]
     pub(crate) ignored_features: Vec<String>,
 
+    /// Set if the file of a member has no valid list of controllers. The broker does not start then,
+    /// but the other keys are checked as those of a member.
+    #[arg(skip)]
+    pub(crate) lacks_controllers: bool,
     /// Set if the config file has `authorizer.class.name`.
     #[arg(skip)]
     pub(crate) authorizer: Option<AuthorizerConfig>,
@@ -252,14 +262,22 @@ impl Args {
     pub(crate) fn load(
         arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
     ) -> Result<Self, clap::Error> {
-        Self::load_with(arguments, |path| fs::read(path))
+        Self::load_with(arguments, env::vars_os().collect(), read_stream)
     }
 
     fn load_with(
         arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+        environment: Environment,
         read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<Self, clap::Error> {
-        let matches = Self::command().try_get_matches_from(arguments)?;
+        let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
+        // With a file, a value of `--config` may have variables, and is validated with the file.
+        let deferred =
+            Self::command().mut_arg("config", |it| it.value_parser(static_config::split));
+        let mut matches = deferred.try_get_matches_from(&arguments)?;
+        if !matches.contains_id("file") && !matches.contains_id("config_file") {
+            matches = Self::command().try_get_matches_from(&arguments)?;
+        }
         let mut args = Self::from_arg_matches(&matches)?;
         args.config_file = args.config_file.take().or_else(|| args.file.take());
         if let Some(path) = args.config_file.clone() {
@@ -267,8 +285,12 @@ impl Args {
             let unreadable =
                 |error| invalid(format!("--config-file {}: {error}\n", path.display()));
             let bytes = read(&path).map_err(unreadable)?;
-            let file = ConfigFile::parse(&bytes).map_err(io::Error::other).map_err(unreadable)?;
-            args.merge(file, &matches).map_err(|error| invalid(format!("{error}\n")))?;
+            let mut file =
+                ConfigFile::parse(&bytes).map_err(io::Error::other).map_err(unreadable)?;
+            file.environment = environment;
+            args.merge(file, &matches).map_err(|error| {
+                invalid(error.lines().collect::<Vec<_>>().join("\nerror: ") + "\n")
+            })?;
         }
         let args = args.with_configs();
         args.check().map(|()| args)
@@ -280,8 +302,19 @@ impl Args {
         content: impl AsRef<[u8]>,
         options: &str,
     ) -> Result<Self, clap::Error> {
+        Self::with_environment(content, options, &[])
+    }
+
+    /// Like [`Self::with_properties`], with these environment variables.
+    #[cfg(test)]
+    pub(crate) fn with_environment(
+        content: impl AsRef<[u8]>,
+        options: &str,
+        variables: &[(&str, &str)],
+    ) -> Result<Self, clap::Error> {
+        let environment = variables.iter().copied().collect();
         let arguments = [PROGRAM_NAME, "--config-file", "server.properties"].into_iter();
-        Self::load_with(arguments.chain(options.split_whitespace()), |_| {
+        Self::load_with(arguments.chain(options.split_whitespace()), environment, |_| {
             Ok(content.as_ref().into())
         })
     }
@@ -298,7 +331,7 @@ impl Args {
 
     /// Whether the broker joins a cluster instead of running as a single node.
     pub(crate) const fn is_clustered(&self) -> bool {
-        !self.cluster.controllers.is_empty()
+        !self.cluster.controllers.is_empty() || self.cluster.lacks_controllers
     }
 
     /// The static broker configs from `--config`.

@@ -1,9 +1,10 @@
 //! `--config-file`: Kafka's `server.properties`, merged with the command line. An option overrides
 //! the file, and `--config` overrides both.
 
-use super::{Args, parse_controller, parse_listener_name};
+use super::{Args, parse_controller, parse_listener_name, unsupported};
 use crate::config::access::{FileValues, blocks_connections};
-use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Setting};
+use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Problems, Setting};
+use crate::config::providers::Providers;
 use crate::config::static_config;
 use crate::net::Listeners;
 use clap::ArgMatches;
@@ -36,32 +37,12 @@ const OVERRIDDEN_KEYS: &[(&str, &[&str])] = &[
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 const VOTERS: &str = "controller.quorum.voters";
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-const DEFAULT_PRINCIPAL_BUILDER: &str =
-    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
 const KAFKA_LOG_DIR: &str = "/tmp/kafka-logs";
 const KAFKA_SEGMENT_BYTES: u64 = 1 << 30;
 
-/// The keys that name a plugin on which security depends. `sasl.*.class` does too.
-const PLUGIN_KEYS: &[&str] = &[
-    "client.quota.callback.class",
-    "principal.builder.class",
-    "security.providers",
-    "ssl.engine.factory.class",
-];
-/// The classes that Kafka uses by default.
-const DEFAULT_PLUGINS: &[&str] = &[
-    "",
-    DEFAULT_PRINCIPAL_BUILDER,
-    "org.apache.kafka.common.security.authenticator.AbstractLogin$DefaultLoginCallbackHandler",
-    "org.apache.kafka.common.security.authenticator.DefaultLogin",
-    "org.apache.kafka.common.security.authenticator.SaslClientCallbackHandler",
-    "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
-    "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
-    "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
-];
-
 impl Args {
-    /// Sets the fields for which the file has a key, and the command line no option.
+    /// Sets the fields for which the file has a key, and the command line no option. After an error,
+    /// those with valid keys are set.
     pub(super) fn merge(
         &mut self,
         mut file: ConfigFile,
@@ -71,75 +52,60 @@ impl Args {
         for (_, keys) in OVERRIDDEN_KEYS.iter().filter(|(id, _)| is_given(id)) {
             keys.iter().for_each(|key| file.remove(key));
         }
-        // `self.config` lacks the values that may be passwords.
-        for config in matches.get_raw("config").into_iter().flatten() {
-            if let Some((key, value)) = config.to_string_lossy().split_once('=') {
-                file.set(key.trim(), value);
-            }
-        }
-        check_plugins(&file)?;
-        check_blocked_addresses(&file)?;
-        check_storage(&file)?;
-        self.config = static_configs(&file)?;
+        self.config.iter().for_each(|(key, value)| file.set(key, value));
+        self.providers = Providers::of(&file);
+        file.resolve_variables(&self.providers);
+        let mut problems = Problems::default();
+        problems.note(unsupported::check(&file));
+        problems.note(check_blocked_addresses(&file));
+        self.config = static_configs(&file).filter_map(|it| problems.note(it)).collect();
         if !is_given("segment_bytes") {
             self.segment_bytes = KAFKA_SEGMENT_BYTES;
         }
-        self.merge_controllers(&file)?;
+        let is_member = file.non_empty("process.roles").is_some()
+            || ["cluster_id", "id", "rack", "controller_listener"].into_iter().any(is_given);
+        self.cluster.lacks_controllers =
+            problems.note(self.merge_controllers(&file, is_member)).is_none();
         if self.is_clustered() {
-            self.merge_member(&file)?;
-        } else {
-            let mut member_options = ["cluster_id", "id", "rack", "controller_listener"].iter();
-            if member_options.any(|id| is_given(id)) || file.non_empty("process.roles").is_some() {
-                return Err(ConfigError::new(BOOTSTRAP_SERVERS, "missing. List the controllers"));
-            }
+            problems.note(self.merge_node_id(&file));
+            problems.note(self.merge_member(&file));
         }
-        self.merge_log_dirs(&file)?;
-        self.merge_authorizer(&file)?;
-        let listeners =
-            Listeners::from_file(&file, self, is_given("listen"), is_given("listener"))?;
-        self.cluster.listener.clone_from(&listeners.inter_broker.listener);
-        self.listeners = Some(Arc::new(listeners));
+        problems.note(self.merge_log_dirs(&file));
+        problems.note(self.merge_authorizer(&file));
+        let listeners = Listeners::from_file(&file, self, is_given("listen"), is_given("listener"));
+        if let Some(listeners) = problems.note(listeners) {
+            self.cluster.listener.clone_from(&listeners.inter_broker.listener);
+            self.listeners = Some(Arc::new(listeners));
+        }
         if let Some(secret) = file.non_empty("delegation.token.secret.key") {
             let message = "clients with delegation tokens cannot authenticate to this broker";
             file.warn(secret.key, message);
         }
-        file.check_continued_lines()?;
+        file.check_variables(&mut problems);
+        file.check_continued_lines(&mut problems);
         self.cluster.file_values = FileValues::of(&file);
         self.warnings = file.into_warnings();
-        Ok(())
+        problems.finish()
     }
 
-    fn merge_controllers(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
-        if let Some(roles) = file.get("process.roles")
-            && roles.items().any(|role| role != "broker")
-        {
-            return Err(roles.error(
-                "this program is only a broker. Replace a Kafka node that is no controller",
-            ));
-        }
-        let mut controllers = Vec::new();
-        for list in [BOOTSTRAP_SERVERS, VOTERS].into_iter().filter_map(|key| file.get(key)) {
-            let listed = list.parse_items(parse_controller)?;
-            if controllers.is_empty() {
-                controllers = listed;
-            }
-        }
-        if !controllers.is_empty() {
+    fn merge_controllers(&mut self, file: &ConfigFile, is_member: bool) -> Result<(), ConfigError> {
+        let lists = [BOOTSTRAP_SERVERS, VOTERS].into_iter().filter_map(|key| file.get(key));
+        let lists = ConfigError::all(lists.map(|list| list.parse_items(parse_controller)))?;
+        if let Some(controllers) = lists.into_iter().find(|it| !it.is_empty()) {
             self.cluster.controllers = controllers;
         }
+        if is_member && !self.is_clustered() {
+            return Err(ConfigError::new(BOOTSTRAP_SERVERS, "missing. List the controllers"));
+        }
         Ok(())
     }
 
-    fn merge_member(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
-        if self.self_test || !self.topics.is_empty() {
-            let message = "--topic and --self-test are for a single node";
-            return Err(ConfigError::new(BOOTSTRAP_SERVERS, message));
-        }
+    fn merge_node_id(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
         // -1 is Kafka's default for both.
         let [node_id, broker_id] = ["node.id", "broker.id"].map(|key| {
             file.get(key).filter(|it| it.value != "-1").map(Setting::number::<i32>).transpose()
         });
-        let (node_id, broker_id) = (node_id?, broker_id?);
+        let (node_id, broker_id) = ConfigError::both(node_id, broker_id)?;
         if node_id.zip(broker_id).is_some_and(|(node_id, broker_id)| node_id != broker_id) {
             return Err(ConfigError::new("broker.id", "differs from node.id. Remove it"));
         }
@@ -147,6 +113,10 @@ impl Args {
         if self.cluster.id.is_none() {
             return Err(ConfigError::new("node.id", "missing. A member of a cluster needs an id"));
         }
+        Ok(())
+    }
+
+    fn merge_member(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
         if let Some(names) = file.get("controller.listener.names")
             && let Some(first) = names.parse_items(parse_listener_name)?.into_iter().next()
         {
@@ -154,6 +124,10 @@ impl Args {
         }
         // Kafka's copy of the metadata log stays as it is.
         file.get("metadata.log.dir");
+        if self.self_test || !self.topics.is_empty() {
+            let message = "--topic and --self-test are for a single node";
+            return Err(ConfigError::new(BOOTSTRAP_SERVERS, message));
+        }
         Ok(())
     }
 
@@ -172,7 +146,7 @@ impl Args {
             }
         }
         if dirs.len() > 1 && !self.is_clustered() {
-            return Err(list.error("a single node has one directory"));
+            return Err(list.error("a single node has one directory. Keep one"));
         }
         let mut dirs = dirs.into_iter();
         self.data_dir = Some(dirs.next().ok_or_else(|| list.error("expected a directory"))?);
@@ -183,26 +157,33 @@ impl Args {
     fn merge_authorizer(&mut self, file: &ConfigFile) -> Result<(), ConfigError> {
         let Some(class) = file.non_empty("authorizer.class.name") else { return Ok(()) };
         if class.value != STANDARD_AUTHORIZER {
-            return Err(class.error(NO_PLUGINS));
+            return Err(class.error(format_args!(
+                "{NO_PLUGINS}. Move the rules to the ACLs of {STANDARD_AUTHORIZER}, or keep Kafka \
+                 on this node"
+            )));
         }
         if !self.is_clustered() {
             return Err(class.error(NEEDS_CLUSTER));
         }
-        let allow = file.get("allow.everyone.if.no.acl.found").map(Setting::boolean).transpose()?;
+        let mut problems = Problems::default();
+        let allow = file.get("allow.everyone.if.no.acl.found");
+        let allow = allow.and_then(|it| problems.note(it.boolean()));
         let super_users = file.get("super.users");
         let config = AuthorizerConfig::default()
             .with_super_users(super_users.map_or("", |it| it.value))
             .with_allow_everyone_if_no_acl_found(allow.unwrap_or(false));
         if let Some(users) = super_users.filter(|_| config.validate().is_err()) {
-            return Err(users.error("expected entries of the form Type:name, such as User:alice"));
+            problems.add(users.error("expected entries of the form Type:name, such as User:alice"));
         }
         self.cluster.authorizer = Some(config);
-        Ok(())
+        problems.finish()
     }
 }
 
 /// Validates the keys that `--config` takes without a file too.
-fn static_configs(file: &ConfigFile) -> Result<Vec<(String, String)>, ConfigError> {
+fn static_configs(
+    file: &ConfigFile,
+) -> impl Iterator<Item = Result<(String, String), ConfigError>> {
     let supported = file.settings().filter(|it| static_config::is_supported(it.key));
     let validate = |it: Setting<'_>| {
         static_config::validate(it.key, it.value).map_err(|error| match error {
@@ -210,30 +191,7 @@ fn static_configs(file: &ConfigFile) -> Result<Vec<(String, String)>, ConfigErro
             error => it.error(error),
         })
     };
-    supported.filter_map(|it| file.get(it.key)).map(validate).collect()
-}
-
-/// Refuses the plugins without which the broker would be less secure, for any listener.
-fn check_plugins(file: &ConfigFile) -> Result<(), ConfigError> {
-    let providers = file.get("config.providers").into_iter().flat_map(Setting::items);
-    let variables: Vec<_> = providers.map(|name| format!("${{{name}:")).collect();
-    for setting in file.settings() {
-        if variables.iter().any(|variable| setting.value.contains(variable)) {
-            let message = format!("{NO_PLUGINS}, so config.providers replaces no variable");
-            return Err(setting.error(message));
-        }
-        let key = setting.key;
-        let is_sasl_plugin = key.rsplit('.').next() == Some("class")
-            && key.split('.').any(|part| part == "sasl")
-            // These mechanisms are never offered.
-            && !key.split('.').any(|part| part == "oauthbearer" || part == "gssapi");
-        if (is_sasl_plugin || PLUGIN_KEYS.iter().any(|it| key.ends_with(it)))
-            && file.get(key).is_some_and(|it| !DEFAULT_PLUGINS.contains(&it.value))
-        {
-            return Err(setting.error(NO_PLUGINS));
-        }
-    }
-    Ok(())
+    supported.filter_map(|it| file.get(it.key)).map(validate)
 }
 
 /// Refuses a limit of 0 connections, with which Kafka keeps addresses out. Other limits are only
@@ -242,17 +200,4 @@ fn check_blocked_addresses(file: &ConfigFile) -> Result<(), ConfigError> {
     file.settings().find(|it| blocks_connections(it.key, it.value)).map_or(Ok(()), |setting| {
         Err(setting.error("connections cannot be blocked. Use a firewall, and remove this key"))
     })
-}
-
-/// Refuses the keys whose neglect would lose records.
-fn check_storage(file: &ConfigFile) -> Result<(), ConfigError> {
-    for (key, refused, message) in [
-        ("remote.log.storage.system.enable", true, "tiered storage is not supported"),
-        ("log.cleaner.enable", false, "compaction cannot be turned off"),
-    ] {
-        if file.get(key).map(Setting::boolean).transpose()? == Some(refused) {
-            return Err(ConfigError::new(key, message));
-        }
-    }
-    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Tests which command lines are accepted, and the errors for the others.
 
 mod file;
+mod providers;
 
 use super::{Args, Endpoint, PROGRAM_NAME};
 use clap::Parser;

@@ -1,39 +1,34 @@
 //! The keys of `--config-file`. A key that nothing has read has no effect.
 
+use super::environment::Environment;
+pub(crate) use super::problems::{ConfigError, Problems};
 use super::properties::{self, MalformedEscape, Property};
+use super::providers::Providers;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
 use std::str::FromStr;
-use thiserror::Error;
 
 pub(crate) const NO_PLUGINS: &str = "Java plugins cannot be loaded";
-pub(crate) const NEEDS_CLUSTER: &str =
-    "needs a cluster: ACLs and SCRAM credentials come from the metadata log";
+pub(crate) const NEEDS_CLUSTER: &str = "needs a cluster: ACLs and SCRAM credentials come from the metadata log. List the \
+     controllers in controller.quorum.bootstrap.servers";
+/// The size limit of the config file, and of each file that it names.
+pub(crate) const MAX_FILE_BYTES: usize = 16 << 20;
 
 /// How the keys end whose values are secret.
 const SECRET_KEYS: &[&str] =
     &[".jaas.config", ".keystore.key", ".password", ".secret", ".secret.key"];
 
-/// A key that stops the start. The message must not quote a value: after a stray backslash, any
-/// value includes the next line, which may have a password.
-#[derive(Debug, Error)]
-#[error("{key}: {message}")]
-pub(crate) struct ConfigError {
-    key: String,
-    message: String,
-}
-
-impl ConfigError {
-    pub(crate) fn new(key: &str, message: impl Display) -> Self {
-        Self { key: key.to_owned(), message: message.to_string() }
-    }
-}
-
 /// The last value of each key. It has no `Debug`, since a value may be a password.
+#[derive(Default)]
 pub(crate) struct ConfigFile {
     entries: BTreeMap<String, Entry>,
     warnings: RefCell<Vec<String>>,
+    /// For config providers, and for the path of the JAAS file.
+    pub(crate) environment: Environment,
 }
 
 struct Entry {
@@ -43,6 +38,8 @@ struct Entry {
     is_read: Cell<bool>,
     /// Whether the key may be a password whose line lacks a backslash.
     follows_empty_secret: bool,
+    /// Why the variables in the value are not replaced.
+    unresolved: Option<ConfigError>,
 }
 
 impl Entry {
@@ -63,12 +60,15 @@ pub(crate) struct Setting<'a> {
 /// The keys of one listener: `listener.name.NAME.KEY` overrides `KEY`.
 pub(crate) struct ListenerConfig<'a> {
     pub(crate) file: &'a ConfigFile,
+    /// The name, in lower case.
+    pub(crate) listener: String,
     prefix: String,
 }
 
 impl<'a> ListenerConfig<'a> {
     pub(crate) fn new(file: &'a ConfigFile, listener: &str) -> Self {
-        Self { file, prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()) }
+        let listener = listener.to_ascii_lowercase();
+        Self { file, prefix: format!("listener.name.{listener}."), listener }
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Setting<'a>> {
@@ -95,7 +95,7 @@ impl<'a> ListenerConfig<'a> {
 
 impl ConfigFile {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, MalformedEscape> {
-        let mut file = Self { entries: BTreeMap::new(), warnings: RefCell::default() };
+        let mut file = Self::default();
         let mut follows_empty_secret = false;
         for Property { key, value, line } in properties::parse(bytes)? {
             file.insert(&key, &value, Some(line), follows_empty_secret);
@@ -110,12 +110,32 @@ impl ConfigFile {
     }
 
     fn insert(&mut self, key: &str, value: &str, line: Option<usize>, follows_empty_secret: bool) {
-        // Java's `trim`.
-        let value = value.trim_matches(|it| it <= ' ').to_owned();
-        self.entries.insert(
-            key.to_owned(),
-            Entry { value, line, is_read: Cell::new(false), follows_empty_secret },
-        );
+        let (value, is_read) = (trim(value), Cell::new(false));
+        let entry = Entry { value, line, is_read, follows_empty_secret, unresolved: None };
+        self.entries.insert(key.to_owned(), entry);
+    }
+
+    /// Replaces the variables in all values. [`Self::check_variables`] reports the failures.
+    pub(crate) fn resolve_variables(&mut self, providers: &Providers) {
+        for (key, entry) in &mut self.entries {
+            match providers.resolve(key, &entry.value) {
+                Ok(value) => entry.value = trim(&value),
+                Err(error) => entry.unresolved = Some(error),
+            }
+        }
+    }
+
+    /// Refuses each value that was read and still has a variable, and warns of the others.
+    pub(crate) fn check_variables(&self, problems: &mut Problems) {
+        for (key, entry) in &self.entries {
+            match &entry.unresolved {
+                Some(error) if entry.is_read.get() => problems.replace(key, error.clone()),
+                Some(error) if is_config_name(key) => {
+                    self.warnings.borrow_mut().extend(error.lines());
+                }
+                _ => {}
+            }
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &str) {
@@ -149,18 +169,16 @@ impl ConfigFile {
 
     /// Refuses a value that was read and includes the line of a secret, after a stray backslash. A
     /// path or a rack is shown in the log and to clients.
-    pub(crate) fn check_continued_lines(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check_continued_lines(&self, problems: &mut Problems) {
         let has_secret = |value: &str| {
             let mut rests = SECRET_KEYS.iter().flat_map(|it| value.split(it).skip(1));
             rests.any(|rest| rest.trim_start().starts_with(['=', ':']))
         };
-        let mut entries =
-            self.entries.iter().filter(|(key, it)| it.is_read.get() && !is_secret(key));
-        entries.find(|(_, it)| has_secret(&it.value)).map_or(Ok(()), |(key, entry)| {
-            Err(entry
-                .setting(key)
-                .error("it runs into the next key. Remove the backslash between them"))
-        })
+        let message = "it runs into the next key. Remove the backslash between them";
+        let entries = self.entries.iter().filter(|(key, it)| it.is_read.get() && !is_secret(key));
+        for (key, entry) in entries.filter(|(_, it)| has_secret(&it.value)) {
+            problems.replace(key, entry.setting(key).error(message));
+        }
     }
 
     /// The warnings, the last of which names the keys that were not read.
@@ -184,6 +202,37 @@ impl ConfigFile {
         }
         warnings
     }
+}
+
+/// Reads a file that a config names. It must be a regular one, since a pipe could block for good.
+pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    if !fs::metadata(&path)?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    read_stream(path.as_ref())
+}
+
+/// Like [`read`], but also from a pipe.
+pub(crate) fn read_stream(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_FILE_BYTES {
+        return Err(io::Error::other("it is larger than 16 MiB"));
+    }
+    Ok(bytes)
+}
+
+pub(super) fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
+    String::from_utf8(read(path)?).map_err(|_| io::Error::other("it is not UTF-8"))
+}
+
+/// The message for an error of [`read`].
+pub(crate) fn unreadable(path: &str, error: &io::Error) -> String {
+    format!("cannot read {path}: {error}. Check the path, the file and its permissions")
+}
+
+/// Java's `trim`.
+fn trim(value: &str) -> String {
+    value.trim_matches(|it| it <= ' ').to_owned()
 }
 
 fn is_secret(key: &str) -> bool {
@@ -215,7 +264,7 @@ impl<'a> Setting<'a> {
         let parse = |(item, position): (_, usize)| {
             parse(item).map_err(|it| self.error(format_args!("item {position}: {it}")))
         };
-        self.items().zip(1..).map(parse).collect()
+        ConfigError::all(self.items().zip(1..).map(parse))
     }
 
     pub(crate) fn number<T: FromStr + Default + PartialOrd>(self) -> Result<T, ConfigError> {

@@ -8,9 +8,12 @@ pub(crate) mod access;
 pub(crate) mod alter;
 pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;
+pub(crate) mod environment;
 pub(crate) mod file;
 pub(crate) mod group;
+mod problems;
 pub(crate) mod properties;
+pub(crate) mod providers;
 pub(crate) mod resource;
 pub(crate) mod static_config;
 #[cfg(test)]

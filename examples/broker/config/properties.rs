@@ -21,7 +21,12 @@ pub(crate) struct MalformedEscape {
 
 /// Returns the properties in the order of the file, with repeated keys.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
-    let text = decode(bytes).replace("\r\n", "\n");
+    parse_text(&decode(bytes))
+}
+
+/// Like [`parse`], for a file that is decoded already.
+pub(crate) fn parse_text(text: &str) -> Result<Vec<Property>, MalformedEscape> {
+    let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(|it| it.trim_start_matches(WHITESPACE)).zip(1..);
     let mut properties = Vec::new();
     while let Some((first, line)) = lines.next() {

@@ -165,9 +165,15 @@ fn config_type(name: &str) -> Option<ConfigType> {
 
 /// Parses and validates `KEY=VALUE`.
 pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
+    let (name, value) = split(argument)?;
+    validate(&name, &value).map_err(|error| error.to_string())
+}
+
+/// Splits `KEY=VALUE`.
+pub(crate) fn split(argument: &str) -> Result<(String, String), &'static str> {
     let pair = argument.split_once('=').filter(|(name, _)| !name.trim().is_empty());
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
-    validate(name.trim(), value).map_err(|error| error.to_string())
+    Ok((name.trim().to_owned(), value.to_owned()))
 }
 
 /// Whether the config has an effect.

@@ -6,7 +6,7 @@ use super::admission::Admission;
 use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
-use crate::config::file::{ConfigError, ConfigFile, ListenerConfig};
+use crate::config::file::{ConfigError, ConfigFile, ListenerConfig, Problems};
 use crate::stats::ListenerCounters;
 use kafka_coordination::lifecycle::AdvertisedListener;
 use kafka_coordination::metadata::SecurityProtocol;
@@ -92,11 +92,11 @@ impl Connector {
         mechanism_key: &str,
     ) -> Result<Arc<Self>, ConfigError> {
         let config = &ListenerConfig::new(file, listener);
-        Ok(Arc::new(Self {
-            listener: listener.to_owned(),
-            tls: has_tls(protocol).then(|| TlsClient::new(config)).transpose()?,
-            login: has_sasl(protocol).then(|| Login::new(config, mechanism_key)).transpose()?,
-        }))
+        let (tls, login) = ConfigError::both(
+            has_tls(protocol).then(|| TlsClient::new(config)).transpose(),
+            has_sasl(protocol).then(|| Login::new(config, mechanism_key)).transpose(),
+        )?;
+        Ok(Arc::new(Self { listener: listener.to_owned(), tls, login }))
     }
 
     pub(crate) const fn has_tls(&self) -> bool {
@@ -144,12 +144,17 @@ impl Listeners {
         has_listen_option: bool,
         has_listener_option: bool,
     ) -> Result<Self, ConfigError> {
-        let configured = endpoints(file, LISTENERS)?;
-        let advertised = endpoints(file, ADVERTISED)?;
+        let mut problems = Problems::default();
+        let advertised = problems.note(endpoints(file, ADVERTISED));
+        let (is_advertised_valid, advertised) = (advertised.is_some(), advertised.flatten());
+        // Without these, it is unknown which keys of TLS and SASL apply.
+        let names = ConfigError::both(endpoints(file, LISTENERS), inter_broker_name(file));
+        let ((configured, inter_broker), protocols) =
+            problems.require(ConfigError::both(names, protocol_map(file)))?;
         let first = configured.as_ref().and_then(|it| it.first()).map(|(name, _)| name);
         let default_name = first.filter(|_| !args.is_clustered() && !has_listener_option);
-        let inter_broker = inter_broker_name(file)?
-            .unwrap_or_else(|| default_name.unwrap_or(&args.cluster.listener).clone());
+        let inter_broker =
+            inter_broker.unwrap_or_else(|| default_name.unwrap_or(&args.cluster.listener).clone());
         if has_listen_option
             && args.advertised.is_none()
             && let Some((_, kept)) = advertised.iter().flatten().find(|it| it.0 == inter_broker)
@@ -166,34 +171,38 @@ impl Listeners {
             vec![(inter_broker.clone(), Endpoint { host: String::new(), port: KAFKA_PORT })]
         });
         let controller = &args.cluster.controller_listener;
-        let protocols = protocols(file, controller, &configured)?;
+        let protocols = protocols.unwrap_or_else(|| default_protocols(controller, &configured));
         let protocol_of = |name: &str| {
             let message = format!("the listener {name} is missing. Add {name}:PROTOCOL");
             protocols.get(name).copied().ok_or_else(|| ConfigError::new(PROTOCOL_MAP, message))
         };
-        check_names(args, &inter_broker, &configured, advertised.as_deref())?;
+        problems.note(check_names(args, &inter_broker, &configured, advertised.as_deref()));
 
         let mut all = Vec::new();
         for (name, endpoint) in configured {
             let is_overridden = has_listen_option && name == inter_broker;
             let listed = advertised.iter().flatten().find(|(it, _)| *it == name).map(|it| &it.1);
-            let is_default = advertised.is_none() && args.is_clustered() && !is_overridden;
+            let is_default = is_advertised_valid
+                && advertised.is_none()
+                && args.is_clustered()
+                && !is_overridden;
             let option = args.advertised.as_ref().filter(|_| name == inter_broker);
             let for_clients = option.or(listed).or_else(|| is_default.then_some(&endpoint));
             let for_clients = for_clients.filter(|it| it.port != 0 || args.is_clustered());
-            let (protocol, config) = (protocol_of(&name)?, &ListenerConfig::new(file, &name));
+            let Some(protocol) = problems.note(protocol_of(&name)) else { continue };
+            let config = &ListenerConfig::new(file, &name);
             let tls = has_tls(protocol).then(|| TlsServer::new(config, has_sasl(protocol)));
             let sasl = has_sasl(protocol).then(|| SaslServer::new(config, args.is_clustered()));
             all.push(Arc::new(Listener {
                 protocol,
-                tls: tls.transpose()?,
-                sasl: sasl.transpose()?,
+                tls: tls.and_then(|it| problems.note(it)),
+                sasl: sasl.and_then(|it| problems.note(it)),
                 admission: Admission::default(),
                 address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
                 source: if is_overridden { "--listen" } else { LISTENERS },
                 counters: ListenerCounters::default(),
                 is_registered: advertised.is_none() || for_clients.is_some(),
-                advertised: for_clients.map(|it| reachable(&name, it)).transpose()?,
+                advertised: for_clients.and_then(|it| problems.note(reachable(&name, it))),
                 name,
             }));
         }
@@ -204,11 +213,11 @@ impl Listeners {
                 Ok(Connector::plaintext(name))
             }
         };
-        Ok(Self {
-            all,
-            inter_broker: connector(&inter_broker, "sasl.mechanism.inter.broker.protocol")?,
-            controller: connector(controller, "sasl.mechanism.controller.protocol")?,
-        })
+        let (inter_broker, controller) = problems.require(ConfigError::both(
+            connector(&inter_broker, "sasl.mechanism.inter.broker.protocol"),
+            connector(controller, "sasl.mechanism.controller.protocol"),
+        ))?;
+        problems.finish().map(|()| Self { all, inter_broker, controller })
     }
 
     /// The listeners to register with the controller, given the address that each is bound to.
@@ -261,7 +270,7 @@ fn endpoints(file: &ConfigFile, key: &str) -> Result<Option<Vec<(String, Endpoin
     })?;
     for (name, _) in &endpoints {
         if endpoints.iter().filter(|(other, _)| other == name).count() > 1 {
-            return Err(list.error(format_args!("{name} is listed twice")));
+            return Err(list.error(format_args!("{name} is listed twice. Keep one")));
         }
     }
     Ok(Some(endpoints).filter(|it| !it.is_empty()))
@@ -283,26 +292,28 @@ fn inter_broker_name(file: &ConfigFile) -> Result<Option<String>, ConfigError> {
     }
 }
 
-/// The security protocol of each listener name.
-fn protocols(
-    file: &ConfigFile,
+/// The security protocol of each listener name, if the file has no map.
+fn default_protocols(
     controller: &str,
     listeners: &[(String, Endpoint)],
-) -> Result<BTreeMap<String, SecurityProtocol>, ConfigError> {
-    let Some(map) = file.non_empty(PROTOCOL_MAP) else {
-        let mut protocols = BTreeMap::from(PROTOCOLS.map(|(name, it)| (name.to_owned(), it)));
-        let is_secured =
-            |name| parse_protocol(name).is_ok_and(|it| it != SecurityProtocol::Plaintext);
-        if !is_secured(controller) && !listeners.iter().any(|(name, _)| is_secured(name)) {
-            protocols.insert(controller.to_owned(), SecurityProtocol::Plaintext);
-        }
-        return Ok(protocols);
-    };
+) -> BTreeMap<String, SecurityProtocol> {
+    let mut protocols = BTreeMap::from(PROTOCOLS.map(|(name, it)| (name.to_owned(), it)));
+    let is_secured = |name| parse_protocol(name).is_ok_and(|it| it != SecurityProtocol::Plaintext);
+    if !is_secured(controller) && !listeners.iter().any(|(name, _)| is_secured(name)) {
+        protocols.insert(controller.to_owned(), SecurityProtocol::Plaintext);
+    }
+    protocols
+}
+
+fn protocol_map(
+    file: &ConfigFile,
+) -> Result<Option<BTreeMap<String, SecurityProtocol>>, ConfigError> {
+    let Some(map) = file.non_empty(PROTOCOL_MAP) else { return Ok(None) };
     let entries = map.parse_items(|item| {
         let (name, protocol) = item.rsplit_once(':').ok_or("expected NAME:PROTOCOL")?;
         Ok::<_, &str>((parse_listener_name(name)?, parse_protocol(protocol)?))
     })?;
-    Ok(entries.into_iter().collect())
+    Ok(Some(entries.into_iter().collect()))
 }
 
 /// Checks that the keys agree on the names of the listeners.
@@ -314,25 +325,28 @@ fn check_names(
 ) -> Result<(), ConfigError> {
     let has = |list: &[(String, Endpoint)], name: &str| list.iter().any(|(it, _)| it == name);
     let controller = &args.cluster.controller_listener;
-    let unknown = advertised
-        .into_iter()
-        .flatten()
-        .find(|(name, _)| name != controller && !has(listeners, name));
-    let (key, message) = if !has(listeners, inter_broker) {
-        (INTER_BROKER_NAME, format!("{inter_broker} is not among the listeners. Name one of them"))
-    } else if args.is_clustered() && has(listeners, controller) {
-        (LISTENERS, format!("{controller} is the listener of the controllers. Remove it"))
-    } else if let Some((name, _)) = unknown {
-        (ADVERTISED, format!("{name} is not among the listeners"))
+    let mut problems = Problems::default();
+    let mut refuse = |key, message: String| problems.add(ConfigError::new(key, message));
+    if !has(listeners, inter_broker) {
+        refuse(
+            INTER_BROKER_NAME,
+            format!("{inter_broker} is not among the listeners. Name one of them"),
+        );
     } else if args.is_clustered()
         && args.advertised.is_none()
         && advertised.is_some_and(|it| !has(it, inter_broker))
     {
-        (ADVERTISED, format!("the inter-broker listener {inter_broker} is missing"))
-    } else {
-        return Ok(());
-    };
-    Err(ConfigError::new(key, message))
+        refuse(ADVERTISED, format!("the inter-broker listener {inter_broker} is missing. Add it"));
+    }
+    if args.is_clustered() && has(listeners, controller) {
+        refuse(LISTENERS, format!("{controller} is the listener of the controllers. Remove it"));
+    }
+    for (name, _) in advertised.into_iter().flatten() {
+        if name != controller && !has(listeners, name) {
+            refuse(ADVERTISED, format!("{name} is not among the listeners. Remove it"));
+        }
+    }
+    problems.finish()
 }
 
 pub(crate) fn address(Endpoint { host, port }: &Endpoint) -> String {

@@ -1,12 +1,13 @@
 //! Tests what `--config-file` sets, and which files are refused.
 
 use crate::args::{Args, Endpoint};
+use crate::config::environment::Environment;
 use crate::tests::security::certificates::Identity;
 use kafka_coordination::access::AuthorizerConfig;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-const MEMBER: &str = "\
+pub(super) const MEMBER: &str = "\
 # A broker.
 process.roles=broker
 node.id=2
@@ -178,7 +179,7 @@ fn a_refusal_names_the_key_and_the_fix() {
         ("max.connections.per.ip.overrides=a:10,b:0", "Use a firewall"),
         ("max.connections=0", "Use a firewall"),
         ("listener.name.outer.max.connections=00", "Use a firewall"),
-        ("super.users=${env:USERS}\nconfig.providers=file,env", "config.providers"),
+        ("broker.rack=${env:RACK}\nconfig.providers=file,env", "config.providers"),
     ] {
         let error = member(line, "").unwrap_err();
         let (message, key) = (error.to_string(), line.split('=').next().unwrap());
@@ -256,7 +257,7 @@ fn a_password_on_a_line_of_its_own_is_named_by_its_number() {
 fn the_arguments_of_kafka_server_start_are_accepted() {
     let line = "b server.properties --override num.partitions=4 --config num.partitions=5 \
                 --override node.id=8 --override num.partitions=6 --rack south";
-    let args = Args::load_with(line.split_whitespace(), |path| {
+    let args = Args::load_with(line.split_whitespace(), Environment::default(), |path| {
         assert_eq!(path.to_str(), Some("server.properties"));
         Ok(MEMBER.into())
     });
@@ -271,4 +272,51 @@ fn listen_warns_that_the_advertised_address_of_the_file_stays() {
     let warns = |options| member("", options).unwrap().warnings.concat().contains("--advertised");
     assert!(warns("--listen 9097"));
     assert!(!warns("--listen 9097 --advertised b7:9097") && !warns(""));
+}
+
+#[test]
+fn what_is_not_supported_has_a_way_out() {
+    let sasl = "listener.security.protocol.map=QUORUM:PLAINTEXT,INNER:PLAINTEXT,OUTER:SASL_PLAINTEXT\n\
+                sasl.enabled.mechanisms=SCRAM-SHA-256";
+    for (line, subject, way_out) in [
+        ("process.roles=broker,controller", "combined mode", "join as a new broker"),
+        ("remote.log.storage.system.enable=true", "tiered storage", "Remove this key if"),
+        ("sasl.enabled.mechanisms=GSSAPI", "Kerberos", "use PLAIN"),
+        ("sasl.enabled.mechanisms=OAUTHBEARER", "OAuth", "use PLAIN"),
+        ("authorizer.class.name=a.B", "Java plugins", "StandardAuthorizer"),
+        ("principal.builder.class=a.B", "Java plugins", "ssl.principal.mapping.rules"),
+        ("sasl.server.callback.handler.class=a.B", "Java plugins", "use SCRAM"),
+    ] {
+        let message = member(&format!("{sasl}\n{line}"), "").unwrap_err().to_string();
+        assert!(message.contains(subject) && message.contains(way_out), "{message}");
+    }
+}
+
+#[test]
+fn the_plugins_of_a_reporters_client_are_ignored() {
+    let key = "confluent.metrics.reporter.sasl.login.callback.handler.class";
+    assert!(member(&format!("{key}=a.B"), "").unwrap().warnings[0].contains(key));
+}
+
+#[test]
+fn all_problems_are_reported_once() {
+    let wrong = [
+        "principal.builder.class=a.B",
+        "remote.log.storage.system.enable=true",
+        "log.retention.hours=x",
+        "num.partitions=0",
+        "controller.quorum.bootstrap.servers=c",
+        "node.id=x",
+        "authorizer.class.name=a.B",
+        "advertised.listeners=x",
+        "listener.name.inner.plain.sasl.jaas.config=x",
+        "connections.max.reauth.ms=x",
+        "listener.name.outer.plain.sasl.jaas.config=x",
+        "sasl.mechanism.inter.broker.protocol=x",
+    ];
+    let sasl = "listener.security.protocol.map=QUORUM:PLAINTEXT,INNER:SASL_PLAINTEXT,OUTER:SASL_PLAINTEXT\n\
+                sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256";
+    let message = member(&format!("{sasl}\n{}", wrong.join("\n")), "").unwrap_err().to_string();
+    let keys: Vec<_> = message.lines().map(|it| it.split(": ").nth(1).unwrap()).collect();
+    assert_eq!(keys, wrong.map(|it| it.split('=').next().unwrap()));
 }

@@ -1,20 +1,19 @@
 //! SASL: the mechanisms of a listener, and the broker's own login, from Kafka's `sasl.*` keys.
 
+mod context;
 pub(crate) mod jaas;
 pub(crate) mod messages;
 pub(crate) mod scram;
 pub(super) mod session;
 
 use super::crypto::{self, Hash};
-use crate::config::file::{ConfigError, ListenerConfig, NEEDS_CLUSTER, NO_PLUGINS, Setting};
-use jaas::JaasEntry;
+use crate::config::file::{ConfigError, ListenerConfig, NEEDS_CLUSTER, Problems, Setting};
+use context::{JAAS_CONFIG, JaasContext};
 use kafka_coordination::metadata::record::Secret;
 use messages::Plain;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
-const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 /// Kafka's default, wherever a key names a mechanism.
 const DEFAULT_MECHANISM: &str = "GSSAPI";
 /// The largest frame before authentication, whatever `sasl.server.max.receive.size` allows.
@@ -58,35 +57,21 @@ impl Mechanism {
         let all = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512)];
         let found = all.into_iter().find(|it| it.name() == name);
         found.ok_or_else(|| {
-            let name = if ["GSSAPI", "OAUTHBEARER"].contains(&name) {
-                name
-            } else {
-                "an unknown mechanism"
+            let (name, clients) = match name {
+                "GSSAPI" => (name, "Kerberos"),
+                "OAUTHBEARER" => (name, "OAuth"),
+                _ => ("an unknown mechanism", "it"),
             };
-            format!("{name} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+            format!(
+                "{name} is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, or keep Kafka \
+                 while clients need {clients}"
+            )
         })
     }
 
     /// A key with this mechanism's prefix, which follows that of the listener.
     fn key(self, key: &str) -> String {
         format!("{}.{key}", self.name().to_ascii_lowercase())
-    }
-
-    /// The JAAS entry of this mechanism on a listener, with its key.
-    fn jaas<'a>(
-        self,
-        config: &ListenerConfig<'a>,
-    ) -> Result<(Setting<'a>, JaasEntry), ConfigError> {
-        let key = self.key("sasl.jaas.config");
-        let advice = "JAAS files are not read; copy the entry of KafkaServer to this key";
-        let setting = config.prefixed(&key).ok_or_else(|| config.missing(&key, advice))?;
-        let entry = jaas::parse(setting.value).map_err(|error| setting.error(error))?;
-        if ![PLAIN_MODULE, SCRAM_MODULE].contains(&entry.module.as_str()) {
-            return Err(
-                setting.error(format_args!("{NO_PLUGINS}; use {PLAIN_MODULE} or {SCRAM_MODULE}"))
-            );
-        }
-        Ok((setting, entry))
     }
 }
 
@@ -100,6 +85,7 @@ impl SaslServer {
             config.non_empty(key).unwrap_or(Setting { key, value: DEFAULT_MECHANISM, line: None });
         let (mut mechanisms, mut password_digests) = (Vec::new(), BTreeMap::new());
         let mut error = "expected PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned();
+        let mut problems = Problems::default();
         for name in enabled.items() {
             let mechanism = match Mechanism::parse(name) {
                 Ok(mechanism) => mechanism,
@@ -110,40 +96,50 @@ impl SaslServer {
                 }
             };
             if mechanism == Mechanism::Plain {
-                let users =
-                    mechanism.jaas(config)?.1.options.into_iter().filter_map(|(key, value)| {
-                        Some((
-                            key.strip_prefix("user_")?.to_owned(),
-                            Hash::Sha256.digest(value.as_bytes()),
-                        ))
-                    });
-                password_digests.extend(users);
+                password_digests =
+                    problems.note(Self::password_digests(config)).unwrap_or_default();
             } else if !is_clustered {
-                return Err(enabled.error(NEEDS_CLUSTER));
-            } else if config.prefixed(&mechanism.key("sasl.jaas.config")).is_some() {
+                problems.add(enabled.error(NEEDS_CLUSTER));
+            } else if config.prefixed(&mechanism.key(JAAS_CONFIG)).is_some() {
                 // Kafka needs this entry, so a file has it. It must not name a plugin.
-                mechanism.jaas(config)?;
+                problems.note(JaasContext::load(config, mechanism));
             }
             let key = "connections.max.reauth.ms";
             let lifetime = config.prefixed(&mechanism.key(key)).or_else(|| config.get(key));
-            let lifetime_ms = lifetime.map_or(Ok(0), Setting::number::<i64>)?;
-            mechanisms.push((mechanism, lifetime_ms.unsigned_abs()));
+            let lifetime_ms = lifetime.and_then(|it| problems.note(it.number::<i64>()));
+            mechanisms.push((mechanism, lifetime_ms.unwrap_or(0).unsigned_abs()));
         }
         if mechanisms.is_empty() {
-            return Err(enabled.error(error));
+            problems.add(enabled.error(error));
         }
         let max_bytes = config.get("sasl.server.max.receive.size");
+        let max_bytes = max_bytes.and_then(|it| problems.note(it.number()));
         let delay = config.file.get("connection.failed.authentication.delay.ms");
+        let delay_ms = delay.and_then(|it| problems.note(it.number::<u32>()));
+        problems.finish()?;
         Ok(Self {
             mechanisms,
             password_digests: Secret(password_digests),
-            max_frame_bytes: max_bytes
-                .map_or(Ok(MAX_FRAME_BYTES), Setting::number)?
-                .min(MAX_FRAME_BYTES),
-            failure_delay: Duration::from_millis(
-                delay.map_or(Ok(100), Setting::number::<u32>)?.into(),
-            ),
+            max_frame_bytes: max_bytes.unwrap_or(MAX_FRAME_BYTES).min(MAX_FRAME_BYTES),
+            failure_delay: Duration::from_millis(delay_ms.unwrap_or(100).into()),
         })
+    }
+
+    fn password_digests(
+        config: &ListenerConfig<'_>,
+    ) -> Result<BTreeMap<String, Vec<u8>>, ConfigError> {
+        let context = JaasContext::load(config, Mechanism::Plain)?;
+        let users = context.plain_users();
+        if users.is_empty() {
+            let message = format!(
+                "PLAIN has no users on the listener {}. They are the options user_NAME of a \
+                 PlainLoginModule",
+                config.listener
+            );
+            config.file.warn(JAAS_CONFIG, message);
+        }
+        let digest = |password: &str| Hash::Sha256.digest(password.as_bytes());
+        Ok(users.into_iter().map(|(user, password)| (user.to_owned(), digest(password))).collect())
     }
 
     /// Returns the user of a PLAIN message, if its password is right.
@@ -165,11 +161,11 @@ impl Login {
     ) -> Result<Self, ConfigError> {
         let name = config.file.non_empty(mechanism_key).map_or(DEFAULT_MECHANISM, |it| it.value);
         let mechanism = Mechanism::parse(name).map_err(|it| ConfigError::new(mechanism_key, it))?;
-        let (setting, JaasEntry { mut options, .. }) = mechanism.jaas(config)?;
+        let context = JaasContext::load(config, mechanism)?;
         let (user, password) =
-            options.remove("username").zip(options.remove("password")).ok_or_else(|| {
-                setting.error("username and password are missing. The broker logs in with them")
+            context.option("username").zip(context.option("password")).ok_or_else(|| {
+                context.error("username and password are missing. The broker logs in with them")
             })?;
-        Ok(Self { mechanism, user, password: Secret(password) })
+        Ok(Self { mechanism, user: user.to_owned(), password: Secret(password.to_owned()) })
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 mod chains;
+mod jaas;
 mod parsers;
 mod sasl;
 mod tls;
@@ -97,12 +98,17 @@ async fn principal(client: &mut Client) -> Option<String> {
 
 /// Loads the file of a member whose inter-broker listener `A` has this protocol.
 fn member(protocol: &str, keys: &str) -> Result<Args, clap::Error> {
+    member_in(&[], protocol, keys)
+}
+
+/// Like [`member`], with these environment variables.
+fn member_in(variables: &[(&str, &str)], protocol: &str, keys: &str) -> Result<Args, clap::Error> {
     let content = format!(
         "node.id=1\ncontroller.quorum.voters=0@127.0.0.1:1\nlisteners=A://127.0.0.1:0\n\
          inter.broker.listener.name=A\nconnection.failed.authentication.delay.ms=1\n\
          listener.security.protocol.map=A:{protocol},B:PLAINTEXT,CONTROLLER:PLAINTEXT\n{keys}"
     );
-    Args::with_properties(content, "")
+    Args::with_environment(content, "", variables)
 }
 
 /// The keys of a listener with all mechanisms, and of a login with one of them.

@@ -163,7 +163,7 @@ fn a_refusal_has_the_fix_and_no_secret() {
         assert_no_secret(&message);
     }
     let error = member("SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN").unwrap_err().to_string();
-    assert!(error.contains(&format!("{jaas}: missing. JAAS files are not read")), "{error}");
+    assert!(error.contains(&format!("{jaas}: missing. Set it, or name a JAAS file")), "{error}");
     let single = "listeners=SASL_PLAINTEXT://127.0.0.1:0\nsasl.enabled.mechanisms=SCRAM-SHA-256";
     assert!(Args::with_properties(single, "").unwrap_err().to_string().contains("needs a cluster"));
 }

@@ -21,7 +21,8 @@ pub(crate) fn check(bytes: &[u8]) {
         let expected = properties::Property { line: 1, ..property };
         assert!(properties::parse(line.as_bytes()).unwrap() == [expected]);
     }
-    if let Ok(entry) = jaas::parse(&text) {
+    let sections = jaas::parse_file(&text).unwrap_or_default();
+    for entry in sections.into_values().flatten().chain(jaas::parse(&text)) {
         let quote = |text: &str| {
             let escaped = text.replace('\\', r"\\").replace('\'', r"\'");
             format!("'{}'", escaped.replace('\n', r"\n").replace('\r', r"\015"))

@@ -18,6 +18,7 @@ const VALID: &[&[u8]] = &[
     b"r=ab,s=YWJj,i=4096",
     b"c=biws,r=ab,p=YWJj",
     b"v=YWJj",
+    b"a.S {\n b.C optional d=* e=\"f\";\n G required; };\nT {};",
 ];
 
 proptest! {

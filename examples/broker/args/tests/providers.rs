@@ -1,0 +1,118 @@
+//! Tests the variables of config providers.
+
+use super::file::MEMBER;
+use crate::args::Args;
+use crate::config::file::MAX_FILE_BYTES;
+use crate::tests::crash::Directory;
+use std::fs::{self, File};
+
+const PROVIDERS: &str = "\
+config.providers=file,dir,env,vault
+config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider
+config.providers.file.param.allowed.paths=/no/such/path,ROOT/open
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+config.providers.dir.param.allowed.paths=ROOT/open
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.env.param.allowlist.pattern=MY_.*
+config.providers.vault.class=io.strimzi.kafka.KubernetesSecretConfigProvider
+";
+const VARIABLES: &[(&str, &str)] = &[
+    ("MY_ID", "7"),
+    ("MY_NESTED", "${env:MY_ID}"),
+    ("MY_SECRET", "hunter2"),
+    ("NOT_MY_ID", "hunter2"),
+];
+
+fn files(name: &str) -> Directory {
+    let directory = Directory::new(name).unwrap();
+    for (name, content) in [
+        ("open/values", "a=first\na = café\r\nb\\:c=colon".as_bytes()),
+        ("open/rack.id", b"west\n"),
+        ("open/latin", b"a=hunter2\xe9"),
+        ("open/escape", br"a=\uhunter2"),
+        ("opener/values", b"a=hunter2"),
+    ] {
+        let path = directory.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+    directory
+}
+
+fn load(root: &Directory, more: &str, options: &str) -> Result<Args, String> {
+    let content =
+        format!("{MEMBER}{PROVIDERS}{more}").replace("ROOT", root.path().to_str().unwrap());
+    Args::with_environment(content, options, VARIABLES).map_err(|it| it.to_string())
+}
+
+#[test]
+fn variables_are_replaced_once_anywhere_in_a_value() {
+    let root = files("providers-replaced");
+    for (value, expected) in [
+        ("${file:ROOT/open/values:a}", "café"),
+        ("${file:ROOT/opener/../open/values:b:c}", "colon"),
+        ("${dir:ROOT/open:rack.id}", "west"),
+        ("a}$${env:MY_ID}-${env::MY_ID}${b}${", "a}$7-7${b}${"),
+        ("${env:MY_NESTED}", "${env:MY_ID}"),
+        (
+            "${other:MY_ID} ${${env:MY_ID}} ${env:MY_ID",
+            "${other:MY_ID} ${${env:MY_ID}} ${env:MY_ID",
+        ),
+        ("${file:ROOT/opener/values:a}\nconfig.providers.file.param.allowed.paths=", "hunter2"),
+    ] {
+        let args = load(&root, &format!("broker.rack={value}"), "").unwrap();
+        assert_eq!(args.cluster.rack.as_deref(), Some(expected));
+    }
+    let more = "node.id=${env:MY_ID}\nssl.key.password=${env:MY_SECRET}";
+    let args = load(&root, more, "--override num.partitions=${env:MY_ID}").unwrap();
+    assert_eq!((args.cluster.id, args.partitions), (Some(7), 7));
+    assert!(
+        !format!("{args:?}").contains("hunter2") && !args.warnings.concat().contains("providers")
+    );
+}
+
+#[test]
+fn a_variable_that_cannot_be_replaced_is_the_one_error_of_its_key() {
+    let root = files("providers-refused");
+    for (name, size) in [("open/huge", MAX_FILE_BYTES + 1), ("open/large", MAX_FILE_BYTES)] {
+        File::create(root.path().join(name)).unwrap().set_len(size as u64).unwrap();
+    }
+    #[cfg(unix)]
+    std::os::unix::fs::symlink("../opener/values", root.path().join("open/link")).unwrap();
+    for (value, expected) in [
+        ("${env:MY_OTHER}", "MY_OTHER is not set"),
+        ("${env:NOT_MY_ID}", "NOT_MY_ID is not allowed"),
+        ("${env:MY_ID:-hunter2}", "without a path or a default"),
+        ("${env:MY_ID a=hunter2}", "is not set"),
+        ("${env:MY_ID}\nconfig.providers.env.param.allowlist.pattern=(", "pattern is invalid"),
+        ("${env:MY_SECRET}", "Not a number"),
+        ("${file:a}", "expected ${PROVIDER:PATH:KEY}"),
+        ("${file:ROOT/open/none:a}", "cannot read"),
+        ("${file:ROOT/open:a}", "not a regular file"),
+        ("${file:ROOT/open/values:z}", "lacks the key z"),
+        ("${file:ROOT/open/latin:a}", "not UTF-8"),
+        ("${file:ROOT/open/escape:a}", "line 1"),
+        ("${file:ROOT/open/huge:a}", "larger than 16 MiB"),
+        ("${file:ROOT/open/../opener/values:a}", "param.allowed.paths"),
+        #[cfg(unix)]
+        ("${file:ROOT/open/link:a}", "param.allowed.paths"),
+        ("${dir:ROOT/opener:values}", "param.allowed.paths"),
+        ("${dir:ROOT/open:../opener/values}", "a file in that directory"),
+        ("${dir:ROOT/open:none}", "cannot read"),
+        ("${dir:ROOT/open:large}${env:MY_ID}", "more than 16 MiB"),
+        ("${vault:a/b:c}", "Java plugins cannot be loaded, and config.providers.vault.class"),
+    ] {
+        let message = load(&root, &format!("num.partitions={value}"), "").unwrap_err();
+        assert!(
+            message.starts_with("error: num.partitions: ") && message.contains(expected),
+            "{message}"
+        );
+        assert!(message.lines().count() == 1 && !message.contains("hunter2"), "{message}");
+    }
+}
+
+#[test]
+fn a_missing_variable_in_a_key_without_effect_is_a_warning() {
+    let args = load(&files("providers-unused"), "reporter.token=${env:MY_TOKEN}", "").unwrap();
+    assert!(args.warnings[0].starts_with("reporter.token: the environment variable MY_TOKEN"));
+}

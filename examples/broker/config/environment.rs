@@ -1,0 +1,44 @@
+//! The environment variables, and the system properties that they would give Kafka's JVM.
+
+use kafka_coordination::metadata::record::Secret;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::sync::Arc;
+
+/// The variables from which Java and Kafka's scripts take options. A later option wins.
+const JVM_OPTIONS: [&str; 9] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Environment(Secret<Arc<BTreeMap<String, String>>>);
+
+impl<N: Into<OsString>, V: Into<OsString>> FromIterator<(N, V)> for Environment {
+    fn from_iter<I: IntoIterator<Item = (N, V)>>(variables: I) -> Self {
+        let text = |it: OsString| it.to_string_lossy().into_owned();
+        let variables =
+            variables.into_iter().map(|(name, it)| (text(name.into()), text(it.into())));
+        Self(Secret(Arc::new(variables.collect())))
+    }
+}
+
+impl Environment {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.0.get(name).map(String::as_str)
+    }
+
+    /// The value of the option `-DNAME=VALUE`.
+    pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
+        let variables = JVM_OPTIONS.iter().filter_map(|it| self.get(it));
+        let mut options = variables.flat_map(str::split_ascii_whitespace).rev();
+        options.find_map(|it| it.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
+    }
+}
