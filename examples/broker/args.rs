@@ -7,7 +7,7 @@ mod unsupported;
 use crate::api::Probability;
 use crate::config::access::FileValues;
 use crate::config::environment::Environment;
-use crate::config::file::{ConfigFile, read_stream};
+use crate::config::file::{ConfigError, ConfigFile, Problems, read_stream};
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::providers::Providers;
 use crate::config::static_config::{self, StaticConfig};
@@ -16,7 +16,7 @@ use crate::net::Listeners;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, CommandFactory, FromArgMatches, Parser, value_parser};
-pub(crate) use environment::environment_warning;
+use environment::environment_warning;
 use kafka_coordination::access::AuthorizerConfig;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf, absolute};
@@ -24,6 +24,8 @@ use std::sync::Arc;
 use std::{env, io};
 
 const PROGRAM_NAME: &str = "kafka-coordination-broker";
+
+const HEARTBEAT_CONFIG: &str = "group.consumer.heartbeat.interval.ms";
 
 const NETWORK_HEADING: &str = "Network";
 const CLUSTER_HEADING: &str = "Joining a Kafka cluster";
@@ -73,6 +75,11 @@ pub(crate) struct Args {
     #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = static_config::parse)]
     #[arg(visible_alias = "override")]
     pub(crate) config: Vec<(String, String)>,
+    /// Print all problems of the config, its stores and the log directories,
+    /// then exit with 0 or 2. Changes no file and opens no port, so Kafka
+    /// may still be running
+    #[arg(long, verbatim_doc_comment, conflicts_with = "self_test")]
+    pub(crate) check: bool,
 
     /// Listen address; port 0 picks a free port
     #[arg(long, help_heading = NETWORK_HEADING, value_name = "[HOST:]PORT")]
@@ -192,6 +199,9 @@ pub(crate) struct Args {
     /// What is logged at startup about the config file.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
+    /// The errors of the configs. Without `--check` they fail [`Self::load`] instead.
+    #[arg(skip)]
+    pub(crate) problems: Option<ConfigError>,
 }
 
 // The options of a broker in a cluster. A doc comment here would replace the command's help text.
@@ -280,20 +290,25 @@ impl Args {
         }
         let mut args = Self::from_arg_matches(&matches)?;
         args.config_file = args.config_file.take().or_else(|| args.file.take());
+        let invalid = |message| clap::Error::raw(ErrorKind::ValueValidation, message);
+        let mut problems = Problems::default();
         if let Some(path) = args.config_file.clone() {
-            let invalid = |message| clap::Error::raw(ErrorKind::ValueValidation, message);
             let unreadable =
                 |error| invalid(format!("--config-file {}: {error}\n", path.display()));
             let bytes = read(&path).map_err(unreadable)?;
             let mut file =
                 ConfigFile::parse(&bytes).map_err(io::Error::other).map_err(unreadable)?;
             file.environment = environment;
-            args.merge(file, &matches).map_err(|error| {
-                invalid(error.lines().collect::<Vec<_>>().join("\nerror: ") + "\n")
-            })?;
+            problems.note(args.merge(file, &matches));
         }
-        let args = args.with_configs();
-        args.check().map(|()| args)
+        let mut args = args.with_configs();
+        problems.note(args.check_bounds());
+        match problems.finish() {
+            Err(error) if !args.check => {
+                Err(invalid(error.lines().collect::<Vec<_>>().join("\nerror: ") + "\n"))
+            }
+            checked => Ok(Self { problems: checked.err(), ..args }),
+        }
     }
 
     /// Loads a config file with this content, and these options.
@@ -334,9 +349,20 @@ impl Args {
         !self.cluster.controllers.is_empty() || self.cluster.lacks_controllers
     }
 
-    /// The static broker configs from `--config`.
+    /// The static broker configs from `--config`, and from `--heartbeat`, on which bounds depend.
     pub(crate) fn static_config(&self) -> StaticConfig {
-        self.config.iter().cloned().collect()
+        let option = Some(self.heartbeat_ms).filter(|ms| *ms != DEFAULT_HEARTBEAT_MS);
+        let option = option.map(|ms| (HEARTBEAT_CONFIG.to_owned(), ms.to_string()));
+        option.into_iter().chain(self.config.iter().cloned()).collect()
+    }
+
+    /// The warnings about the options, the config file and the environment.
+    pub(crate) fn startup_warnings(&self) -> Vec<String> {
+        let static_config = self.static_config();
+        let ignored = static_config
+            .ignored()
+            .map(|name| format!("--config {name} is ignored: it has no effect on this broker"));
+        ignored.chain(self.warnings.clone()).chain(environment_warning(env::vars_os())).collect()
     }
 
     /// Overrides each option for which the equivalent `--config` is set.
@@ -345,7 +371,7 @@ impl Args {
         static_config.read_into("auto.create.topics.enable", &mut self.auto_create);
         let racks = [static_config.get("broker.rack"), self.cluster.rack.take()];
         self.cluster.rack = racks.into_iter().flatten().find(|rack| !rack.is_empty());
-        static_config.read_into("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
+        static_config.read_into(HEARTBEAT_CONFIG, &mut self.heartbeat_ms);
         static_config.read_into("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
         for (name, interval_ms) in [
             ("log.cleaner.backoff.ms", &mut self.compaction_check_ms),
@@ -387,10 +413,17 @@ impl Args {
     }
 
     /// Checks the rules that involve more than one config.
-    pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        self.static_config().check().map_err(|reason| {
-            Self::command().error(ErrorKind::ValueValidation, format!("--config {reason}"))
-        })
+    fn check_bounds(&mut self) -> Result<(), ConfigError> {
+        let mut warnings = Vec::new();
+        let checked = self.static_config().check(&mut warnings);
+        // Kafka's bounds do not apply to `--heartbeat`.
+        if self.heartbeat_ms != DEFAULT_HEARTBEAT_MS
+            && self.config.iter().all(|it| it.0 != HEARTBEAT_CONFIG)
+        {
+            warnings.retain(|it| !it.contains(HEARTBEAT_CONFIG));
+        }
+        self.warnings.extend(warnings);
+        checked
     }
 }
 

@@ -38,6 +38,7 @@ mod api;
 mod api_error;
 mod args;
 mod broker;
+mod check;
 mod config;
 mod console;
 mod coordinator;
@@ -88,6 +89,9 @@ use tracing::{info, warn};
 fn main() -> ExitCode {
     panics::abort_on_panic();
     let args = Args::load(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    if args.check {
+        return check::run(&args, io::stderr());
+    }
     memory::configure_allocator(&args);
     let result = match tasks::runtime_builder().build() {
         Ok(runtime) => runtime.block_on(run(args)),
@@ -106,10 +110,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         return Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     console::init_logging(args.verbose, args.is_clustered());
-    for name in args.static_config().ignored() {
-        warn!("--config {name} is ignored: it has no effect on this broker");
-    }
-    for warning in args.warnings.iter().chain(&args::environment_warning(std::env::vars_os())) {
+    for warning in args.startup_warnings() {
         warn!("{warning}");
     }
     for path in args.data_dir.iter().chain(&args.more_log_dirs) {

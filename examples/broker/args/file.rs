@@ -84,8 +84,9 @@ impl Args {
         file.check_variables(&mut problems);
         file.check_continued_lines(&mut problems);
         self.cluster.file_values = FileValues::of(&file);
-        self.warnings = file.into_warnings();
-        problems.finish()
+        let merged = problems.finish();
+        self.warnings = file.into_warnings(merged.is_ok());
+        merged
     }
 
     fn merge_controllers(&mut self, file: &ConfigFile, is_member: bool) -> Result<(), ConfigError> {
@@ -187,6 +188,9 @@ fn static_configs(
     let supported = file.settings().filter(|it| static_config::is_supported(it.key));
     let validate = |it: Setting<'_>| {
         static_config::validate(it.key, it.value).map_err(|error| match error {
+            _ if it.key == "replica.selector.class" => it.error(format_args!(
+                "{NO_PLUGINS}. Remove this key, or use Kafka's RackAwareReplicaSelector"
+            )),
             log::ConfigError::InvalidValue { reason, .. } => it.error(reason),
             error => it.error(error),
         })

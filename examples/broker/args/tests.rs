@@ -97,12 +97,12 @@ fn a_follower_may_not_wait_longer_than_it_may_lag_or_than_the_socket_timeout() {
         (30_000, 30_000, None),
         (40_000, 30_000, Some("replica.lag.time.max.ms")),
         (500, 499, Some("replica.lag.time.max.ms")),
-        (30_001, 60_000, Some("socket timeout")),
+        (30_001, 60_000, Some("replica.socket.timeout.ms")),
     ] {
-        let args = parse(&format!(
-            "--config replica.fetch.wait.max.ms={wait_ms} --config replica.lag.time.max.ms={lag_ms}"
-        ));
-        match (args.unwrap().check(), limit) {
+        let line = format!(
+            "b --config replica.fetch.wait.max.ms={wait_ms} --config replica.lag.time.max.ms={lag_ms}"
+        );
+        match (Args::load(line.split(' ')), limit) {
             (Err(error), Some(limit)) => {
                 assert!(error.to_string().contains(limit) && error.exit_code() == 2, "{error}");
             }

@@ -7,7 +7,7 @@
 use super::access::blocks_connections;
 use super::alter::AlterConfigOp;
 use super::definitions::DEFINITIONS;
-use super::static_config::{BROKER_CONFIGS, is_ignored_topic_config};
+use super::static_config::{as_topic_value, broker_configs, is_ignored_topic_config};
 use super::{BrokerDefaults, ConfigOverrides, group, overrides_in};
 use crate::api_error::ApiError;
 use kafka_coordination::ErrorCode;
@@ -58,7 +58,7 @@ const TIERED_STORAGE_CONFIGS: &[(&str, &str)] = &[
 pub(crate) fn definitions() -> impl Iterator<Item = (&'static str, &'static ConfigDefinition)> {
     let is_group_default =
         |name| group::DEFINITIONS.iter().any(|it| it.broker_synonym == Some(name));
-    let others = BROKER_CONFIGS.iter().filter(move |it| !is_group_default(it.name));
+    let others = broker_configs().filter(move |it| !is_group_default(it.name));
     let all =
         DEFINITIONS.iter().chain(group::DEFINITIONS).chain(others).chain([&CORDONED_LOG_DIRS]);
     all.filter_map(|definition| Some((definition.broker_synonym?, definition)))
@@ -103,7 +103,9 @@ pub(crate) fn validate(
     }
     for (name, kind) in written {
         let value = configs.get(name).map_or("", String::as_str);
-        kind.check(name, value).map_err(|error| invalid(error.to_string()))?;
+        kind.check(name, as_topic_value(name, value))
+            .map_err(|error| invalid(error.to_string()))?;
+        group::check_bounds(defaults, name, &kind.canonical(value)).map_err(invalid)?;
         if blocks_connections(name, value) {
             return Err(invalid(format!("{name}=0 would keep all clients out")));
         }

@@ -1,5 +1,6 @@
 //! The keys of `--config-file`. A key that nothing has read has no effect.
 
+use super::bounds::KAFKA_REFUSES;
 use super::environment::Environment;
 pub(crate) use super::problems::{ConfigError, Problems};
 use super::properties::{self, MalformedEscape, Property};
@@ -167,6 +168,16 @@ impl ConfigFile {
         }
     }
 
+    /// Parses an `INT` of Kafka. Version 0.1.1 has accepted larger numbers, which are capped.
+    pub(crate) fn int(&self, setting: Setting<'_>, min: i32) -> Result<i32, ConfigError> {
+        let expected = format!("expected a number from {min} to {}", i32::MAX);
+        let number = setting.value.parse().ok().filter(|it: &i128| *it >= min.into());
+        Ok(number.ok_or_else(|| setting.error(&expected))?.try_into().unwrap_or_else(|_| {
+            self.warn(setting.key, format_args!("{expected}. {KAFKA_REFUSES}"));
+            i32::MAX
+        }))
+    }
+
     /// Refuses a value that was read and includes the line of a secret, after a stray backslash. A
     /// path or a rack is shown in the log and to clients.
     pub(crate) fn check_continued_lines(&self, problems: &mut Problems) {
@@ -181,8 +192,9 @@ impl ConfigFile {
         }
     }
 
-    /// The warnings, the last of which names the keys that were not read.
-    pub(crate) fn into_warnings(self) -> Vec<String> {
+    /// The warnings, the last of which names the keys that were not read. An error leaves keys
+    /// unread that do have an effect, so none is named unless the file `is_valid`.
+    pub(crate) fn into_warnings(self, is_valid: bool) -> Vec<String> {
         let unread = self.entries.iter().filter(|(_, entry)| !entry.is_read.get());
         let names = unread.map(|(key, entry)| match entry.line {
             // After a forgotten backslash, a password or a line of a private key is read as a key.
@@ -197,7 +209,7 @@ impl ConfigFile {
         });
         let names = names.collect::<Vec<_>>().join(", ");
         let mut warnings = self.warnings.into_inner();
-        if !names.is_empty() {
+        if is_valid && !names.is_empty() {
             warnings.push(format!("these configs have no effect on this broker: {names}"));
         }
         warnings
@@ -270,6 +282,10 @@ impl<'a> Setting<'a> {
     pub(crate) fn number<T: FromStr + Default + PartialOrd>(self) -> Result<T, ConfigError> {
         let number = self.value.parse().ok().filter(|number| *number >= T::default());
         number.ok_or_else(|| self.error("expected a number of 0 or more"))
+    }
+
+    pub(crate) fn long(self) -> Result<i64, ConfigError> {
+        self.value.parse().map_err(|_| self.error("expected a number"))
     }
 
     pub(crate) fn boolean(self) -> Result<bool, ConfigError> {

@@ -3,6 +3,7 @@
 //! They are passed to the group coordinator, and to the share partitions that the broker leads.
 
 use super::definitions::find;
+use super::static_config::{NON_NEGATIVE_INT, POSITIVE_INT, StaticConfig};
 use super::{BrokerDefaults, ConfigOverrides};
 use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
@@ -10,7 +11,7 @@ use kafka_coordination::log::ConfigDefinition;
 use kafka_coordination::log::ConfigType::{AnyString, Boolean, Int, ListOf, Long, OneOf};
 use kafka_coordination::wire::dispatch::{ShareOffsetReset, SharePartitionConfig};
 
-pub(super) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
@@ -23,9 +24,6 @@ const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 /// Kafka's `group.consumer.heartbeat.interval.ms`.
 pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
-/// Kafka's `group.consumer.min.heartbeat.interval.ms` and
-/// `group.consumer.max.heartbeat.interval.ms`.
-const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
 
 const SHARE_GROUP_DOC: &str = "For share groups.";
 
@@ -47,50 +45,50 @@ macro_rules! without_broker_synonym {
     };
 }
 
-/// The public group configs, sorted by name.
+/// The public group configs, sorted by name. [`StaticConfig::bounds`] narrows their ranges.
 pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     with_group_synonym!(
         "consumer.assignment.interval.ms",
-        Int(0, 15_000),
+        NON_NEGATIVE_INT,
         "1000",
         "The minimum time between two assignments of a consumer group."
     ),
     with_group_synonym!(
         "consumer.heartbeat.interval.ms",
-        Int(HEARTBEAT_BOUNDS.0, HEARTBEAT_BOUNDS.1),
+        POSITIVE_INT,
         "5000",
         "How often the members of a consumer group send heartbeats."
     ),
     with_group_synonym!(
         "consumer.session.timeout.ms",
-        Int(45_000, 60_000),
+        POSITIVE_INT,
         "45000",
         "The time without a heartbeat after which a member of a consumer group is fenced."
     ),
     without_broker_synonym!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
     without_broker_synonym!(DEAD_LETTER_TOPIC, AnyString, ""),
-    with_group_synonym!("share.assignment.interval.ms", Int(0, 15_000), "1000", SHARE_GROUP_DOC),
+    with_group_synonym!("share.assignment.interval.ms", NON_NEGATIVE_INT, "1000", SHARE_GROUP_DOC),
     without_broker_synonym!(OFFSET_RESET, AnyString, "latest"),
-    with_group_synonym!("share.delivery.count.limit", Int(2, 10), "5", SHARE_GROUP_DOC),
-    with_group_synonym!("share.heartbeat.interval.ms", Int(5_000, 15_000), "5000", SHARE_GROUP_DOC),
+    with_group_synonym!("share.delivery.count.limit", Int(2, i32::MAX), "5", SHARE_GROUP_DOC),
+    with_group_synonym!("share.heartbeat.interval.ms", POSITIVE_INT, "5000", SHARE_GROUP_DOC),
     without_broker_synonym!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
     with_group_synonym!(
         "share.partition.max.record.locks",
-        Int(100, 4_000),
+        Int(100, i32::MAX),
         "2000",
         SHARE_GROUP_DOC
     ),
     with_group_synonym!(
         "share.record.lock.duration.ms",
-        Int(15_000, 60_000),
+        Int(1_000, i32::MAX),
         "30000",
         SHARE_GROUP_DOC
     ),
     without_broker_synonym!("share.renew.acknowledge.enable", Boolean, "true"),
-    with_group_synonym!("share.session.timeout.ms", Int(45_000, 60_000), "45000", SHARE_GROUP_DOC),
+    with_group_synonym!("share.session.timeout.ms", POSITIVE_INT, "45000", SHARE_GROUP_DOC),
     with_group_synonym!(
         "streams.assignment.interval.ms",
-        Int(0, 15_000),
+        NON_NEGATIVE_INT,
         "1000",
         "The minimum time between two assignments of a streams group."
     ),
@@ -99,7 +97,7 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
         .with_documentation("The assignor of a streams group's tasks."),
     with_group_synonym!(
         "streams.heartbeat.interval.ms",
-        Int(5_000, 15_000),
+        POSITIVE_INT,
         "5000",
         "How often the members of a streams group send heartbeats."
     ),
@@ -111,7 +109,7 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     ),
     with_group_synonym!(
         "streams.num.standby.replicas",
-        Int(0, 2),
+        NON_NEGATIVE_INT,
         "0",
         "The number of standby replicas of each stateful task."
     ),
@@ -123,7 +121,7 @@ pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     ),
     with_group_synonym!(
         "streams.session.timeout.ms",
-        Int(45_000, 60_000),
+        POSITIVE_INT,
         "45000",
         "The time without a heartbeat after which a member of a streams group is fenced."
     ),
@@ -135,15 +133,27 @@ pub(crate) const INTERNAL_DEFINITIONS: &[ConfigDefinition] = &[
     ConfigDefinition::new("share.assignor.offload.enable", Boolean, "true"),
     ConfigDefinition::new(RECOVERY_LAG, Long(0), "10000"),
     ConfigDefinition::new("streams.assignor.offload.enable", Boolean, "true"),
-    ConfigDefinition::new("streams.num.warmup.replicas", Int(0, 20), "2"),
-    ConfigDefinition::new(TASK_OFFSET_INTERVAL, Int(15_000, i32::MAX), "60000"),
+    ConfigDefinition::new("streams.num.warmup.replicas", NON_NEGATIVE_INT, "2"),
+    ConfigDefinition::new(TASK_OFFSET_INTERVAL, POSITIVE_INT, "60000"),
 ];
 
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
 
-/// The bounds of a group's heartbeat interval: Kafka's range, widened to include `heartbeat_ms`.
-pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
-    (HEARTBEAT_BOUNDS.0.min(heartbeat_ms), HEARTBEAT_BOUNDS.1.max(heartbeat_ms))
+/// Checks a value of a group config, or of its broker synonym, against the broker's bounds. The
+/// error is Kafka's message.
+pub(super) fn check_bounds(
+    defaults: &BrokerDefaults,
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
+    match defaults.static_config.bounds(name) {
+        (min, max) if value.trim().parse().ok().is_none_or(|it: i32| (min..=max).contains(&it)) => {
+            Ok(())
+        }
+        (i32::MIN, max) => Err(format!("{name} must be less than or equal to {max}")),
+        (min, i32::MAX) => Err(format!("{name} must be greater than or equal to {min}")),
+        (min, max) => Err(format!("{name} must be in the range {min} to {max} inclusive.")),
+    }
 }
 
 /// Validates the configs of a group. The error is Kafka's message.
@@ -155,20 +165,19 @@ pub(crate) fn validate(
         let definition = find(DEFINITIONS, name)
             .or_else(|| find(INTERNAL_DEFINITIONS, name))
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
-        let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
-        let min_lock_ms = defaults.static_config.get("group.share.min.record.lock.duration.ms");
-        let kind = match (name.as_str(), definition.kind) {
-            (HEARTBEAT_INTERVAL, _) => Int(min, max),
-            (LOCK_DURATION, Int(min, max)) => Int(min_lock_ms.unwrap_or(min), max),
-            (_, kind) => kind,
+        definition.kind.check(name, value).map_err(|error| error.to_string())?;
+        check_bounds(defaults, name, &definition.kind.canonical(value))?;
+    }
+    for group_type in ["consumer", "share", "streams"] {
+        let effective = |name: &str| {
+            int_override(overrides, name)
+                .unwrap_or_else(|| defaults.static_config.value(&format!("group.{name}")))
         };
-        kind.check(name, value).map_err(|error| match (kind, int_override(overrides, name)) {
-            // Kafka has this message for the bounds that it takes from broker configs.
-            (Int(min, max), Some(_)) if max < i32::MAX && !name.starts_with("streams.num.") => {
-                format!("{name} must be in the range {min} to {max} inclusive.")
-            }
-            _ => error.to_string(),
-        })?;
+        let session = format!("{group_type}.session.timeout.ms");
+        let heartbeat = format!("{group_type}.heartbeat.interval.ms");
+        if effective(&session) <= effective(&heartbeat) {
+            return Err(format!("{session} must be greater than {heartbeat}"));
+        }
     }
     if let Some(reset) =
         overrides.get(OFFSET_RESET).map(|it| it.trim()).filter(|it| offset_reset(it).is_none())
@@ -219,9 +228,10 @@ pub(crate) fn streams_settings(overrides: &ConfigOverrides) -> StreamsSettings {
     configs
 }
 
-/// The configs of a share group that a partition leader applies.
+/// The configs of a share group that a partition leader applies, within its bounds.
 pub(crate) fn share_partition_config<'a>(
     mut config: SharePartitionConfig,
+    static_config: &StaticConfig,
     overrides: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> SharePartitionConfig {
     fn set<T>(field: &mut T, value: Option<T>) {
@@ -232,14 +242,17 @@ pub(crate) fn share_partition_config<'a>(
     for (name, value) in overrides {
         let value = value.trim();
         let is_true = value.eq_ignore_ascii_case("true");
+        let bounded = || {
+            let (min, max) = static_config.bounds(name);
+            value.parse::<i32>().ok()?.clamp(min, max).try_into().ok()
+        };
         match name {
-            LOCK_DURATION => set(&mut config.lock_duration_ms, value.parse().ok()),
-            "share.delivery.count.limit" => {
-                set(&mut config.delivery_count_limit, value.parse().ok());
-            }
-            "share.partition.max.record.locks" => {
-                set(&mut config.max_record_locks, value.parse().ok());
-            }
+            LOCK_DURATION => set(&mut config.lock_duration_ms, bounded()),
+            "share.delivery.count.limit" => set(
+                &mut config.delivery_count_limit,
+                bounded().and_then(|it: u32| it.try_into().ok()),
+            ),
+            "share.partition.max.record.locks" => set(&mut config.max_record_locks, bounded()),
             OFFSET_RESET => set(&mut config.offset_reset, offset_reset(value)),
             "share.isolation.level" => {
                 config.read_committed = value.eq_ignore_ascii_case("read_committed");

@@ -6,6 +6,7 @@
 
 pub(crate) mod access;
 pub(crate) mod alter;
+mod bounds;
 pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;
 pub(crate) mod environment;
@@ -51,7 +52,6 @@ pub(crate) struct BrokerDefaults {
     uses_default_retention: bool,
     retention_bytes: Option<usize>,
     segment_bytes: u64,
-    heartbeat_ms: i32,
 }
 
 /// Where a config value comes from.
@@ -90,7 +90,6 @@ impl BrokerDefaults {
             uses_default_retention: args.is_clustered(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
-            heartbeat_ms: args.heartbeat_ms,
         }
     }
 
@@ -136,7 +135,9 @@ impl BrokerDefaults {
             let name = definition.broker_synonym?;
             let value = image.config(ConfigResourceType::BROKER, &resource, name)?;
             dynamic_broker::dynamic_type(name)?;
+            let value = static_config::as_topic_value(name, value);
             definition.kind.check(definition.name, value).ok()?;
+            group::check_bounds(self, name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
         let static_value =
@@ -144,9 +145,6 @@ impl BrokerDefaults {
                 "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
                 "retention.ms" if !self.uses_default_retention => Some("-1".to_owned()),
                 "segment.bytes" => Some(self.segment_bytes.to_string()),
-                group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
-                    Some(self.heartbeat_ms.to_string())
-                }
                 name => {
                     let option = self.option_configs.iter().find(|(it, _)| *it == name);
                     option.map(|(_, value)| value).filter(|it| *it != definition.default).cloned()

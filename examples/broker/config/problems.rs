@@ -40,6 +40,10 @@ impl ConfigError {
         problems.finish().map(|()| values)
     }
 
+    pub(crate) fn concerns(&self, key: &str) -> bool {
+        self.0.iter().any(|it| it.key == key)
+    }
+
     /// Each problem once, although several listeners may have it.
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let mut seen = BTreeSet::new();

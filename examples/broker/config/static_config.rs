@@ -3,9 +3,9 @@
 //! A config that this broker supports is validated. Any other config is ignored with a warning, so
 //! that the lines of a `server.properties` can be passed unchanged.
 
+use super::bounds::{LENIENT_CONFIGS, nearest_usable};
 use super::definitions::{DEFINITIONS, find};
 use super::dynamic_broker::CORDONED_LOG_DIRS;
-use super::group::heartbeat_bounds;
 use kafka_coordination::group::share::ShareGroupConfig;
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
@@ -19,18 +19,16 @@ use kafka_coordination::transaction::TransactionConfig;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-const POSITIVE_INT: ConfigType = Int(1, i32::MAX);
-const NON_NEGATIVE_INT: ConfigType = Int(0, i32::MAX);
+pub(super) const ANY_INT: ConfigType = Int(i32::MIN, i32::MAX);
+pub(super) const POSITIVE_INT: ConfigType = Int(1, i32::MAX);
+pub(super) const NON_NEGATIVE_INT: ConfigType = Int(0, i32::MAX);
 const REPLICATION_FACTOR: ConfigType = Short(1);
-const SEGMENT_BYTES: ConfigType = Int(1 << 20, i32::MAX);
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const MIGRATION_POLICIES: &[&str] = &["bidirectional", "upgrade", "downgrade", "disabled"];
 const MINUTE_MS: i64 = 60_000;
-/// Kafka's `replica.socket.timeout.ms`, which is fixed in this broker.
-pub(crate) const REPLICA_SOCKET_TIMEOUT_MS: u16 = 30_000;
 
 /// Defines a broker config, which is its own synonym. An empty default is no value.
-const fn broker_config(
+pub(super) const fn broker_config(
     name: &'static str,
     kind: ConfigType,
     default: &'static str,
@@ -39,14 +37,26 @@ const fn broker_config(
     if default.is_empty() { definition.with_default_synonym(None) } else { definition }
 }
 
-/// The supported broker configs, other than the synonyms of topic configs.
-pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
+/// The supported broker configs, other than the synonyms of topic configs. Their ranges are Kafka's.
+pub(super) fn broker_configs() -> impl Iterator<Item = &'static ConfigDefinition> {
+    BROKER_CONFIGS.iter().chain(LENIENT_CONFIGS)
+}
+
+/// Kafka's default for one of [`broker_configs`].
+pub(super) fn default_of<T: FromStr + Default>(name: &str) -> T {
+    let default =
+        broker_configs().find(|it| it.name == name).and_then(|it| it.default.parse().ok());
+    debug_assert!(default.is_some(), "{name} has no default");
+    default.unwrap_or_default()
+}
+
+const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("auto.create.topics.enable", Boolean, "true"),
-    broker_config("broker.heartbeat.interval.ms", POSITIVE_INT, "2000"),
+    broker_config("broker.heartbeat.interval.ms", ANY_INT, "2000"),
     broker_config("broker.rack", ConfigType::AnyString, ""),
-    broker_config("default.replication.factor", Int(1, i16::MAX as i32), "1"),
+    broker_config("default.replication.factor", ANY_INT, "1"),
     broker_config("errors.deadletterqueue.topic.name.prefix", ConfigType::AnyString, "dlq."),
-    broker_config("group.consumer.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("group.consumer.assignment.interval.ms", NON_NEGATIVE_INT, "1000"),
     broker_config("group.consumer.heartbeat.interval.ms", POSITIVE_INT, "5000"),
     broker_config("group.consumer.max.size", POSITIVE_INT, "2147483647"),
     broker_config(
@@ -55,50 +65,50 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
         "bidirectional",
     ),
     broker_config("group.consumer.session.timeout.ms", POSITIVE_INT, "45000"),
-    broker_config("group.initial.rebalance.delay.ms", NON_NEGATIVE_INT, "3000"),
-    broker_config("group.max.session.timeout.ms", POSITIVE_INT, "1800000"),
+    broker_config("group.initial.rebalance.delay.ms", ANY_INT, "3000"),
+    broker_config("group.max.session.timeout.ms", ANY_INT, "1800000"),
     broker_config("group.max.size", POSITIVE_INT, "2147483647"),
-    broker_config("group.min.session.timeout.ms", POSITIVE_INT, "6000"),
-    broker_config("group.share.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("group.min.session.timeout.ms", ANY_INT, "6000"),
+    broker_config("group.share.assignment.interval.ms", NON_NEGATIVE_INT, "1000"),
     broker_config("group.share.delivery.count.limit", Int(2, 10), "5"),
     broker_config("group.share.heartbeat.interval.ms", POSITIVE_INT, "5000"),
     broker_config("group.share.max.share.sessions", POSITIVE_INT, "2000"),
     broker_config("group.share.max.size", Int(1, 1_000), "200"),
     broker_config("group.share.min.record.lock.duration.ms", Int(1_000, 30_000), "15000"),
-    broker_config("group.share.partition.max.record.locks", Int(100, 4_000), "2000"),
-    broker_config("group.share.record.lock.duration.ms", Int(1_000, 60_000), "30000"),
+    broker_config("group.share.partition.max.record.locks", Int(100, 10_000), "2000"),
+    broker_config("group.share.record.lock.duration.ms", Int(1_000, 3_600_000), "30000"),
     broker_config("group.share.session.timeout.ms", POSITIVE_INT, "45000"),
-    broker_config("initial.broker.registration.timeout.ms", POSITIVE_INT, "60000"),
-    broker_config("group.streams.assignment.interval.ms", Int(0, 15_000), "1000"),
+    broker_config("initial.broker.registration.timeout.ms", ANY_INT, "60000"),
+    broker_config("group.streams.assignment.interval.ms", NON_NEGATIVE_INT, "1000"),
     broker_config("group.streams.heartbeat.interval.ms", POSITIVE_INT, "5000"),
     broker_config("group.streams.initial.rebalance.delay.ms", NON_NEGATIVE_INT, "3000"),
     broker_config("group.streams.max.size", POSITIVE_INT, "2147483647"),
-    broker_config("group.streams.num.standby.replicas", Int(0, 2), "0"),
+    broker_config("group.streams.num.standby.replicas", NON_NEGATIVE_INT, "0"),
     broker_config("group.streams.session.timeout.ms", POSITIVE_INT, "45000"),
     broker_config("log.cleaner.backoff.ms", Long(0), "15000"),
     broker_config("log.retention.check.interval.ms", Long(1), "300000"),
-    broker_config("log.retention.hours", Int(i32::MIN, i32::MAX), "168"),
-    broker_config("log.retention.minutes", Int(i32::MIN, i32::MAX), ""),
+    broker_config("log.retention.hours", ANY_INT, "168"),
+    broker_config("log.retention.minutes", ANY_INT, ""),
     broker_config("log.roll.hours", POSITIVE_INT, "168"),
     broker_config("max.connections", NON_NEGATIVE_INT, "2147483647"),
     broker_config("max.incremental.fetch.session.cache.slots", NON_NEGATIVE_INT, "1000"),
     broker_config("num.partitions", POSITIVE_INT, "1"),
-    broker_config("offset.metadata.max.bytes", NON_NEGATIVE_INT, "4096"),
+    broker_config("offset.metadata.max.bytes", ANY_INT, "4096"),
     broker_config("offsets.commit.timeout.ms", POSITIVE_INT, "5000"),
     broker_config("offsets.retention.check.interval.ms", Long(1), "600000"),
     broker_config("offsets.retention.minutes", POSITIVE_INT, "10080"),
     broker_config("offsets.topic.num.partitions", POSITIVE_INT, "50"),
     broker_config("offsets.topic.replication.factor", REPLICATION_FACTOR, "3"),
-    broker_config("offsets.topic.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("offsets.topic.segment.bytes", POSITIVE_INT, "104857600"),
     broker_config("producer.id.expiration.ms", POSITIVE_INT, "86400000"),
-    broker_config("quota.window.num", Int(1, 10_000), "11"),
+    broker_config("quota.window.num", POSITIVE_INT, "11"),
     broker_config("quota.window.size.seconds", POSITIVE_INT, "1"),
     broker_config("replica.fetch.backoff.ms", NON_NEGATIVE_INT, "1000"),
-    broker_config("replica.fetch.max.bytes", POSITIVE_INT, "1048576"),
-    broker_config("replica.fetch.min.bytes", NON_NEGATIVE_INT, "1"),
-    broker_config("replica.fetch.response.max.bytes", POSITIVE_INT, "10485760"),
-    broker_config("replica.fetch.wait.max.ms", NON_NEGATIVE_INT, "500"),
-    broker_config("replica.lag.time.max.ms", Long(2), "30000"),
+    broker_config("replica.fetch.max.bytes", NON_NEGATIVE_INT, "1048576"),
+    broker_config("replica.fetch.min.bytes", ANY_INT, "1"),
+    broker_config("replica.fetch.response.max.bytes", NON_NEGATIVE_INT, "10485760"),
+    broker_config("replica.fetch.wait.max.ms", ANY_INT, "500"),
+    broker_config("replica.lag.time.max.ms", Long(i64::MIN), "30000"),
     broker_config("replica.selector.class", OneOf(&[RACK_AWARE_SELECTOR]), ""),
     broker_config("share.coordinator.cold.partition.snapshot.interval.ms", POSITIVE_INT, "300000"),
     broker_config("share.coordinator.snapshot.update.records.per.snapshot", Int(0, 500), "500"),
@@ -106,7 +116,7 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("share.coordinator.state.topic.num.partitions", POSITIVE_INT, "50"),
     broker_config("share.coordinator.state.topic.prune.interval.ms", POSITIVE_INT, "300000"),
     broker_config("share.coordinator.state.topic.replication.factor", REPLICATION_FACTOR, "3"),
-    broker_config("share.coordinator.state.topic.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("share.coordinator.state.topic.segment.bytes", POSITIVE_INT, "104857600"),
     broker_config("share.coordinator.write.timeout.ms", POSITIVE_INT, "5000"),
     broker_config("transaction.max.timeout.ms", POSITIVE_INT, "900000"),
     broker_config(
@@ -117,7 +127,7 @@ pub(crate) const BROKER_CONFIGS: &[ConfigDefinition] = &[
     broker_config("transaction.state.log.min.isr", POSITIVE_INT, "2"),
     broker_config("transaction.state.log.num.partitions", POSITIVE_INT, "50"),
     broker_config("transaction.state.log.replication.factor", REPLICATION_FACTOR, "3"),
-    broker_config("transaction.state.log.segment.bytes", SEGMENT_BYTES, "104857600"),
+    broker_config("transaction.state.log.segment.bytes", POSITIVE_INT, "104857600"),
     broker_config("transactional.id.expiration.ms", POSITIVE_INT, "604800000"),
 ];
 
@@ -154,8 +164,8 @@ pub(crate) fn is_ignored_topic_config(name: &str) -> bool {
 }
 
 /// The type of a broker config, or `None` if the broker ignores the config.
-fn config_type(name: &str) -> Option<ConfigType> {
-    let mut broker_configs = BROKER_CONFIGS.iter().chain([&CORDONED_LOG_DIRS]);
+pub(super) fn config_type(name: &str) -> Option<ConfigType> {
+    let mut broker_configs = broker_configs().chain([&CORDONED_LOG_DIRS]);
     let broker_config_type = broker_configs.find(|it| it.name == name).map(|it| it.kind);
     let mut topic_configs =
         DEFINITIONS.iter().filter(|it| SUPPORTED_TOPIC_CONFIGS.contains(&it.name));
@@ -181,16 +191,23 @@ pub(crate) fn is_supported(name: &str) -> bool {
     config_type(name).is_some()
 }
 
-/// Validates a config, and returns it with its canonical value.
+/// Validates a config, and returns it with its canonical value. That is empty for an invalid one of
+/// [`LENIENT_CONFIGS`].
 pub(crate) fn validate(name: &str, value: &str) -> Result<(String, String), ConfigError> {
     // The value of an ignored config is discarded, since it may be a password.
     let Some(kind) = config_type(name) else { return Ok((name.to_owned(), String::new())) };
-    // For a broker, unlike for a topic, Kafka takes any negative retention as no limit.
+    let value = as_topic_value(name, value);
+    match kind.check(name, value) {
+        Err(_) if find(LENIENT_CONFIGS, name).is_some() => Ok((name.to_owned(), String::new())),
+        checked => checked.map(|()| (name.to_owned(), kind.canonical(value))),
+    }
+}
+
+/// For a broker, unlike for a topic, Kafka takes any negative retention as no limit.
+pub(super) fn as_topic_value<'a>(name: &str, value: &'a str) -> &'a str {
     let is_unlimited =
         name == "log.retention.ms" && value.trim().parse().is_ok_and(i64::is_negative);
-    let value = if is_unlimited { "-1" } else { value };
-    kind.check(name, value)?;
-    Ok((name.to_owned(), kind.canonical(value)))
+    if is_unlimited { "-1" } else { value }
 }
 
 /// The configs that the broker was started with. The last value of a repeated key wins.
@@ -209,22 +226,8 @@ impl StaticConfig {
         self.0.keys().map(String::as_str).filter(|name| config_type(name).is_none())
     }
 
-    /// Checks that an idle follower neither leaves the ISR nor times out.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        let config = self.replication();
-        let wait_ms = i64::from(config.replica_fetch_wait_max_ms);
-        let limits = [
-            ("replica.lag.time.max.ms", config.replica_lag_time_max_ms),
-            ("the socket timeout of followers", REPLICA_SOCKET_TIMEOUT_MS.into()),
-        ];
-        limits.iter().find(|(_, limit_ms)| wait_ms > *limit_ms).map_or(
-            Ok(()),
-            |(name, limit_ms)| {
-                Err(format!(
-                    "replica.fetch.wait.max.ms ({wait_ms}) must not exceed {name} ({limit_ms})"
-                ))
-            },
-        )
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// The value of a config, if it is set.
@@ -233,7 +236,13 @@ impl StaticConfig {
             config_type(name).is_some(),
             "{name} is not among the configs that have an effect"
         );
-        self.0.get(name)?.parse().ok()
+        let value = self.0.get(name)?;
+        nearest_usable(name, value).map_or_else(|| value.parse(), |it| it.to_string().parse()).ok()
+    }
+
+    /// The value of a config, or else its default.
+    pub(super) fn value<T: FromStr + Default>(&self, name: &str) -> T {
+        self.get(name).unwrap_or_else(|| default_of(name))
     }
 
     /// Overwrites `value` if the config is set.
@@ -254,8 +263,14 @@ impl StaticConfig {
     /// The value that a supported broker synonym gives a config, if one is set.
     pub(super) fn synonym_value(&self, definition: &ConfigDefinition) -> Option<String> {
         definition.broker_value(|name| {
-            self.0.get(name).filter(|_| config_type(name).is_some()).map(String::as_str)
+            let value = self.0.get(name)?;
+            config_type(name)?.check(name, value).is_ok().then_some(value.as_str())
         })
+    }
+
+    /// Returns `with(config, value, bounds)` for the default of a group config.
+    fn with_bounded<C>(&self, config: C, name: &str, with: fn(C, i32, (i32, i32)) -> C) -> C {
+        with(config, self.value(name), self.bounds(name))
     }
 
     pub(crate) fn groups(&self, mut config: GroupConfig) -> GroupConfig {
@@ -269,13 +284,12 @@ impl StaticConfig {
         config = self.with(config, "offsets.retention.minutes", |config, minutes: i64| {
             config.with_offsets_retention_ms(minutes * MINUTE_MS)
         });
-        config = self.with(config, "group.consumer.assignment.interval.ms", |config, ms| {
-            config.with_consumer_assignment_interval_ms(ms, (0, 15_000))
-        });
-        // The bounds for group-level overrides are Kafka's, widened to include the broker's value.
-        config = self.with(config, "group.consumer.session.timeout.ms", |config, ms: i32| {
-            config.with_consumer_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
-        });
+        let name = "group.consumer.assignment.interval.ms";
+        config = self.with_bounded(config, name, C::with_consumer_assignment_interval_ms);
+        let name = "group.consumer.heartbeat.interval.ms";
+        config = self.with_bounded(config, name, C::with_consumer_heartbeat_interval_ms);
+        let name = "group.consumer.session.timeout.ms";
+        config = self.with_bounded(config, name, C::with_consumer_session_timeout_ms);
         config = self.with(config, "group.consumer.migration.policy", |config, policy: String| {
             config.with_consumer_migration_policy(match policy.as_str() {
                 "upgrade" => MigrationPolicy::Upgrade,
@@ -285,24 +299,20 @@ impl StaticConfig {
             })
         });
         config = config.with_share_groups(self.share_groups());
-        config.with_streams_groups(self.streams()).with_session_timeouts_ms(
-            self.get("group.min.session.timeout.ms").unwrap_or(6_000),
-            self.get("group.max.session.timeout.ms").unwrap_or(1_800_000),
-        )
+        let (min_ms, max_ms) = self.classic_session_bounds();
+        config.with_streams_groups(self.streams()).with_session_timeouts_ms(min_ms, max_ms)
     }
 
     fn share_groups(&self) -> ShareGroupConfig {
-        let mut config = ShareGroupConfig::default();
-        config = self.with(config, "group.share.assignment.interval.ms", |config, ms| {
-            config.with_assignment_interval_ms(ms, (0, 15_000))
-        });
-        config = self.with(config, "group.share.heartbeat.interval.ms", |config, ms| {
-            config.with_heartbeat_interval_ms(ms, heartbeat_bounds(ms))
-        });
-        config = self.with(config, "group.share.session.timeout.ms", |config, ms: i32| {
-            config.with_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
-        });
-        self.with(config, "group.share.max.size", ShareGroupConfig::with_max_size)
+        type C = ShareGroupConfig;
+        let mut config = C::default();
+        let name = "group.share.assignment.interval.ms";
+        config = self.with_bounded(config, name, C::with_assignment_interval_ms);
+        let name = "group.share.heartbeat.interval.ms";
+        config = self.with_bounded(config, name, C::with_heartbeat_interval_ms);
+        let name = "group.share.session.timeout.ms";
+        config = self.with_bounded(config, name, C::with_session_timeout_ms);
+        self.with(config, "group.share.max.size", C::with_max_size)
     }
 
     fn streams(&self) -> StreamsConfig {
@@ -310,18 +320,16 @@ impl StaticConfig {
         let mut config = self.with(C::default(), "group.streams.max.size", C::with_max_size);
         let name = "group.streams.initial.rebalance.delay.ms";
         config = self.with(config, name, C::with_initial_rebalance_delay_ms);
-        config = self.with(config, "group.streams.assignment.interval.ms", |config, ms| {
-            config.with_assignment_interval_ms(ms, (0, 15_000))
-        });
-        config = self.with(config, "group.streams.num.standby.replicas", |config, replicas| {
-            config.with_standby_replicas(replicas, 2)
-        });
-        config = self.with(config, "group.streams.heartbeat.interval.ms", |config, ms| {
-            config.with_heartbeat_interval_ms(ms, heartbeat_bounds(ms))
-        });
-        self.with(config, "group.streams.session.timeout.ms", |config, ms: i32| {
-            config.with_session_timeout_ms(ms, (ms.min(45_000), ms.max(60_000)))
-        })
+        let name = "group.streams.assignment.interval.ms";
+        config = self.with_bounded(config, name, C::with_assignment_interval_ms);
+        let name = "group.streams.heartbeat.interval.ms";
+        config = self.with_bounded(config, name, C::with_heartbeat_interval_ms);
+        let name = "group.streams.session.timeout.ms";
+        config = self.with_bounded(config, name, C::with_session_timeout_ms);
+        let name = "group.streams.num.standby.replicas";
+        config = config.with_standby_replicas(self.value(name), self.bounds(name).1);
+        let name = "group.streams.task.offset.interval.ms";
+        config.with_task_offset_interval_ms(self.value(name), self.bounds(name).0)
     }
 
     pub(crate) fn transactions(&self, mut config: TransactionConfig) -> TransactionConfig {

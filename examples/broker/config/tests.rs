@@ -1,5 +1,7 @@
 //! Tests the broker's defaults, and the effect of each config on a topic.
 
+mod kafka;
+
 use super::alter::AlterConfigOp;
 use super::definitions::{DEFINITIONS, find};
 use super::{
@@ -46,7 +48,7 @@ fn invalid_group_configs_get_kafkas_messages() {
     for (name, value, expected) in [
         ("consumer.session.timeout.ms", "1", "must be in the range 45000 to 60000 inclusive."),
         ("consumer.session.timeout.ms", "x", ": Not a number of type INT"),
-        ("streams.num.standby.replicas", "3", ": Value must be no more than 2"),
+        ("streams.num.standby.replicas", "3", "must be less than or equal to 2"),
         ("share.auto.offset.reset", "none", "or of the format 'by_duration:<PnDTnHnMn.nS>'."),
     ] {
         let error = group::validate(&defaults(), &overrides(&[(name, value)])).unwrap_err();

@@ -1,7 +1,6 @@
 //! The static configs of the coordinators.
 
 use crate::args::Args;
-use crate::config::group::heartbeat_bounds;
 use kafka_coordination::broker::{ShareCoordinatorConfig, ShareCoordinatorConfigError};
 use kafka_coordination::group::{GroupConfig, GroupConfigError};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
@@ -23,12 +22,10 @@ pub(super) fn bytes_per_coordinator(limit: usize, partitions: u32) -> usize {
 }
 
 pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
-    let heartbeat_ms = args.heartbeat_ms;
     let config = args
         .static_config()
         .groups(GroupConfig::default())
-        .with_initial_rebalance_delay_ms(args.rebalance_delay_ms)
-        .with_consumer_heartbeat_interval_ms(heartbeat_ms, heartbeat_bounds(heartbeat_ms));
+        .with_initial_rebalance_delay_ms(args.rebalance_delay_ms);
     config.validate().map(|()| config)
 }
 

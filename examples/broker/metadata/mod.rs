@@ -211,6 +211,7 @@ impl Quorum {
             replicas: Arc::clone(&self.publisher.replicas),
             cache: Arc::clone(&self.publisher.cache),
             controller: Arc::clone(&self.controller),
+            socket_timeout: self.static_config.replica_socket_timeout(),
         }
     }
 

@@ -6,7 +6,6 @@
 //! when, and backs off after errors.
 
 use super::{Controller, PeerConnection};
-use crate::config::static_config::REPLICA_SOCKET_TIMEOUT_MS;
 use crate::console::RateLimitedWarning;
 use crate::partition::Replicas;
 use crate::tasks::{block_if_large, propagate_panic};
@@ -31,7 +30,6 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tracing::warn;
 
-const SOCKET_TIMEOUT: Duration = Duration::from_millis(REPLICA_SOCKET_TIMEOUT_MS as u64);
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
 /// The estimated cost of a partition's file operations, as an equivalent number of record bytes.
@@ -45,6 +43,7 @@ pub(crate) struct Replicator {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cache: Arc<MetadataCache>,
     pub(crate) controller: Arc<Controller>,
+    pub(crate) socket_timeout: Duration,
 }
 
 /// The inputs of the two tasks for one leader.
@@ -60,6 +59,7 @@ struct LeaderConnection {
     cache: Arc<MetadataCache>,
     id: i32,
     connection: PeerConnection,
+    timeout: Duration,
 }
 
 impl Replicator {
@@ -125,7 +125,7 @@ async fn alter_partition(
 
 impl LeaderTasks {
     fn spawn(
-        Replicator { replicas, cache, .. }: &Replicator,
+        Replicator { replicas, cache, socket_timeout, .. }: &Replicator,
         id: i32,
         tasks: &mut JoinSet<()>,
     ) -> Self {
@@ -134,6 +134,7 @@ impl LeaderTasks {
             cache: Arc::clone(cache),
             id,
             connection: PeerConnection::to_brokers(&cache.node, "fetcher-0"),
+            timeout: *socket_timeout,
         };
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
         tasks.spawn(new_connection().fetch(Arc::clone(&can_fetch)));
@@ -175,7 +176,7 @@ impl LeaderConnection {
         let response = match connected {
             Ok((host, port, _)) => {
                 self.connection
-                    .call((&host, port), version..=version, SOCKET_TIMEOUT, |_| request)
+                    .call((&host, port), version..=version, self.timeout, |_| request)
                     .await
             }
             Err(error) => Err(error),
@@ -200,7 +201,7 @@ impl LeaderConnection {
         let version = self.connection.version::<FetchRequest>(
             (&host, port),
             REPLICA_FETCH_VERSIONS,
-            SOCKET_TIMEOUT,
+            self.timeout,
         );
         let version = version.await?;
         Ok((host, port, version))
@@ -248,7 +249,7 @@ impl LeaderConnection {
         let (host, port) = self.address()?;
         let build = |_| list_offsets_request(request);
         let sent =
-            self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, SOCKET_TIMEOUT, build).await;
+            self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, self.timeout, build).await;
         sent.map(|(response, _)| list_offsets_result(&response))
     }
 }
@@ -269,7 +270,9 @@ mod tests {
         let handled = runtime.spawn(async move {
             let (sender, receiver) = std::sync::mpsc::channel();
             tokio::spawn(async move { sender.send(()) });
-            block_if_large(cost(&response), || receiver.recv_timeout(SOCKET_TIMEOUT).is_ok())
+            block_if_large(cost(&response), || {
+                receiver.recv_timeout(Duration::from_secs(30)).is_ok()
+            })
         });
         runtime.block_on(handled).unwrap()
     }

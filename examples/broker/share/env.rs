@@ -44,7 +44,7 @@ impl ShareEnv for Env<'_> {
 
     fn group_config(&self, group_id: &str) -> SharePartitionConfig {
         let overrides = self.topics().image().configs(ConfigResourceType::GROUP, group_id);
-        share_partition_config(self.shares.defaults.clone(), overrides)
+        share_partition_config(self.shares.defaults.clone(), &self.shares.static_config, overrides)
     }
 
     fn dead_letter_topic(&self, name: &str) -> Option<(TopicView<'_>, usize)> {

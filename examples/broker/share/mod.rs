@@ -42,6 +42,7 @@ pub(crate) struct SharePartitions {
     timer: Notify,
     /// The configs of a group that overrides none.
     defaults: SharePartitionConfig,
+    static_config: StaticConfig,
     cache: Arc<MetadataCache>,
     persister: Arc<Persister>,
     brokers: Arc<BrokerPool>,
@@ -100,6 +101,7 @@ impl SharePartitions {
             state: Mutex::new(state),
             timer: Notify::new(),
             defaults,
+            static_config: configs.clone(),
             cache,
             persister: Arc::clone(&coordinators.persister),
             brokers: Arc::clone(&coordinators.brokers),

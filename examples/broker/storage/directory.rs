@@ -1,7 +1,9 @@
 //! One log directory: its logs, and its clean shutdown file.
 
-use super::disk::{self, corrupt_file_error, with_path};
-use super::folder::{Owner, Suffix, duplicate_error, folder_of, parse_name, read_owner};
+use super::disk::{self, with_path};
+use super::folder::{
+    Owner, Suffix, duplicate_error, folder_of, future_error, parse_name, read_owner,
+};
 use super::lock::DirectoryLock;
 use super::{Checkpoints, DiskReserve, Priority, Removals, in_parallel};
 use crate::sync::lock;
@@ -71,11 +73,7 @@ impl LogDir {
             match parse_name(name).filter(|_| path.is_dir()) {
                 Some((partition, None)) => partitions.push(partition),
                 Some((_, Some(Suffix::Delete))) => lock(&self.removals.renamed).push(path),
-                Some((_, Some(Suffix::Future))) => {
-                    let reason = "a move between log directories has not ended, and this may be \
-                                  the only copy of the log. Finish or cancel the move with Kafka";
-                    return Err(corrupt_file_error(&path, reason));
-                }
+                Some((_, Some(Suffix::Future))) => return Err(future_error(&path)),
                 Some((_, Some(Suffix::Stray))) | None => {}
             }
         }

@@ -87,3 +87,9 @@ pub(super) fn duplicate_error(first: &Path, second: &Path) -> io::Error {
     let reason = format!("{} is a log of the same partition. Move one away", first.display());
     corrupt_file_error(second, reason)
 }
+
+pub(super) fn future_error(folder: &Path) -> io::Error {
+    let reason = "a move between log directories has not ended, and this may be the only copy of the \
+                  log. Finish or cancel the move with Kafka";
+    corrupt_file_error(folder, reason)
+}

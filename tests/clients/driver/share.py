@@ -13,6 +13,7 @@ from tools import Tools
 
 SHORT_INTERVALS = (
     "--config=group.share.heartbeat.interval.ms=500",
+    "--config=group.share.min.heartbeat.interval.ms=500",
     "--config=group.share.assignment.interval.ms=0",
 )
 CONSOLE = "org.apache.kafka.tools.consumer.ConsoleShareConsumer"

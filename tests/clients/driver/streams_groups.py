@@ -22,7 +22,13 @@ DELETED = f"Deletion of requested streams groups ('{GROUP}') was successful."
 # The broker assigns tasks without delay, and removes a killed instance after a short session timeout.
 SHORT_INTERVALS = [
     f"--config=group.streams.{config}"
-    for config in ("heartbeat.interval.ms=500", "initial.rebalance.delay.ms=0", "session.timeout.ms=6000")
+    for config in (
+        "heartbeat.interval.ms=500",
+        "initial.rebalance.delay.ms=0",
+        "min.heartbeat.interval.ms=500",
+        "min.session.timeout.ms=6000",
+        "session.timeout.ms=6000",
+    )
 ]
 # What the example broker logs when `--stall-plugin` takes effect.
 STALLED = "plugin call stalled"

@@ -285,6 +285,7 @@ fn what_is_not_supported_has_a_way_out() {
         ("sasl.enabled.mechanisms=OAUTHBEARER", "OAuth", "use PLAIN"),
         ("authorizer.class.name=a.B", "Java plugins", "StandardAuthorizer"),
         ("principal.builder.class=a.B", "Java plugins", "ssl.principal.mapping.rules"),
+        ("replica.selector.class=a.B", "Java plugins", "RackAwareReplicaSelector"),
         ("sasl.server.callback.handler.class=a.B", "Java plugins", "use SCRAM"),
     ] {
         let message = member(&format!("{sasl}\n{line}"), "").unwrap_err().to_string();

@@ -106,22 +106,24 @@ impl SaslServer {
             }
             let key = "connections.max.reauth.ms";
             let lifetime = config.prefixed(&mechanism.key(key)).or_else(|| config.get(key));
-            let lifetime_ms = lifetime.and_then(|it| problems.note(it.number::<i64>()));
-            mechanisms.push((mechanism, lifetime_ms.unwrap_or(0).unsigned_abs()));
+            let lifetime_ms = lifetime.and_then(|it| problems.note(it.long()));
+            mechanisms.push((mechanism, lifetime_ms.unwrap_or(0).max(0).unsigned_abs()));
         }
         if mechanisms.is_empty() {
             problems.add(enabled.error(error));
         }
         let max_bytes = config.get("sasl.server.max.receive.size");
-        let max_bytes = max_bytes.and_then(|it| problems.note(it.number()));
+        // A negative size is no limit.
+        let max_bytes: Option<usize> =
+            max_bytes.and_then(|it| problems.note(config.file.int(it, i32::MIN))?.try_into().ok());
         let delay = config.file.get("connection.failed.authentication.delay.ms");
-        let delay_ms = delay.and_then(|it| problems.note(it.number::<u32>()));
+        let delay_ms = delay.and_then(|it| problems.note(config.file.int(it, 0)));
         problems.finish()?;
         Ok(Self {
             mechanisms,
             password_digests: Secret(password_digests),
             max_frame_bytes: max_bytes.unwrap_or(MAX_FRAME_BYTES).min(MAX_FRAME_BYTES),
-            failure_delay: Duration::from_millis(delay_ms.unwrap_or(100).into()),
+            failure_delay: Duration::from_millis(delay_ms.map_or(100, i32::unsigned_abs).into()),
         })
     }
 

@@ -1,5 +1,6 @@
 //! The log directories of a member: whose they are, where logs go, and what a start and a stop do.
 
+mod check;
 mod migration;
 
 use super::crash::Directory;

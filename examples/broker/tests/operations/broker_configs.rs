@@ -87,6 +87,7 @@ async fn a_broker_config_that_kafka_might_reject_is_not_forwarded() {
         ("", "node.id=3", "Cannot update these configs dynamically"),
         ("", "group.share.session.timeout.ms=50000", "Cannot update these configs dynamically"),
         ("", "max.connections=0", "would keep all clients out"),
+        ("", "group.share.assignment.interval.ms=15001", "in the range 0 to 15000"),
         ("", "log.retention.ms=soon", "Invalid value soon"),
         ("", "log.retention.ms=0", "must be unlimited (-1) or"),
         ("", "log.preallocate=yes", "either true or false"),
@@ -154,6 +155,7 @@ async fn the_broker_configs_that_have_an_effect_are_described() {
     member.set_config((BROKER, "7"), "leader.replication.throttled.rate", "100000");
     member.set_config((BROKER, "7"), "ssl.key.password", "secret");
     member.set_config((BROKER, ""), "auto.create.topics.enable", "false");
+    member.set_config((BROKER, ""), "log.retention.ms", "-2");
     let configs = describe(&mut member, BROKER, "7").await;
     // The value, and the ids of the source and the type, and whether it is read-only.
     for (name, expected) in [
@@ -163,6 +165,7 @@ async fn the_broker_configs_that_have_an_effect_are_described() {
         ("default.replication.factor", (Some("1"), 5, 3, true)),
         ("offsets.topic.replication.factor", (Some("3"), 5, 4, true)),
         ("auto.create.topics.enable", (Some("true"), 5, 1, true)),
+        ("log.retention.ms", (Some("-1"), 3, 5, false)),
         ("log.cleaner.backoff.ms", (Some("15000"), 5, 5, false)),
         ("replica.selector.class", (None, 5, 2, true)),
         ("group.consumer.session.timeout.ms", (Some("45000"), 5, 3, true)),

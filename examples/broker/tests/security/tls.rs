@@ -146,7 +146,7 @@ fn a_refusal_has_the_fix_and_no_secret() {
             "sasl.mechanism.inter.broker.protocol=OAUTHBEARER".to_owned(),
             "OAUTHBEARER is not supported",
         ),
-        ("connections.max.reauth.ms=-1".to_owned(), "expected a number"),
+        ("connections.max.reauth.ms=soon".to_owned(), "expected a number"),
         (format!("{jaas}={PLAIN_MODULE} required password=\"{password}\""), "expected one entry"),
         (
             format!("{jaas}={PLAIN_MODULE} required password=\"{password}\";"),
