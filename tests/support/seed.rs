@@ -20,6 +20,13 @@ pub(crate) fn seeds(count: u64) -> Range<u64> {
     first..first + count
 }
 
+/// The seeds of a storage simulation: only `STORAGE_SEED`, or `STORAGE_SEEDS` or else `count` many.
+pub(crate) fn storage_seeds(count: u64) -> Range<u64> {
+    let variable = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
+    let count = variable("STORAGE_SEEDS").unwrap_or(count);
+    variable("STORAGE_SEED").map_or_else(|| seeds(count), |seed| seed..seed + 1)
+}
+
 /// Returns a proptest config with this number of cases, unless `PROPTEST_CASES` is set. Failures
 /// are printed, not persisted.
 pub(crate) fn cases(cases: u32) -> Config {

@@ -2,7 +2,7 @@
 
 use super::log::Log;
 use super::meta::MetaProperties;
-use super::{METADATA_LOG_DIR, files, quorum_state, snapshots};
+use super::{METADATA_LOG_DIR, create_dir_all, disk, quorum_state, replace, snapshots};
 use kafka_coordination::kraft::format::{
     BootstrapServers, FormatPlan, FormatRequest, Formatted, InitialQuorum, LogDirectory,
     NodeConfig, ProcessRoles, StaticVoters,
@@ -12,7 +12,6 @@ use kafka_coordination::kraft::log::{
 };
 use kafka_coordination::kraft::voters::Endpoint;
 use kafka_coordination::{Random, Timestamp};
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -90,9 +89,10 @@ pub(super) fn format(
     let plan = request.plan(random).map_err(|error| invalid(&error))?;
     let directory = plan.directories.first().ok_or(io::ErrorKind::NotFound)?;
     let log_dir = root.join(METADATA_LOG_DIR);
-    fs::create_dir_all(&log_dir).map_err(files::with_path(&log_dir))?;
+    create_dir_all(&log_dir)?;
+    sync_ancestors(root)?;
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
-    files::replace(&log_dir.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
+    replace(&log_dir.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
     // `meta.properties` marks the directory as formatted, so it is written last.
     let meta = MetaProperties {
         cluster_id: cluster_id.to_owned(),
@@ -103,12 +103,24 @@ pub(super) fn format(
     Ok(meta)
 }
 
+/// Syncs `root` and the directories above it, which this start or an interrupted one may have created.
+fn sync_ancestors(root: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+    root.canonicalize()?.ancestors().try_for_each(|path| match disk::sync(path) {
+        // A directory that is unreadable, or in a read-only image, is not one of those.
+        Err(it) if matches!(it.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem) => {
+            Ok(())
+        }
+        synced => synced,
+    })
+}
+
 /// Rejects a directory that has a log or a quorum state: under a new identity, the node would treat
 /// that data as its own.
 fn check_unused(root: &Path) -> io::Result<()> {
     let directory = root.join(METADATA_LOG_DIR);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {
-        return Err(files::invalid(&directory, "in use, but meta.properties is missing"));
+        return Err(disk::corrupt_file_error(&directory, "in use, but meta.properties is missing"));
     }
     Ok(())
 }

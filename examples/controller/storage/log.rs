@@ -3,21 +3,29 @@
 //! The position of each batch is kept in memory, 40 bytes per batch. When a prefix is deleted, the
 //! remaining batches are copied into a new file, which is renamed once it is complete.
 
-use super::files;
+use super::METADATA_LOG_DIR;
+use super::disk::{self, ReadMode};
+use super::recovery_point::RecoveryPoint;
 use crate::torn_write::is_torn;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{MetadataBatch, MetadataBatches};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// The size of a batch's offset and length fields.
-const LOG_OVERHEAD: usize = 12;
+const LOG_OVERHEAD: u64 = 12;
 
 /// How many bytes after the last valid batch are examined. A batch has at most 8 MiB, so this
 /// covers a corrupt batch and the next one.
 const MAX_TAIL_SCAN_BYTES: u64 = 17 << 20;
+
+/// The size of a disk's sector is a multiple of this.
+const SECTOR_DIVISOR: u8 = 64;
+
+/// How many bytes recovery writes again at a time.
+const REWRITE_BYTES: u64 = 1 << 20;
 
 /// The suffix of a file while it is written.
 const TEMP_SUFFIX: &str = ".log.new";
@@ -43,79 +51,98 @@ impl BatchEntry {
 pub(crate) struct Log {
     directory: PathBuf,
     file: File,
+    recovery_point: RecoveryPoint,
     start_offset: i64,
     batches: Vec<BatchEntry>,
-    /// The length of the file.
+    /// The length of the batches in the file.
     size_bytes: u64,
 }
 
 impl Log {
     /// Whether the directory has a log segment.
     pub(super) fn exists(directory: &Path) -> io::Result<bool> {
-        Ok(files::names(directory)?.iter().any(|name| segment_offset(name).is_some()))
+        Ok(disk::names(directory)?.iter().any(|name| segment_offset(name).is_some()))
     }
 
-    /// Opens or creates the log, and truncates an incomplete batch at its end. Also returns the
-    /// number of truncated bytes. `may_start_at` returns whether an offset is a valid log start
-    /// offset. A batch with an epoch above `max_epoch` is invalid.
+    /// Reads the log of a data directory, if it has one, and changes no file. [`Self::repair`] must
+    /// precede any write. `may_start_at` returns whether an offset is a valid log start offset. A
+    /// batch with an epoch above `max_epoch` is invalid.
     ///
     /// # Errors
     /// The log starts at an invalid offset; the file has corruption other than a torn write; or a
     /// file cannot be read.
     pub(super) fn open(
-        directory: &Path,
+        root: &Path,
         may_start_at: impl Fn(i64) -> bool,
         max_epoch: i32,
-    ) -> io::Result<(Self, u64)> {
-        let names = files::names(directory)?;
-        for name in names.iter().filter(|name| name.ends_with(TEMP_SUFFIX)) {
-            files::remove(&directory.join(name))?;
-        }
+    ) -> io::Result<Option<Self>> {
+        let directory = &root.join(METADATA_LOG_DIR);
+        let names = disk::names(directory)?;
         let mut segments: Vec<_> = names.iter().filter_map(|name| segment_offset(name)).collect();
         segments.sort_unstable();
-        let start_offset = segments.pop().unwrap_or(0);
+        let Some(start_offset) = segments.pop() else { return Ok(None) };
         if !may_start_at(start_offset) {
             let reason = if segments.is_empty() {
                 format!("nothing has the records before {start_offset}")
             } else {
                 format!("a log of several segments, which is not understood: {start_offset} is one")
             };
-            return Err(files::invalid(directory, reason));
+            return Err(disk::corrupt_file_error(directory, reason));
         }
-        let mut log = Self::create(directory, start_offset)?;
+        let mut log = Self::create(root, start_offset)?;
         let length = log.file.metadata()?.len();
         log.read_index(length, max_epoch)?;
-        let truncated_bytes = length - log.size_bytes;
-        if truncated_bytes > 0 {
-            log.check_tail()?;
-            log.file.set_len(log.size_bytes)?;
-        }
-        log.file.sync_all()?;
-        for older in segments {
-            // A crash prevented this segment's deletion. Its live records are in the newer segment,
-            // or in a snapshot.
-            files::remove(&segment_path(directory, older))?;
-        }
-        Ok((log, truncated_bytes))
+        log.check_tail(length)?;
+        Ok(Some(log))
     }
 
-    fn create(directory: &Path, start_offset: i64) -> io::Result<Self> {
-        let path = segment_path(directory, start_offset);
-        let is_new = !path.exists();
-        let mut options = OpenOptions::new();
-        let file = options.create(true).truncate(false).read(true).write(true).open(&path);
-        let file = file.map_err(files::with_path(&path))?;
-        if is_new {
-            files::sync_directory(directory)?;
+    /// Opens or creates a segment, without reading it.
+    pub(super) fn create(root: &Path, start_offset: i64) -> io::Result<Self> {
+        let (directory, recovery_point) = (root.join(METADATA_LOG_DIR), RecoveryPoint::new(root));
+        let file = open_segment(&directory, start_offset)?;
+        Ok(Self {
+            directory,
+            file,
+            recovery_point,
+            start_offset,
+            batches: Vec::new(),
+            size_bytes: 0,
+        })
+    }
+
+    /// Removes what a crash has left, and makes all batches durable. Returns the number of bytes that
+    /// it has truncated.
+    pub(super) fn repair(&self) -> io::Result<u64> {
+        for name in disk::names(&self.directory)? {
+            // The live records of an older segment are in this one, or in a snapshot.
+            let is_older = segment_offset(&name).is_some_and(|it| it < self.start_offset);
+            if is_older || name.ends_with(TEMP_SUFFIX) {
+                disk::remove(&self.directory.join(name))?;
+            }
         }
-        let directory = directory.to_owned();
-        Ok(Self { directory, file, start_offset, batches: Vec::new(), size_bytes: 0 })
+        let truncated_bytes = self.file.metadata()?.len().saturating_sub(self.size_bytes);
+        disk::set_len(&self.file, self.size_bytes)?;
+        self.rewrite_unflushed()?;
+        self.sync()?;
+        self.recovery_point.store(self.end_offset())?;
+        Ok(truncated_bytes)
+    }
+
+    /// A failed fsync leaves its bytes in the page cache, but no later one writes them to the disk,
+    /// unless they are written again.
+    fn rewrite_unflushed(&self) -> io::Result<()> {
+        let mut position = self.position_of(self.recovery_point.read()?.unwrap_or(0));
+        while position < self.size_bytes {
+            let bytes = self.read_at(position, REWRITE_BYTES.min(self.size_bytes - position))?;
+            disk::overwrite(&self.path(), position, &bytes)?;
+            position += REWRITE_BYTES;
+        }
+        Ok(())
     }
 
     /// Indexes the file up to the first batch that is incomplete, invalid or out of sequence.
     fn read_index(&mut self, length: u64, max_epoch: i32) -> io::Result<()> {
-        let mut buffer = Vec::new();
-        while read_batch(&mut self.file, self.size_bytes, length, &mut buffer)? {
+        while let Some(buffer) = self.read_next_batch(length)? {
             let Some(Ok(batch)) = MetadataBatches::new(&buffer).next() else { break };
             // The checksum covers neither the base offset nor the epoch.
             let epochs = self.batches.last().map_or(0, |last| last.epoch)..=max_epoch;
@@ -127,18 +154,39 @@ impl Log {
         Ok(())
     }
 
-    /// Checks that what follows the last valid batch is a torn write.
-    fn check_tail(&mut self) -> io::Result<()> {
-        let mut tail = Vec::new();
-        self.file.seek(SeekFrom::Start(self.size_bytes))?;
-        (&self.file).take(MAX_TAIL_SCAN_BYTES).read_to_end(&mut tail)?;
-        let end_offset = self.end_offset();
-        if !is_torn(&tail, end_offset) {
+    /// Reads the batch after the indexed ones according to its length field, if it is complete.
+    fn read_next_batch(&self, file_length: u64) -> io::Result<Option<Vec<u8>>> {
+        let Some(rest) = file_length.checked_sub(self.size_bytes + LOG_OVERHEAD) else {
+            return Ok(None);
+        };
+        let prefix = self.read_at(self.size_bytes, LOG_OVERHEAD)?;
+        let length = prefix.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
+        let length = u64::try_from(length).ok().filter(|length| *length <= rest);
+        length.map(|length| self.read_at(self.size_bytes, LOG_OVERHEAD + length)).transpose()
+    }
+
+    fn read_at(&self, position: u64, length: u64) -> io::Result<Vec<u8>> {
+        let length = usize::try_from(length).map_err(io::Error::other)?;
+        let read = match disk::read_at(&self.file, position, length, ReadMode::Blocking) {
+            Ok(bytes) if bytes.len() < length => Err(io::ErrorKind::UnexpectedEof.into()),
+            read => read,
+        };
+        read.map_err(|error| disk::with_path(&self.path())(error))
+    }
+
+    /// Checks that what follows the last valid batch is a torn write, or was not flushed and has
+    /// reached the disk in part.
+    fn check_tail(&self, file_length: u64) -> io::Result<()> {
+        let length = MAX_TAIL_SCAN_BYTES.min(file_length - self.size_bytes);
+        let (tail, end_offset) = (self.read_at(self.size_bytes, length)?, self.end_offset());
+        let is_unflushed = self.recovery_point.read()?.is_some_and(|it| it <= end_offset);
+        let is_from_power_failure = is_unflushed && has_lost_sector(&tail, self.size_bytes);
+        if !is_from_power_failure && !is_torn(&tail, end_offset) {
             let reason = format!(
                 "damaged at byte {}, offset {end_offset}: the records from there on may be committed",
                 self.size_bytes
             );
-            return Err(files::invalid(&self.path(), reason));
+            return Err(disk::corrupt_file_error(&self.path(), reason));
         }
         Ok(())
     }
@@ -183,6 +231,11 @@ impl Log {
         self.batches.partition_point(|batch| batch.last_offset < offset)
     }
 
+    /// The position of the first batch that ends after an offset, or the end of the file.
+    fn position_of(&self, offset: i64) -> u64 {
+        self.batches.get(self.batch_index(offset)).map_or(self.size_bytes, |batch| batch.position)
+    }
+
     fn end_position(&self, index: usize) -> u64 {
         self.batches.get(index + 1).map_or(self.size_bytes, |next| next.position)
     }
@@ -198,13 +251,18 @@ impl Log {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not the next batch"));
         }
         self.file.seek(SeekFrom::Start(self.size_bytes))?;
-        self.file.write_all(bytes).map_err(files::with_path(&self.path()))?;
+        disk::write_all(&self.file, [bytes]).map_err(disk::with_path(&self.path()))?;
         self.index_batch(&batch);
         Ok(())
     }
 
     pub(crate) fn flush(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(files::with_path(&self.path()))
+        self.sync()?;
+        self.recovery_point.overwrite(self.end_offset())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        disk::sync_file(&self.file, &self.path())
     }
 
     fn path(&self) -> PathBuf {
@@ -213,7 +271,7 @@ impl Log {
 
     /// Reads whole batches, starting with the batch that contains `from`: up to `max_bytes`, but at
     /// least one.
-    pub(crate) fn read(&mut self, from: i64, max_bytes: usize) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, from: i64, max_bytes: usize) -> io::Result<Bytes> {
         let first = self.batch_index(from);
         let Some(start) = self.batches.get(first).map(|batch| batch.position) else {
             return Ok(Bytes::new());
@@ -226,11 +284,7 @@ impl Log {
         if last > first && self.end_position(last) > limit {
             last -= 1;
         }
-        let length = self.end_position(last) - start;
-        let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-        self.file.seek(SeekFrom::Start(start))?;
-        self.file.read_exact(&mut bytes)?;
-        Ok(bytes.into())
+        self.read_at(start, self.end_position(last) - start).map(Bytes::from)
     }
 
     /// Truncates the log to an offset, or to the start of the batch that contains it. Returns the
@@ -240,38 +294,32 @@ impl Log {
         if let Some(first) = self.batches.get(kept) {
             self.size_bytes = first.position;
             self.batches.truncate(kept);
-            self.file.set_len(self.size_bytes)?;
-            self.file.sync_all()?;
+            disk::set_len(&self.file, self.size_bytes)?;
+            self.sync()?;
+            self.recovery_point.store(self.end_offset())?;
         }
         Ok(self.end_offset())
     }
 
     /// Empties the log and starts it at the end offset of a snapshot.
     pub(crate) fn truncate_fully_and_start_at(&mut self, start_offset: i64) -> io::Result<()> {
-        let old = self.start_offset;
-        *self = Self::create(&self.directory, start_offset)?;
-        self.file.set_len(0)?;
-        self.file.sync_all()?;
-        self.delete_segment(old)
+        self.replace_segment(start_offset, self.size_bytes)?;
+        self.recovery_point.store(start_offset)
     }
 
     /// Deletes the records before `start_offset`, which must be a batch's base offset or the log
     /// end offset.
     pub(crate) fn delete_before(&mut self, start_offset: i64) -> io::Result<()> {
-        let first = self.batch_index(start_offset);
-        let position = self.batches.get(first).map_or(self.size_bytes, |batch| batch.position);
-        let path = segment_path(&self.directory, start_offset);
-        let new = self.directory.join(format!("{start_offset:020}{TEMP_SUFFIX}"));
-        let mut file =
-            OpenOptions::new().create(true).truncate(true).read(true).write(true).open(&new)?;
-        self.file.seek(SeekFrom::Start(position))?;
-        io::copy(&mut self.file, &mut file)?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        files::sync_directory(&self.directory)?;
-        self.file = file;
+        self.replace_segment(start_offset, self.position_of(start_offset))
+    }
+
+    /// Continues in a new file, which has the batches from `position` on.
+    fn replace_segment(&mut self, start_offset: i64, position: u64) -> io::Result<()> {
+        disk::copy_tail(&self.path(), position, &segment_path(&self.directory, start_offset))?;
+        disk::sync(&self.directory)?;
+        self.file = open_segment(&self.directory, start_offset)?;
         self.size_bytes -= position;
-        self.batches.drain(..first);
+        self.batches.retain(|batch| batch.position >= position);
         for batch in &mut self.batches {
             batch.position -= position;
         }
@@ -283,30 +331,24 @@ impl Log {
         if old == self.start_offset {
             return Ok(());
         }
-        files::remove(&segment_path(&self.directory, old))?;
-        files::sync_directory(&self.directory)
+        disk::remove(&segment_path(&self.directory, old))?;
+        disk::sync(&self.directory)
     }
 }
 
-/// Reads the bytes of a batch according to its length field. Returns whether they are complete.
-fn read_batch(file: &mut File, position: u64, end: u64, buffer: &mut Vec<u8>) -> io::Result<bool> {
-    let mut prefix = [0; LOG_OVERHEAD];
-    let rest = end.saturating_sub(position);
-    if rest < prefix.len() as u64 {
-        return Ok(false);
-    }
-    file.seek(SeekFrom::Start(position))?;
-    file.read_exact(&mut prefix)?;
-    let length = prefix.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
-    let Ok(length) = usize::try_from(length) else { return Ok(false) };
-    if rest < (LOG_OVERHEAD + length) as u64 {
-        return Ok(false);
-    }
-    buffer.clear();
-    buffer.extend_from_slice(&prefix);
-    buffer.resize(LOG_OVERHEAD + length, 0);
-    file.read_exact(buffer.get_mut(LOG_OVERHEAD..).unwrap_or_default())?;
-    Ok(true)
+/// Whether the bytes at this position of a file include a sector, or their part of one, that has
+/// only zeros.
+fn has_lost_sector(bytes: &[u8], position: u64) -> bool {
+    let to_boundary = position.next_multiple_of(SECTOR_DIVISOR.into()) - position;
+    let (first, rest) = bytes.split_at(bytes.len().min(to_boundary.try_into().unwrap_or(0)));
+    let mut sectors = rest.chunks(SECTOR_DIVISOR.into()).chain([first]);
+    sectors.any(|sector| sector.iter().max() == Some(&0))
+}
+
+fn open_segment(directory: &Path, start_offset: i64) -> io::Result<File> {
+    let path = segment_path(directory, start_offset);
+    disk::open(&path, OpenOptions::new().create(true).truncate(false).read(true).write(true))
+        .map_err(disk::with_path(&path))
 }
 
 fn segment_path(directory: &Path, start_offset: i64) -> PathBuf {

@@ -1,6 +1,6 @@
 //! `meta.properties`: the cluster, node and directory ids, in Kafka's format.
 
-use super::files;
+use super::{disk, replace};
 use kafka_coordination::kraft::voters::DirectoryId;
 use std::collections::HashMap;
 use std::io;
@@ -22,11 +22,11 @@ impl MetaProperties {
     /// Reads the file, if the directory is formatted.
     pub(super) fn read(root: &Path) -> io::Result<Option<Self>> {
         let path = root.join(FILE);
-        let Some(content) = files::read(&path)? else { return Ok(None) };
+        let Some(content) = disk::read(&path)? else { return Ok(None) };
         // Java reads such files as Latin-1. Some editors add the byte order mark of UTF-8.
         let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&content);
         let content: String = content.iter().copied().map(char::from).collect();
-        let meta = Self::parse(&content).map_err(|error| files::invalid(&path, error))?;
+        let meta = Self::parse(&content).map_err(|error| disk::corrupt_file_error(&path, error))?;
         Ok(Some(meta))
     }
 
@@ -35,7 +35,7 @@ impl MetaProperties {
         let content = format!(
             "#\ncluster.id={cluster_id}\ndirectory.id={directory_id}\nnode.id={node_id}\nversion={VERSION}\n"
         );
-        files::replace(&root.join(FILE), content.as_bytes())
+        replace(&root.join(FILE), content.as_bytes())
     }
 
     fn parse(content: &str) -> Result<Self, String> {

@@ -3,6 +3,7 @@
 //! ```text
 //! .lock                                          held by the node that runs
 //! meta.properties                                the cluster, node and directory ids
+//! metadata-recovery-point                        how much of the log is synced; not one of Kafka's
 //! __cluster_metadata-0/
 //!   quorum-state                                 the election state
 //!   00000000000000000000.log                     the log
@@ -18,12 +19,15 @@
 //! include the current voter set. So a node does not start if it detects corruption that a crash
 //! cannot cause.
 
-mod files;
+#[allow(dead_code, reason = "the broker uses more of this module")]
+#[path = "../../broker/storage/disk/mod.rs"]
+mod disk;
 mod format;
 mod log;
 mod meta;
 mod quorum_state;
 mod recovery;
+mod recovery_point;
 mod snapshots;
 #[cfg(test)]
 mod tests;
@@ -35,7 +39,7 @@ use log::Log;
 pub(crate) use meta::MetaProperties;
 pub(crate) use recovery::Recovered;
 use snapshots::Snapshots;
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -73,16 +77,31 @@ impl Disk {
     }
 }
 
-fn lock(root: &Path) -> io::Result<File> {
-    if !root.is_dir() {
-        fs::create_dir_all(root).map_err(files::with_path(root))?;
-        if let Some(parent) = root.canonicalize()?.parent() {
-            files::sync_directory(parent)?;
-        }
+/// The node waits for each file operation, so [`disk`] has no other work to move off its thread.
+fn block<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}
+
+/// Replaces a file durably: after a crash at any time it holds its old content or its new one.
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    disk::replace_synced(path, content)?;
+    path.parent().map_or(Ok(()), disk::sync)
+}
+
+fn create_dir_all(path: &Path) -> io::Result<()> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(());
     }
-    let lock = File::create(root.join(".lock")).map_err(files::with_path(root))?;
+    path.parent().map_or(Ok(()), create_dir_all)?;
+    // Another node may have created a common parent meanwhile.
+    disk::create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
+}
+
+fn lock(root: &Path) -> io::Result<File> {
+    create_dir_all(root)?;
+    let lock = disk::create(&root.join(".lock")).map_err(disk::with_path(root))?;
     lock.try_lock().map_err(|error| match error {
-        TryLockError::Error(error) => files::with_path(root)(error),
+        TryLockError::Error(error) => disk::with_path(root)(error),
         TryLockError::WouldBlock => {
             let message = format!("{}: another node is using it", root.display());
             io::Error::new(io::ErrorKind::WouldBlock, message)

@@ -1,10 +1,10 @@
 //! Snapshots: `OFFSET-EPOCH.checkpoint`, with the suffix `.part` while it is written.
 
-use super::files;
+use super::disk::{self, ReadMode};
 use bytes::Bytes;
 use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch, SnapshotReader};
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// The snapshot files, and the snapshot that is being fetched.
@@ -23,18 +23,22 @@ struct PartialSnapshot {
 }
 
 impl Snapshots {
-    /// Lists the snapshot files, and deletes the partial files that a crash has left.
+    /// Lists the snapshot files.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
-        let mut ids = Vec::new();
-        for name in files::names(directory)? {
-            if let Some(id) = snapshot_id(&name) {
-                ids.push(id);
-            } else if name.ends_with(".checkpoint.part") || name.ends_with(".checkpoint.deleted") {
-                files::remove(&directory.join(name))?;
-            }
-        }
+        let mut ids: Vec<_> =
+            disk::names(directory)?.iter().filter_map(|it| snapshot_id(it)).collect();
         ids.sort_unstable();
         Ok(Self { directory: directory.to_owned(), ids, receiving: None })
+    }
+
+    /// Deletes the partial files that a crash has left.
+    pub(super) fn delete_partial_files(&self) -> io::Result<()> {
+        for name in disk::names(&self.directory)? {
+            if name.ends_with(".checkpoint.part") || name.ends_with(".checkpoint.deleted") {
+                disk::remove(&self.directory.join(name))?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn ids(&self) -> &[OffsetAndEpoch] {
@@ -46,8 +50,7 @@ impl Snapshots {
     }
 
     pub(crate) fn read(&self, id: OffsetAndEpoch) -> io::Result<Bytes> {
-        let path = self.path(id);
-        fs::read(&path).map(Bytes::from).map_err(files::with_path(&path))
+        read(&self.path(id)).map(Bytes::from)
     }
 
     /// Validates a whole snapshot, and returns its control records.
@@ -62,31 +65,29 @@ impl Snapshots {
         position: u64,
         length: usize,
     ) -> io::Result<Bytes> {
-        let mut file = File::open(self.path(id))?;
-        file.seek(SeekFrom::Start(position))?;
-        let mut bytes = Vec::new();
-        file.take(length as u64).read_to_end(&mut bytes)?;
-        Ok(bytes.into())
+        let file = File::open(self.path(id))?;
+        disk::read_at(&file, position, length, ReadMode::Blocking).map(Bytes::from)
     }
 
     /// Writes a snapshot as a whole.
     pub(crate) fn write(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.partial_path(id))?;
-        file.write_all(bytes)?;
+        let path = self.partial_path(id);
+        let file = disk::create(&path)?;
+        disk::write_all(&file, [bytes]).map_err(disk::with_path(&path))?;
         self.complete(id, &file)
     }
 
     /// Starts receiving a snapshot, and discards any other partial snapshot.
     pub(crate) fn begin_receiving(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
         self.discard_partial()?;
-        let file = File::create(self.partial_path(id))?;
+        let file = disk::create(&self.partial_path(id))?;
         self.receiving = Some(PartialSnapshot { id, file });
         Ok(())
     }
 
     pub(crate) fn write_chunk(&mut self, bytes: &[u8]) -> io::Result<()> {
         let receiving = self.receiving.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        receiving.file.write_all(bytes)
+        disk::write_all(&receiving.file, [bytes])
     }
 
     /// Completes a received snapshot. Returns its control records.
@@ -102,15 +103,15 @@ impl Snapshots {
 
     pub(crate) fn discard_partial(&mut self) -> io::Result<()> {
         match self.receiving.take() {
-            Some(PartialSnapshot { id, .. }) => files::remove(&self.partial_path(id)),
+            Some(PartialSnapshot { id, .. }) => disk::remove(&self.partial_path(id)),
             None => Ok(()),
         }
     }
 
     fn complete(&mut self, id: OffsetAndEpoch, file: &File) -> io::Result<()> {
-        file.sync_all()?;
-        fs::rename(self.partial_path(id), self.path(id))?;
-        files::sync_directory(&self.directory)?;
+        disk::sync_file(file, &self.partial_path(id))?;
+        disk::rename(&self.partial_path(id), &self.path(id))?;
+        disk::sync(&self.directory)?;
         if let Err(index) = self.ids.binary_search(&id) {
             self.ids.insert(index, id);
         }
@@ -121,7 +122,7 @@ impl Snapshots {
     pub(crate) fn delete_before(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
         let old_count = self.ids.partition_point(|known| *known < id);
         for old in self.ids.drain(..old_count).collect::<Vec<_>>() {
-            files::remove(&self.path(old))?;
+            disk::remove(&self.path(old))?;
         }
         Ok(())
     }
@@ -135,11 +136,15 @@ impl Snapshots {
     }
 }
 
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    disk::read(path)?.ok_or_else(|| disk::with_path(path)(io::ErrorKind::NotFound.into()))
+}
+
 /// The control records of a file, which must be a complete snapshot.
 fn control_records(path: &Path) -> io::Result<Vec<ControlRecord>> {
-    let bytes = fs::read(path).map_err(files::with_path(path))?;
+    let bytes = read(path)?;
     let records = SnapshotReader::open(&bytes).and_then(SnapshotReader::control_records);
-    records.map_err(|error| files::invalid(path, error))
+    records.map_err(|error| disk::corrupt_file_error(path, error))
 }
 
 pub(super) fn file_name(id: OffsetAndEpoch) -> String {

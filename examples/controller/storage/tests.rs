@@ -1,10 +1,14 @@
 //! Recovery of the data directory after a crash.
 
 mod corruption;
+mod power_failure;
+#[path = "../../../tests/support/seed.rs"]
+mod seed;
+mod simulation;
 
+use super::disk::injection::Machine;
 use super::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
 use crate::random::SystemRandom;
-use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{
     ControlRecord, OffsetAndEpoch, SnapshotHeader, encode_control_batch, encode_data_batch,
@@ -12,9 +16,11 @@ use kafka_coordination::kraft::log::{
 };
 use kafka_coordination::kraft::voters::{Endpoint, KRaftVersion, VoterSet};
 use kafka_coordination::kraft::{ElectionState, Persist};
+use kafka_coordination::{Random, Timestamp};
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
 
@@ -23,12 +29,30 @@ struct TempDir(PathBuf);
 
 impl TempDir {
     fn new(name: &str) -> Self {
+        Self::within(&std::env::temp_dir(), name)
+    }
+
+    fn within(parent: &Path, name: &str) -> Self {
         let unique = format!("kafka-coordination-{}-{name}", std::process::id());
-        Self(std::env::temp_dir().join(unique))
+        Self(parent.join(unique))
+    }
+
+    /// The root of a simulated disk, in memory if possible, and a data directory that it lacks yet.
+    fn on_faulty_disk(name: &str, seed: u64) -> (Self, Self) {
+        let parents = ["/dev/shm".into(), std::env::temp_dir()];
+        let mut roots = parents.iter().map(|it| Self::within(it, name));
+        let root = roots.find(|it| fs::create_dir(&it.0).is_ok()).unwrap();
+        Machine::new(&root.0, seed).swap();
+        let dir = Self(root.0.join("new/data"));
+        (root, dir)
     }
 
     /// Opens the directory. A new one is formatted for a standalone node.
     fn open(&self) -> io::Result<Recovered> {
+        self.open_with(&mut SystemRandom::new())
+    }
+
+    fn open_with(&self, random: &mut impl Random) -> io::Result<Recovered> {
         let identity = Identity {
             node_id: 1,
             cluster_id: Some("cluster".to_owned()),
@@ -40,14 +64,20 @@ impl TempDir {
             bootstrap,
             ..InitialVoters::default()
         };
-        Disk::open(
-            &self.0,
-            &identity,
-            &initial_voters,
-            VoterSet::empty(),
-            NOW,
-            &mut SystemRandom::new(),
-        )
+        Disk::open(&self.0, &identity, &initial_voters, VoterSet::empty(), NOW, random)
+    }
+
+    /// Asserts that a start finds corruption, and changes no file.
+    #[track_caller]
+    fn assert_refused(&self) {
+        let read = |path: PathBuf| (path.clone(), fs::read(path).ok());
+        let contents = || -> BTreeMap<_, _> {
+            let entries = [&self.0, &self.file("")].map(|it| fs::read_dir(it).unwrap());
+            entries.into_iter().flatten().map(|it| read(it.unwrap().path())).collect()
+        };
+        let before = contents();
+        assert_eq!(self.open().unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert!(contents() == before, "a refused start has changed a file");
     }
 
     fn file(&self, name: &str) -> PathBuf {

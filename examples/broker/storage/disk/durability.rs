@@ -47,7 +47,8 @@ struct Node {
     kept_len: usize,
     /// The content before the first truncation since the last fsync.
     untruncated: Option<Vec<u8>>,
-    /// The bytes that a failed fsync has dropped. They can be read, but never reach the disk.
+    /// The bytes that a failed fsync has dropped. They can be read, but reach the disk only once
+    /// they are overwritten.
     dropped: Vec<Range<usize>>,
     modified: Option<SystemTime>,
 }
@@ -228,7 +229,11 @@ impl Tree {
                 self.modify(file, now, |node| node.set_len(len.try_into().unwrap()));
             }
             Mutation::Overwrite(file, at, bytes) => self.modify(file, now, |node| {
-                node.bytes[at.try_into().unwrap()..][..bytes.len()].copy_from_slice(bytes);
+                let at = usize::try_from(at).unwrap();
+                node.bytes[at..][..bytes.len()].copy_from_slice(bytes);
+                for range in node.dropped.iter_mut().filter(|it| it.start >= at) {
+                    range.start = (at + bytes.len()).clamp(range.start, range.end);
+                }
             }),
             Mutation::SetModified(file, time) => self.modify(file, Some(time), |_| {}),
         }

@@ -359,7 +359,12 @@ pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
 /// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
     block(|| {
-        let opened = if_found(File::open(path)).map_err(with_path(path))?;
+        // Windows cannot open a directory, and flushes only a file that is open for writing.
+        if cfg!(windows) && path.is_dir() {
+            return Ok(());
+        }
+        let opened = OpenOptions::new().read(true).write(cfg!(windows)).open(path);
+        let opened = if_found(opened).map_err(with_path(path))?;
         opened.map_or(Ok(()), |file| sync_file(&file, path))
     })
 }

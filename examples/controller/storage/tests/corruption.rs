@@ -116,3 +116,13 @@ fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
     assert!(!dir.0.join("meta.properties").exists());
     assert!(try_format(Some("cluster"), InitialQuorum::Standalone));
 }
+
+#[test]
+fn a_refused_start_repairs_nothing() {
+    let dir = TempDir::new("refused");
+    drop(dir.open().unwrap());
+    for suffix in [".log", ".log.new", "-0000000001.checkpoint.part", "-0000000000.checkpoint"] {
+        fs::write(dir.file(&format!("00000000000000000000{suffix}")), "torn").unwrap();
+    }
+    dir.assert_refused();
+}
