@@ -1,8 +1,11 @@
 //! TLS on `rustls`, as a server and towards peers, from Kafka's `ssl.*` keys.
 
+mod certificate;
+mod keys;
 pub(crate) mod mapper;
 mod stores;
 pub(crate) mod subject;
+mod suites;
 mod trust;
 mod verifier;
 
@@ -12,22 +15,23 @@ use mapper::PrincipalMapper;
 use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
+use suites::SUITES;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{
-    self, CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion,
-};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use verifier::{ClientVerifier, ServerVerifier};
 use webpki::EndEntityCert;
 
-const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
+const UNSUPPORTED_ALGORITHMS: &str =
+    "P-521, Ed448, DSA, RSA below 2,048 bits, SHA-1, and ECDSA with SHA-512 are not supported";
+
 /// What the errors of `rustls` mean, for certificates that Java accepts or that are mixed up.
-const EXPLANATIONS: [(&str, &str); 6] = [
+const EXPLANATIONS: [(&str, &str); 9] = [
     (
         "UnsupportedCertVersion",
         "It is an X.509 version 1 certificate. Issue it again with extensions",
@@ -41,7 +45,17 @@ const EXPLANATIONS: [(&str, &str); 6] = [
         "UnknownIssuer",
         "Neither it nor its issuer is in the trust store. An issuer needs CA:TRUE and keyCertSign",
     ),
-    ("KeyMismatch", "The first certificate of the chain must be that of the key"),
+    ("UnsupportedSignatureAlgorithm", UNSUPPORTED_ALGORITHMS),
+    ("SignatureSchemes", UNSUPPORTED_ALGORITHMS),
+    (
+        "peer sent no certificates",
+        "A client also sends none if its issuer is not in the trust store, or if its chain needs \
+         P-521, Ed448, DSA or SHA-1, which are not supported",
+    ),
+    (
+        "NoCipherSuitesInCommon",
+        "See ssl.cipher.suites. Those with CBC, or without ECDHE, are not supported",
+    ),
     ("InvalidContentType", "The peer does not use TLS"),
 ];
 
@@ -57,35 +71,34 @@ pub(crate) struct TlsClient(TlsConnector);
 
 impl TlsServer {
     pub(super) fn new(config: &ListenerConfig<'_>, has_sasl: bool) -> Result<Self, ConfigError> {
-        let (provider, versions) = (crypto::tls_provider(), versions(config)?);
-        let key = stores::key_store(config, &provider)?.ok_or_else(|| {
-            config.missing("ssl.keystore.location", "TLS needs a key and a certificate")
-        })?;
-        // As in Kafka, a listener with SASL ignores the key without the listener's prefix.
-        let client_auth =
-            if has_sasl { config.prefixed(CLIENT_AUTH) } else { config.get(CLIENT_AUTH) };
-        let verifier = match client_auth.map(|it| (it, it.value.to_ascii_lowercase())) {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some((_, mode)) if mode == "none" => WebPkiClientVerifier::no_client_auth(),
-            Some((_, mode)) if mode == "requested" || mode == "required" => {
-                Arc::new(ClientVerifier {
-                    store: stores::trust_store(config)?,
-                    algorithms: provider.signature_verification_algorithms,
-                    is_required: mode == "required",
-                })
-            }
-            Some((setting, _)) => return Err(setting.error("expected none, requested or required")),
-        };
-        let server = ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)
-            .map_err(|error| ConfigError::new(PROTOCOLS, error))?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(key);
+        let keys = stores::key_store(config).and_then(|keys| {
+            let missing =
+                || config.missing("ssl.keystore.location", "TLS needs a key and a certificate");
+            Some(keys).filter(|it| !it.0.is_empty()).ok_or_else(missing)
+        });
         let mapper = (!has_sasl).then(|| {
             let rules = config.get_or("ssl.principal.mapping.rules", "DEFAULT");
             PrincipalMapper::parse(rules.value).map_err(|error| rules.error(error))
         });
-        Ok(Self { acceptor: Arc::new(server).into(), mapper: mapper.transpose()? })
+        let ((mut keys, verifier), (provider, mapper)) = ConfigError::both(
+            ConfigError::both(keys, client_verifier(config, has_sasl)),
+            ConfigError::both(suites::provider(config), mapper.transpose()),
+        )?;
+        keys.0.retain(|key| {
+            let algorithm = key.certified.key.algorithm();
+            provider.cipher_suites.iter().any(|it| it.usable_for_signature_algorithm(algorithm))
+        });
+        if keys.0.is_empty() {
+            let message = "no supported one fits the type of the key. Add one with ECDHE and GCM";
+            return Err(config.get_or(SUITES, "").error(message));
+        }
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| ConfigError::new(SUITES, error))?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(keys));
+        server.ignore_client_order = config.non_empty(SUITES).is_some();
+        Ok(Self { acceptor: Arc::new(server).into(), mapper })
     }
 
     /// Completes the handshake. Returns the user that the client's certificate maps to, if the
@@ -106,24 +119,25 @@ impl TlsServer {
 }
 
 impl TlsClient {
-    pub(super) fn new(config: &ListenerConfig<'_>) -> Result<Self, ConfigError> {
-        let (provider, versions) = (crypto::tls_provider(), versions(config)?);
-        let (key, store) = (stores::key_store(config, &provider)?, stores::trust_store(config)?);
-        let algorithms = provider.signature_verification_algorithms;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)
-            .map_err(|error| ConfigError::new(PROTOCOLS, error))?;
+    pub(crate) fn new(config: &ListenerConfig<'_>) -> Result<Self, ConfigError> {
         let algorithm = config.get_or("ssl.endpoint.identification.algorithm", "https");
-        let checks_name = !algorithm.value.is_empty();
-        if checks_name && !algorithm.value.eq_ignore_ascii_case("https") {
-            return Err(algorithm.error("expected https, or an empty value"));
-        }
-        let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-        let client = match key {
-            Some(key) => builder.with_client_cert_resolver(key),
-            None => builder.with_no_client_auth(),
+        let checks_name = match &*algorithm.value.to_ascii_lowercase() {
+            "" => Ok(false),
+            "https" => Ok(true),
+            _ => Err(algorithm.error("expected https, or an empty value")),
         };
+        let ((keys, store), (provider, checks_name)) = ConfigError::both(
+            ConfigError::both(stores::key_store(config), stores::trust_store(config)),
+            ConfigError::both(suites::provider(config), checks_name),
+        )?;
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| ConfigError::new(SUITES, error))?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_cert_resolver(Arc::new(keys));
         Ok(Self(Arc::new(client).into()))
     }
 
@@ -134,22 +148,21 @@ impl TlsClient {
     }
 }
 
-/// The enabled versions. Also refuses a choice of cipher suites.
-fn versions(
+fn client_verifier(
     config: &ListenerConfig<'_>,
-) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
-    if let Some(suites) = config.non_empty("ssl.cipher.suites") {
-        return Err(suites.error("cipher suites cannot be chosen; only those of rustls are used"));
+    has_sasl: bool,
+) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
+    // As in Kafka, a listener with SASL ignores the key without the listener's prefix.
+    let mode = if has_sasl { config.prefixed(CLIENT_AUTH) } else { config.get(CLIENT_AUTH) };
+    let Some(mode) = mode.filter(|it| !it.value.eq_ignore_ascii_case("none")) else {
+        return Ok(WebPkiClientVerifier::no_client_auth());
+    };
+    let is_required = mode.value.eq_ignore_ascii_case("required");
+    if !is_required && !mode.value.eq_ignore_ascii_case("requested") {
+        return Err(mode.error("expected none, requested or required"));
     }
-    let Some(enabled) = config.non_empty(PROTOCOLS) else { return Ok(vec![&TLS13, &TLS12]) };
-    let known = [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)].into_iter();
-    let known = known.filter(|(name, _)| enabled.items().any(|it| it == *name));
-    let versions: Vec<_> = known.map(|(_, version)| version).collect();
-    if versions.is_empty() {
-        Err(enabled.error("expected TLSv1.2 or TLSv1.3"))
-    } else {
-        Ok(versions)
-    }
+    let algorithms = crypto::tls_provider().signature_verification_algorithms;
+    Ok(Arc::new(ClientVerifier { store: stores::trust_store(config)?, algorithms, is_required }))
 }
 
 fn explain(error: &impl Display) -> String {

@@ -4,6 +4,7 @@
 //! constraints on alternative names. The other checks of Java's it leaves to its caller, and they
 //! are here. Only certificates whose signature is verified are parsed for them.
 
+use super::certificate::Certificate;
 use der::Decode;
 use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier};
 use der::oid::AssociatedOid;
@@ -19,11 +20,12 @@ use tokio_rustls::rustls::pki_types::{
 use webpki::{
     EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath,
 };
-use x509_cert::certificate::{CertificateInner, Raw, Version};
-use x509_cert::ext::Extension;
+use x509_cert::certificate::Version;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{KeyUsage, PolicyConstraints, PolicyMappings, SubjectAltName};
 
+/// Java refuses a handshake message above 32 KiB.
+const MAX_HINT_BYTES: usize = 32_000;
 const NETSCAPE_CERT_TYPE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113730.1.1");
 /// The extensions that are enforced, and so may be critical.
 const ENFORCED: [ObjectIdentifier; 5] = [
@@ -59,22 +61,26 @@ pub(super) struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     /// Those that may also issue certificates.
     issuers: Vec<TrustAnchor<'static>>,
-    /// The subjects of all, by which a client chooses its certificate.
-    pub(super) subjects: Vec<DistinguishedName>,
+    subjects: Vec<DistinguishedName>,
 }
 
-/// A parsed certificate. Like Java, the profile `Raw` takes serial numbers of any length.
-struct Certificate(CertificateInner<Raw>);
-
 impl TrustStore {
-    pub(super) fn add(&mut self, der: CertificateDer<'static>) -> Result<(), TrustError> {
-        let anchor = webpki::anchor_from_trusted_cert(&der)?.to_owned();
-        self.subjects.push(DistinguishedName::in_sequence(&anchor.subject));
-        if Certificate::parse(&der)?.may_issue()? {
+    pub(super) fn add(&mut self, certificate: &Certificate) -> Result<(), TrustError> {
+        let anchor = webpki::anchor_from_trusted_cert(&certificate.der)?.to_owned();
+        let subject = DistinguishedName::in_sequence(&anchor.subject);
+        if certificate.may_issue()? {
             self.issuers.push(anchor);
         }
-        self.certificates.push(der);
+        self.subjects.push(subject);
+        self.certificates.push(certificate.der.clone());
         Ok(())
+    }
+
+    /// The subjects by which a client chooses its certificate. None if they are too many to send.
+    pub(super) fn hints(&self) -> &[DistinguishedName] {
+        let bytes: usize =
+            self.subjects.iter().map(|it| size_of::<u16>() + it.as_ref().len()).sum();
+        if bytes <= MAX_HINT_BYTES { &self.subjects } else { &[] }
     }
 
     /// Checks the certificate of a peer, but not its host name.
@@ -126,37 +132,16 @@ fn check_chain(chain: &VerifiedPath<'_>, role: Role) -> Result<(), TrustError> {
 }
 
 impl Certificate {
-    fn parse(der: &[u8]) -> Result<Self, TrustError> {
-        CertificateInner::from_der(der).map(Self).map_err(TrustError::Malformed)
-    }
-
-    fn extensions(&self) -> impl Iterator<Item = &Extension> {
-        self.0.tbs_certificate().extensions().into_iter().flatten()
-    }
-
-    fn find(&self, id: ObjectIdentifier) -> Option<&Extension> {
-        self.extensions().find(|it| it.extn_id == id)
-    }
-
-    fn get<T>(&self) -> Result<Option<T>, TrustError>
-    where
-        T: AssociatedOid + for<'a> Decode<'a, Error = der::Error>,
-    {
-        let found = self.0.tbs_certificate().get_extension().map_err(TrustError::Malformed)?;
-        Ok(found.map(|(_, extension)| extension))
-    }
-
-    fn is_valid_at(&self, now: UnixTime) -> bool {
-        let validity = self.0.tbs_certificate().validity();
+    pub(super) fn is_valid_at(&self, now: UnixTime) -> bool {
+        let validity = self.fields().validity();
         (validity.not_before.to_unix_duration()..=validity.not_after.to_unix_duration())
             .contains(&Duration::from_secs(now.as_secs()))
     }
 
     fn may_issue(&self) -> Result<bool, TrustError> {
-        let fields = self.0.tbs_certificate();
-        if fields.version() != Version::V3 {
+        if self.fields().version() != Version::V3 {
             // It has no extensions to tell. Java takes any such certificate, and OpenSSL only a root.
-            return Ok(fields.subject() == fields.issuer());
+            return Ok(self.is_self_issued());
         }
         Ok(self.is_ca()? && self.get::<KeyUsage>()?.is_none_or(|it| it.key_cert_sign()))
     }
@@ -198,7 +183,7 @@ impl Certificate {
             let has_role = types.map_err(TrustError::Malformed)?.bits().nth(bit);
             require(has_role == Some(true), "its nsCertType is for another use")?;
         }
-        let is_named = !self.0.tbs_certificate().subject().is_empty()
+        let is_named = !self.fields().subject().is_empty()
             || self.find(SubjectAltName::OID).is_some_and(|it| it.critical);
         require(is_named, "it has no subject")
     }
@@ -207,7 +192,7 @@ impl Certificate {
     /// subject if there is no alternative name, or none of the common name's type.
     fn has_alternative_names(&self) -> Result<bool, TrustError> {
         let Some(SubjectAltName(names)) = self.get()? else { return Ok(false) };
-        let subject = self.0.tbs_certificate().subject();
+        let subject = self.fields().subject();
         Ok(subject.iter().filter(|it| it.oid == rfc4519::CN).all(|common_name| {
             let text = String::from_utf8_lossy(common_name.value.value());
             let is_address = text.parse::<IpAddr>().is_ok();
@@ -220,15 +205,21 @@ impl Certificate {
     }
 }
 
-/// Like Java, and unlike `webpki`, it also accepts `anyExtendedKeyUsage`.
-impl ExtendedKeyUsageValidator for Role {
-    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+impl Role {
+    /// The extended key usages that allow it.
+    pub(super) const fn purposes(self) -> [ObjectIdentifier; 2] {
         let own = match self {
             Self::Client => rfc5280::ID_KP_CLIENT_AUTH,
             Self::Server => rfc5280::ID_KP_SERVER_AUTH,
         };
-        let (purposes, accepted) =
-            (purposes.collect::<Result<Vec<_>, _>>()?, [own, rfc5280::ANY_EXTENDED_KEY_USAGE]);
+        [own, rfc5280::ANY_EXTENDED_KEY_USAGE]
+    }
+}
+
+/// Like Java, and unlike `webpki`, it also accepts `anyExtendedKeyUsage`.
+impl ExtendedKeyUsageValidator for Role {
+    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        let (purposes, accepted) = (purposes.collect::<Result<Vec<_>, _>>()?, self.purposes());
         let has = |it: &ObjectIdentifier| {
             purposes.iter().any(|id| *id == KeyPurposeId::new(it.as_bytes()))
         };

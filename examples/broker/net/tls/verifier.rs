@@ -70,7 +70,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.store.subjects
+        self.store.hints()
     }
 
     fn verify_client_cert(

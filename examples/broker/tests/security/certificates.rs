@@ -3,7 +3,9 @@
 use crate::net::crypto;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use der::asn1::AnyRef;
-use der::{Encode, Tag};
+use der::{Decode, Encode, Tag};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use std::sync::Arc;
 use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
@@ -22,9 +24,9 @@ pub(crate) struct Identity {
 }
 
 pub(super) fn tlv(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let (content, mut buffer) = (parts.concat(), [0; 1_024]);
+    let content = parts.concat();
     let any = AnyRef::new(Tag::OctetString, &content).unwrap();
-    [&[tag], &any.encode_to_slice(&mut buffer).unwrap()[1..]].concat()
+    [&[tag], &any.to_der().unwrap()[1..]].concat()
 }
 
 /// The extension with the OID 2.5.29.`id`.
@@ -43,8 +45,13 @@ pub(super) fn key_usage(bits: u8) -> Vec<u8> {
 }
 
 /// PEM whose line breaks are spaces, as in a config.
-fn pem(label: &str, der: &[u8]) -> String {
+pub(super) fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}----- {} -----END {label}-----", BASE64_STANDARD.encode(der))
+}
+
+/// The content of the first section.
+pub(super) fn der_of(pem: &str) -> Vec<u8> {
+    BASE64_STANDARD.decode(pem.split("-----").nth(2).unwrap().trim()).unwrap()
 }
 
 impl Identity {
@@ -83,7 +90,31 @@ impl Identity {
     ) -> Self {
         let seed = tlv(4, &[&tlv(4, &[&crypto::random::<32>().unwrap()])]);
         let pkcs8 = tlv(0x30, &[b"\x02\x01\x00", ED25519, &seed]);
-        let der = PrivatePkcs8KeyDer::from(pkcs8.clone()).into();
+        Self::certify(&pkcs8, name, issuer, version, extensions, expiry)
+    }
+
+    /// With a P-256 key that lacks its public part, as Java writes it.
+    pub(super) fn with_ec_key(name: &str, issuer: &Self) -> Self {
+        let pkcs8 =
+            EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
+                .unwrap();
+        let [version, algorithm, key] = <[AnyRef<'_>; 3]>::from_der(pkcs8.as_ref()).unwrap();
+        let fields = Vec::<AnyRef<'_>>::from_der(key.value()).unwrap();
+        let key = tlv(4, &[&[fields[0], fields[1]].to_der().unwrap()]);
+        let short = [version, algorithm, AnyRef::from_der(&key).unwrap()].to_der().unwrap();
+        let identity = Self::certify(pkcs8.as_ref(), name, Some(issuer), 3, &[], NEVER);
+        Self { key_pem: pem("PRIVATE KEY", &short), ..identity }
+    }
+
+    fn certify(
+        pkcs8: &[u8],
+        name: &str,
+        issuer: Option<&Self>,
+        version: u8,
+        extensions: &[Vec<u8>],
+        expiry: &[u8],
+    ) -> Self {
+        let der = PrivatePkcs8KeyDer::from(pkcs8.to_vec()).into();
         let key = crypto::tls_provider().key_provider.load_private_key(der).unwrap();
         let rdn = |kind, value: &str| {
             tlv(0x31, &[&tlv(0x30, &[&[6, 3, 0x55, 4, kind], &tlv(0x0c, &[value.as_bytes()])])])
@@ -118,7 +149,7 @@ impl Identity {
         let scheme = issuer_key.choose_scheme(&[SignatureScheme::ED25519]).unwrap();
         let signature = tlv(3, &[&[0], &scheme.sign(&signed).unwrap()]);
         let certificate_pem = pem("CERTIFICATE", &tlv(0x30, &[&signed, ED25519, &signature]));
-        Self { name, key, key_pem: pem("PRIVATE KEY", &pkcs8), certificate_pem }
+        Self { name, key, key_pem: pem("PRIVATE KEY", pkcs8), certificate_pem }
     }
 
     /// The keys that make this the broker's identity.

@@ -5,6 +5,8 @@ mod chains;
 mod jaas;
 mod parsers;
 mod sasl;
+mod store_formats;
+mod stores;
 mod tls;
 mod vectors;
 

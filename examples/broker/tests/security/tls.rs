@@ -101,6 +101,31 @@ async fn one_file_may_have_the_key_and_the_chain() {
     assert_eq!(principal_of(&args, &args).await.unwrap(), "User:CN=self,O=Example");
 }
 
+#[tokio::test]
+async fn only_the_listed_suites_and_versions_are_used() {
+    const OLD: &str = "cipher.suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+    const NEW: &str = "cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA, TLS_AES_128_GCM_SHA256";
+    let keys = stores("a", &Identity::new("ca", None));
+    let config = |line| member("SSL", &format!("{keys}ssl.{line}")).unwrap();
+    assert_eq!(
+        config(NEW).warnings[0],
+        "ssl.cipher.suites: only these are supported: TLS_AES_128_GCM_SHA256"
+    );
+    for (one, other, connects) in [
+        (NEW, "cipher.suites=", true),
+        (OLD, "cipher.suites=", true),
+        (NEW, "cipher.suites=TLS_AES_256_GCM_SHA384", false),
+        (NEW, OLD, false),
+        (OLD, "enabled.protocols=TLSv1.3", false),
+        (NEW, "enabled.protocols=TLSv1.2", false),
+    ] {
+        for (client, server) in [(one, other), (other, one)] {
+            let result = principal_of(&config(client), &config(server)).await;
+            assert_eq!(result.is_ok(), connects, "{client} to {server}: {result:?}");
+        }
+    }
+}
+
 #[test]
 fn a_refusal_has_the_fix_and_no_secret() {
     let (identity, password) = (Identity::new("self", None), &**PASSWORD);
@@ -119,16 +144,20 @@ fn a_refusal_has_the_fix_and_no_secret() {
     let (jaas, version_1) =
         ("listener.name.a.plain.sasl.jaas.config", Identity::with_version("old", None, 1));
     for (line, expected) in [
-        ("ssl.keystore.type=JKS".to_owned(), "only PEM is supported. Convert"),
-        ("ssl.truststore.type=".to_owned(), "only PEM is supported. Convert"),
-        (format!("ssl.key.password={password}"), "encrypted keys are not supported"),
+        ("ssl.keystore.type=JKS".to_owned(), "Set the type to PEM"),
+        ("ssl.truststore.type=JCEKS".to_owned(), "expected JKS, PKCS12 or PEM. Convert"),
         (
             format!("ssl.keystore.key={}", identity.key_pem.replace("PRIV", "ENCRYPTED PRIV")),
-            "encrypted keys",
+            "damaged",
         ),
-        (format!("ssl.keystore.key=-----BEGIN PRIVATE KEY {key}"), "expected a private key"),
-        (format!("ssl.keystore.key={}", version_1.key_pem), "must be that of the key"),
-        (format!("ssl.keystore.key=\n{}", version_1.key_store()), "version 1"),
+        (
+            format!("ssl.keystore.key={}", identity.key_pem.replace(key, "Proc-Type: 4,ENCRYPTED")),
+            "openssl pkcs8 -topk8",
+        ),
+        (format!("ssl.keystore.key=-----BEGIN PRIVATE KEY {key}"), "damaged"),
+        (format!("ssl.keystore.key={key}"), "expected a private key"),
+        (format!("ssl.keystore.key={}", identity.key_pem.replace(key, "MAA=")), "such as P-521"),
+        (format!("ssl.keystore.key={}", version_1.key_pem), "no certificate is that of the key"),
         (format!("ssl.keystore.location={key}\nssl.keystore.key="), "os error"),
         ("ssl.keystore.location=file".to_owned(), "ssl.keystore.key is set too"),
         ("listener.name.a.ssl.keystore.location=\nssl.keystore.key=".to_owned(), "missing"),
@@ -137,7 +166,8 @@ fn a_refusal_has_the_fix_and_no_secret() {
             "missing",
         ),
         (format!("ssl.truststore.certificates={}", identity.key_pem), "expected certificates"),
-        ("ssl.cipher.suites=TLS_AES_128_GCM_SHA256".to_owned(), "cipher suites cannot be chosen"),
+        ("ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA".to_owned(), "Add one of TLS_AES_256"),
+        ("ssl.cipher.suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".to_owned(), "type of the key"),
         ("ssl.enabled.protocols=TLSv1.1".to_owned(), "expected TLSv1.2 or TLSv1.3"),
         ("ssl.endpoint.identification.algorithm=none".to_owned(), "expected https"),
         ("listener.name.a.ssl.client.auth=true".to_owned(), "expected none, requested or required"),

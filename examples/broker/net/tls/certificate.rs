@@ -1,0 +1,99 @@
+//! The fields of a certificate, and what among them Java supports and `webpki` does not.
+
+use super::subject;
+use super::trust::TrustError;
+use der::asn1::{AnyRef, ObjectIdentifier, UintRef};
+use der::oid::AssociatedOid;
+use der::oid::db::{rfc5912, rfc8410};
+use der::{Decode, Encode};
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
+use x509_cert::ext::Extension;
+
+const SIGNATURE_ALGORITHMS: [ObjectIdentifier; 7] = [
+    rfc5912::ECDSA_WITH_SHA_256,
+    rfc5912::ECDSA_WITH_SHA_384,
+    rfc5912::ID_RSASSA_PSS,
+    rfc5912::SHA_256_WITH_RSA_ENCRYPTION,
+    rfc5912::SHA_384_WITH_RSA_ENCRYPTION,
+    rfc5912::SHA_512_WITH_RSA_ENCRYPTION,
+    rfc8410::ID_ED_25519,
+];
+
+/// A parsed certificate. Like Java, the profile `Raw` takes serial numbers of any length.
+#[derive(Clone, Debug)]
+pub(super) struct Certificate {
+    pub(super) der: CertificateDer<'static>,
+    parsed: CertificateInner<Raw>,
+}
+
+impl Certificate {
+    pub(super) fn parse(der: &[u8]) -> Result<Self, TrustError> {
+        let parsed = CertificateInner::from_der(der).map_err(TrustError::Malformed)?;
+        Ok(Self { der: der.to_vec().into(), parsed })
+    }
+
+    pub(super) fn fields(&self) -> &TbsCertificateInner<Raw> {
+        self.parsed.tbs_certificate()
+    }
+
+    pub(super) fn extensions(&self) -> impl Iterator<Item = &Extension> {
+        self.fields().extensions().into_iter().flatten()
+    }
+
+    pub(super) fn find(&self, id: ObjectIdentifier) -> Option<&Extension> {
+        self.extensions().find(|it| it.extn_id == id)
+    }
+
+    pub(super) fn get<T>(&self) -> Result<Option<T>, TrustError>
+    where
+        T: AssociatedOid + for<'a> Decode<'a, Error = der::Error>,
+    {
+        let found = self.fields().get_extension().map_err(TrustError::Malformed)?;
+        Ok(found.map(|(_, extension)| extension))
+    }
+
+    /// The subject, as Java writes it.
+    pub(super) fn name(&self) -> String {
+        let der = self.fields().subject().to_der().unwrap_or_default();
+        AnyRef::from_der(&der).ok().and_then(|it| subject::format(it.value())).unwrap_or_default()
+    }
+
+    pub(super) fn is_self_issued(&self) -> bool {
+        self.fields().subject() == self.fields().issuer()
+    }
+
+    /// Why a peer is refused for this certificate, even if it is in the trust store. This only
+    /// serves warnings: `webpki` decides.
+    pub(super) fn unsupported(&self) -> Option<&'static str> {
+        if self.has_supported_key() {
+            let is_old = self.fields().version() != Version::V3;
+            is_old.then_some("is of X.509 version 1, which is supported only for a root CA")
+        } else {
+            Some("has an unsupported key, such as P-521, Ed448, DSA, or RSA below 2,048 bits")
+        }
+    }
+
+    /// Likewise, if its signature is verified too.
+    pub(super) fn unsupported_in_chain(&self) -> Option<&'static str> {
+        let is_verifiable =
+            self.is_self_issued() || SIGNATURE_ALGORITHMS.contains(&self.fields().signature().oid);
+        let signature = "has an unsupported signature, such as SHA-1, or ECDSA with SHA-512";
+        self.unsupported().or_else(|| (!is_verifiable).then_some(signature))
+    }
+
+    fn has_supported_key(&self) -> bool {
+        let key = self.fields().subject_public_key_info();
+        match key.algorithm.oid {
+            rfc5912::RSA_ENCRYPTION => <[UintRef<'_>; 2]>::from_der(
+                key.subject_public_key.raw_bytes(),
+            )
+            .is_ok_and(|[modulus, _]| (2_048..=8_192).contains(&(8 * modulus.as_bytes().len()))),
+            rfc5912::ID_EC_PUBLIC_KEY => {
+                let curve = key.algorithm.parameters.as_ref().and_then(|it| it.decode_as().ok());
+                matches!(curve, Some(rfc5912::SECP_256_R_1 | rfc5912::SECP_384_R_1))
+            }
+            other => other == rfc8410::ID_ED_25519,
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The key store and the trust store of a listener, in files or in the config itself. Kafka:
+//! `DefaultSslEngineFactory`.
+
+mod jks;
+mod pbe;
+mod pem;
+mod pfx;
+
+use super::certificate::Certificate;
+use super::keys::{Key, KeyStore};
+use super::trust::TrustStore;
+use crate::config::file::{self, ConfigError, ListenerConfig, Setting};
+use der::asn1::ObjectIdentifier;
+use pbe::{Budget, MAX_ITERATIONS, Password};
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
+use std::collections::BTreeMap;
+use thiserror::Error;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+const KEY_PASSWORD: &str = "ssl.key.password";
+const MAX_KEYS: usize = 32;
+const MAX_CERTIFICATES: usize = 10_000;
+
+/// Why a store cannot be read. The errors of parsers may quote their input, so none is kept.
+#[derive(Debug, Error)]
+enum StoreError {
+    #[error("the store is damaged, or is not of its type. Restore the file, or correct the type")]
+    Damaged,
+    #[error("it does not open the store. Correct it, or restore the store if that is damaged")]
+    Password,
+    #[error(
+        "the algorithm {0} is not supported. Export it again with keytool's or openssl's defaults"
+    )]
+    Algorithm(ObjectIdentifier),
+    #[error("its passwords take over {MAX_ITERATIONS} iterations in all. Export it with fewer")]
+    Iterations,
+    #[error("it has over {MAX_KEYS} keys or {MAX_CERTIFICATES} certificates. Remove some")]
+    Entries,
+    #[error("the key has OpenSSL's traditional encryption. Convert it with openssl pkcs8 -topk8")]
+    TraditionalEncryption,
+}
+
+impl From<der::Error> for StoreError {
+    fn from(_: der::Error) -> Self {
+        Self::Damaged
+    }
+}
+
+/// What a store has, in any format.
+#[derive(Default)]
+struct Entries {
+    /// Each key, with the certificates that the store assigns to it.
+    keys: Vec<(StoredKey, Vec<CertificateDer<'static>>)>,
+    /// The certificates that Java trusts. They include that of each key, but not its issuers.
+    trusted: Vec<CertificateDer<'static>>,
+    others: Vec<CertificateDer<'static>>,
+}
+
+enum StoredKey {
+    Plain(PrivateKeyDer<'static>),
+    Encrypted(EncryptedPrivateKeyInfo),
+}
+
+/// An open store, whose keys may still be encrypted.
+struct Store<'a> {
+    /// The config that has the store, or names its file.
+    source: Setting<'a>,
+    password: Option<Setting<'a>>,
+    is_pem: bool,
+    entries: Entries,
+    budget: Budget,
+}
+
+/// The broker's keys with their certificate chains. Empty if no store is configured.
+pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigError> {
+    let Some(Store { source, password, is_pem, entries, mut budget }) =
+        Store::open(config, "ssl.keystore", "key")?
+    else {
+        return Ok(KeyStore::default());
+    };
+    let inline_chain = is_pem.then(|| config.non_empty("ssl.keystore.certificate.chain")).flatten();
+    let inline_chain = inline_chain.map(|setting| {
+        let entries = pem::read(setting.value.as_bytes()).map_err(|it| setting.error(it))?;
+        entries.require_pem_certificates(setting).map(|()| entries.trusted)
+    });
+    let inline_chain = inline_chain.transpose()?;
+    let key_password = config.non_empty(KEY_PASSWORD);
+    let password = Password::new(key_password.or(password).map_or("", |it| it.value));
+    let others = parse_all(entries.others.iter().chain(&entries.trusted));
+    let (mut keys, mut refusal) = (Vec::new(), None);
+    for (key, chain) in entries.keys {
+        let key = match key {
+            StoredKey::Plain(key) => key,
+            StoredKey::Encrypted(key) => password
+                .decrypt_key(&key, &mut budget)
+                .map_err(|it| it.blame(config, source, KEY_PASSWORD))?,
+        };
+        match Key::new(&key, &parse_all(inline_chain.as_ref().unwrap_or(&chain)), &others) {
+            Ok(key) => keys.push(key),
+            Err(reason) => refusal = Some(reason),
+        }
+    }
+    if keys.is_empty() {
+        return Err(source.error(refusal.unwrap_or("expected a private key in the store")));
+    }
+    if let Some(reason) = refusal {
+        config.file.warn(source.key, format_args!("one of its keys is not used: {reason}"));
+    }
+    let chains = keys.iter().flat_map(|it| &it.chain);
+    let refused = chains.filter_map(|it| Some((it, it.unsupported_in_chain()?)));
+    warn_of(
+        config,
+        source,
+        refused,
+        "Brokers like this one may refuse it, and clients with its like",
+    );
+    Ok(KeyStore(keys))
+}
+
+/// The certificates that the certificate of a peer must be, or be signed with.
+pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, ConfigError> {
+    let Some(Store { source, is_pem, mut entries, .. }) =
+        Store::open(config, "ssl.truststore", "certificates")?
+    else {
+        let advice = "For Java's default, name the file lib/security/cacerts of the JDK";
+        return Err(config.missing("ssl.truststore.location", advice));
+    };
+    if is_pem {
+        entries.require_pem_certificates(source)?;
+    } else if entries.trusted.is_empty() && entries.keys.is_empty() {
+        // `openssl pkcs12 -export -nokeys` makes such a store.
+        let message = "no certificate is marked as trusted, so Kafka trusts none, and this broker \
+                       all that it has. Add them with keytool -importcert";
+        config.file.warn(source.key, message);
+        entries.trusted = entries.others;
+    }
+    let (mut store, certificates) = (TrustStore::default(), parse_all(&entries.trusted));
+    let added = certificates.iter().filter(|it| store.add(it).is_ok()).count();
+    match entries.trusted.len() - added {
+        0 => {}
+        _ if added == 0 => return Err(source.error(StoreError::Damaged)),
+        count => {
+            let message =
+                format!("{count} of its certificates cannot be parsed, and are not trusted");
+            config.file.warn(source.key, message);
+        }
+    }
+    let refused = certificates.iter().filter_map(|it| Some((it, it.unsupported()?)));
+    warn_of(config, source, refused, "Peers that depend on it may be refused");
+    Ok(store)
+}
+
+fn parse_all<'a>(all: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Vec<Certificate> {
+    all.into_iter().filter_map(|it| Certificate::parse(it).ok()).collect()
+}
+
+/// Warns once for each cause, since a copy of Java's default store has many old certificates.
+fn warn_of<'a>(
+    config: &ListenerConfig<'_>,
+    source: Setting<'_>,
+    refused: impl Iterator<Item = (&'a Certificate, &'static str)>,
+    effect: &str,
+) {
+    let mut by_cause = BTreeMap::new();
+    for (certificate, cause) in refused {
+        by_cause.entry(cause).and_modify(|(_, more)| *more += 1).or_insert((certificate, 0));
+    }
+    for (cause, (first, more)) in by_cause {
+        let more = if more == 0 { String::new() } else { format!(" (and {more} more)") };
+        let message =
+            format!("the certificate {:?}{more} {cause}. {effect}. Replace it", first.name());
+        config.file.warn(source.key, message);
+    }
+}
+
+impl<'a> Store<'a> {
+    /// Reads the file of `STORE.location`, or the value of `STORE.INLINE`.
+    fn open(
+        config: &ListenerConfig<'a>,
+        store: &str,
+        inline: &str,
+    ) -> Result<Option<Self>, ConfigError> {
+        let get = |key: &str| config.non_empty(&format!("{store}.{key}"));
+        let (location, inline, kind) = (get("location"), get(inline), get("type"));
+        let Some(source) = location.or(inline) else { return Ok(None) };
+        let wrong_type = |message: &str| {
+            let default = || ConfigError::new(&format!("{store}.type"), message);
+            Err(kind.map_or_else(default, |it| it.error(message)))
+        };
+        let is_pem = match kind.map(|it| it.value.to_ascii_uppercase()).as_deref() {
+            Some("PEM") => true,
+            None | Some("JKS" | "PKCS12") => false,
+            Some(_) => {
+                return wrong_type(
+                    "expected JKS, PKCS12 or PEM. Convert another store with keytool \
+                     -importkeystore -deststoretype PKCS12",
+                );
+            }
+        };
+        let bytes = match (location, inline) {
+            (Some(_), Some(inline)) => {
+                return Err(
+                    source.error(format_args!("{} is set too. Keep one of them", inline.key))
+                );
+            }
+            // The value is not quoted: it may be a key that was pasted in the wrong place.
+            (Some(_), None) => file::read(source.value)
+                .map_err(|it| source.error(format_args!("{it}. Name a readable store")))?,
+            (None, _) => source.value.into(),
+        };
+        let (password, mut budget) = (if is_pem { None } else { get("password") }, Budget::new());
+        // As in Java, the content decides between JKS and PKCS12.
+        let entries = if is_pem {
+            pem::read(&bytes)
+        } else if bytes.starts_with(jks::MAGIC) {
+            jks::read(&bytes, password.map(|it| it.value))
+        } else if String::from_utf8_lossy(&bytes).contains("-----BEGIN ") {
+            return wrong_type("the store is in PEM. Set the type to PEM");
+        } else {
+            pfx::read(&bytes, password.map(|it| it.value), &mut budget)
+        };
+        let entries =
+            entries.map_err(|it| it.blame(config, source, &format!("{store}.password")))?;
+        Ok(Some(Self { source, password, is_pem, entries, budget }))
+    }
+}
+
+impl Entries {
+    fn check_size(&self) -> Result<(), StoreError> {
+        let is_small = self.keys.len() <= MAX_KEYS
+            && self.trusted.len() + self.others.len() <= MAX_CERTIFICATES;
+        is_small.then_some(()).ok_or(StoreError::Entries)
+    }
+
+    fn require_pem_certificates(&self, source: Setting<'_>) -> Result<(), ConfigError> {
+        if self.trusted.is_empty() {
+            Err(source.error("expected certificates in PEM"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl StoreError {
+    /// Names the config to correct: that of the store, or of the password.
+    fn blame(
+        self,
+        config: &ListenerConfig<'_>,
+        source: Setting<'_>,
+        password: &str,
+    ) -> ConfigError {
+        match (&self, config.non_empty(password)) {
+            (Self::Password, Some(password)) => {
+                password.error(format_args!("{self} ({})", source.key))
+            }
+            (Self::Password, None) => config.missing(password, &format!("{} needs it", source.key)),
+            _ => source.error(self),
+        }
+    }
+}
