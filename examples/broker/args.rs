@@ -5,11 +5,9 @@ mod file;
 mod unsupported;
 
 use crate::api::Probability;
-use crate::config::access::FileValues;
 use crate::config::environment::Environment;
 use crate::config::file::{ConfigError, ConfigFile, Problems, read_stream};
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
-use crate::config::providers::Providers;
 use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::net::Listeners;
@@ -193,9 +191,6 @@ pub(crate) struct Args {
     /// The listeners of the config file.
     #[arg(skip)]
     pub(crate) listeners: Option<Arc<Listeners>>,
-    /// The config providers of the config file.
-    #[arg(skip)]
-    pub(crate) providers: Providers,
     /// What is logged at startup about the config file.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
@@ -252,8 +247,6 @@ pub(crate) struct ClusterArgs {
     /// Set if the config file has `authorizer.class.name`.
     #[arg(skip)]
     pub(crate) authorizer: Option<AuthorizerConfig>,
-    #[arg(skip)]
-    pub(crate) file_values: FileValues,
 }
 
 /// Where an option requires another, the config file may stand in for that one.

@@ -2,7 +2,7 @@
 //! the file, and `--config` overrides both.
 
 use super::{Args, parse_controller, parse_listener_name, unsupported};
-use crate::config::access::{FileValues, blocks_connections};
+use crate::config::access::blocks_connections;
 use crate::config::file::{ConfigError, ConfigFile, NEEDS_CLUSTER, NO_PLUGINS, Problems, Setting};
 use crate::config::providers::Providers;
 use crate::config::static_config;
@@ -53,11 +53,10 @@ impl Args {
             keys.iter().for_each(|key| file.remove(key));
         }
         self.config.iter().for_each(|(key, value)| file.set(key, value));
-        self.providers = Providers::of(&file);
-        file.resolve_variables(&self.providers);
+        file.resolve_variables(&Providers::of(&file));
         let mut problems = Problems::default();
         problems.note(unsupported::check(&file));
-        problems.note(check_blocked_addresses(&file));
+        problems.note(check_closed_listeners(&file));
         self.config = static_configs(&file).filter_map(|it| problems.note(it)).collect();
         if !is_given("segment_bytes") {
             self.segment_bytes = KAFKA_SEGMENT_BYTES;
@@ -83,7 +82,6 @@ impl Args {
         }
         file.check_variables(&mut problems);
         file.check_continued_lines(&mut problems);
-        self.cluster.file_values = FileValues::of(&file);
         let merged = problems.finish();
         self.warnings = file.into_warnings(merged.is_ok());
         merged
@@ -198,9 +196,8 @@ fn static_configs(
     supported.filter_map(|it| file.get(it.key)).map(validate)
 }
 
-/// Refuses a limit of 0 connections, with which Kafka keeps addresses out. Other limits are only
-/// named as keys without effect.
-fn check_blocked_addresses(file: &ConfigFile) -> Result<(), ConfigError> {
+/// Refuses `max.connections=0`, with which Kafka keeps all clients of a listener waiting.
+fn check_closed_listeners(file: &ConfigFile) -> Result<(), ConfigError> {
     file.settings().find(|it| blocks_connections(it.key, it.value)).map_or(Ok(()), |setting| {
         Err(setting.error("connections cannot be blocked. Use a firewall, and remove this key"))
     })

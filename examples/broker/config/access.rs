@@ -1,10 +1,14 @@
 //! The broker configs that decide who connects, or as whom: Kafka's `DynamicListenerConfig`, and the
 //! connection limits of its `SocketServer`.
 //!
-//! This broker takes them from its file alone. If it ignored a dynamic value, it would serve clients
-//! that the operator has shut out. So it does not serve the listeners that such a value concerns.
+//! Those of stores and addresses are [`Reconfigurable`]. This broker takes the others from its file
+//! alone. If it ignored a dynamic value, it would serve clients that the operator has shut out. So it
+//! does not serve the listeners that such a value concerns.
 
+use super::ConfigOverrides;
+use super::environment::Environment;
 use super::file::ConfigFile;
+use super::providers::Providers;
 use crate::net::{Connector, Listener, Listeners, protocol_name};
 use kafka_coordination::metadata::record::Secret;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
@@ -14,13 +18,58 @@ use thiserror::Error;
 const LISTENER_PREFIX: &str = "listener.name.";
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
-/// The parts of `ssl.*` and `sasl.*` keys that decide nothing here: a password only opens a store,
-/// and those mechanisms are never offered.
-const IRRELEVANT: &[&str] = &["password", "gssapi", "kerberos", "oauthbearer", "refresh"];
+pub(crate) const PER_IP: &str = "max.connections.per.ip";
+pub(crate) const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// The values of the config file, with which dynamic values are compared.
+pub(super) const STORE_KEYS: &[&str] = &[
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// The parts of `sasl.*` keys that decide nothing here: those mechanisms are never offered.
+const IRRELEVANT: &[&str] = &["gssapi", "kerberos", "oauthbearer", "refresh"];
+
+/// The values of the config file, which dynamic values override or are compared with.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FileValues(Secret<BTreeMap<String, String>>);
+pub(crate) struct FileValues {
+    values: Secret<BTreeMap<String, String>>,
+    environment: Environment,
+}
+
+/// What a dynamic config changes in the listeners of a running broker.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reconfigurable {
+    /// Those of the listener with this name in its prefix.
+    Stores(String),
+    AddressLimits,
+    /// The config providers for the other dynamic values.
+    Providers,
+}
+
+impl Reconfigurable {
+    pub(crate) fn of(name: &str) -> Option<Self> {
+        match split_name(name) {
+            (Some(listener), key) => {
+                STORE_KEYS.contains(&key).then(|| Self::Stores(listener.to_owned()))
+            }
+            (None, PER_IP | PER_IP_OVERRIDES) => Some(Self::AddressLimits),
+            (None, key) => key.starts_with("config.providers").then_some(Self::Providers),
+        }
+    }
+
+    /// Whether a config is applied. As in Kafka, a cluster-wide default for a store is not.
+    pub(crate) fn applies(name: &str, is_default: bool) -> bool {
+        Self::of(name).is_some_and(|it| !(is_default && matches!(it, Self::Stores(_))))
+    }
+}
 
 /// A dynamic config that this broker does not enforce. It lacks the value, which may be a password.
 #[derive(Debug, Error)]
@@ -46,13 +95,7 @@ type DynamicConfigs<'a> = BTreeMap<&'a str, (&'a str, Option<i32>)>;
 
 /// Whether a config is a limit of 0 connections, with which Kafka keeps clients out.
 pub(crate) fn blocks_connections(name: &str, value: &str) -> bool {
-    let is_zero =
-        |item: &str| item.rsplit(':').next().is_some_and(|it| it.trim().parse::<i32>() == Ok(0));
-    let is_limit = matches!(
-        split_name(name).1,
-        "max.connections" | "max.connections.per.ip" | "max.connections.per.ip.overrides"
-    );
-    is_limit && value.split(',').any(is_zero)
+    split_name(name).1 == "max.connections" && value.trim().parse::<i32>() == Ok(0)
 }
 
 /// Splits `listener.name.NAME.KEY` into the listener's name and the key.
@@ -61,21 +104,38 @@ fn split_name(name: &str) -> (Option<&str>, &str) {
     parts.map_or((None, name), |(listener, key)| (Some(listener), key))
 }
 
-/// Whether a key configures TLS or SASL, of those that a listener has.
+/// Whether a key configures TLS or SASL, of those that a listener has, and is for no store.
 fn is_security_key(key: &str, has_tls: bool, has_sasl: bool) -> bool {
     let has_part = |part: &&str| key.split('.').any(|it| it == *part);
     let is_sasl = has_part(&"sasl") || key.ends_with("connections.max.reauth.ms");
-    let is_used = has_tls && key.starts_with("ssl.") || has_sasl && is_sasl;
+    let is_used =
+        has_tls && key.starts_with("ssl.") && !STORE_KEYS.contains(&key) || has_sasl && is_sasl;
     key == PRINCIPAL_BUILDER || is_used && !IRRELEVANT.iter().any(has_part)
 }
 
 impl FileValues {
     pub(crate) fn of(file: &ConfigFile) -> Self {
-        Self(Secret(file.settings().map(|it| (it.key.to_owned(), it.value.to_owned())).collect()))
+        let values = file.settings().map(|it| (it.key.to_owned(), it.value.to_owned()));
+        Self { values: Secret(values.collect()), environment: file.environment.clone() }
+    }
+
+    /// The file with dynamic values in place of its own. Their variables are replaced.
+    pub(crate) fn with_dynamic(&self, dynamic: &ConfigOverrides) -> ConfigFile {
+        let [mut unresolved, mut file] = [ConfigFile::default(), ConfigFile::default()];
+        unresolved.environment = self.environment.clone();
+        self.values.0.iter().chain(dynamic).for_each(|(key, value)| unresolved.set(key, value));
+        for (key, value) in dynamic {
+            file.set(key, value);
+        }
+        file.resolve_variables(&Providers::of(&unresolved));
+        // The variables of these are replaced already.
+        let kept = self.values.0.iter().filter(|(key, _)| !dynamic.contains_key(*key));
+        kept.for_each(|(key, value)| file.set(key, value));
+        file
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.0.get(name).map(String::as_str)
+        self.values.0.get(name).map(String::as_str)
     }
 
     /// The dynamic configs of a broker that its listeners do not enforce.

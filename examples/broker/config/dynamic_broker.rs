@@ -4,7 +4,7 @@
 //! defaults or none. So one invalid default would block all later ones, and the broker forwards only
 //! what it can validate.
 
-use super::access::blocks_connections;
+use super::access::{PER_IP, PER_IP_OVERRIDES, Reconfigurable, STORE_KEYS, blocks_connections};
 use super::alter::AlterConfigOp;
 use super::definitions::DEFINITIONS;
 use super::static_config::{as_topic_value, broker_configs, is_ignored_topic_config};
@@ -69,6 +69,16 @@ pub(crate) fn known_type(name: &str) -> Option<ConfigType> {
     if THROTTLE_RATES.contains(&name) {
         return Some(ConfigType::Long(0));
     }
+    // The other keys of a store are sensitive.
+    let is_store = matches!(Reconfigurable::of(name), Some(Reconfigurable::Stores(_)));
+    if name == PER_IP_OVERRIDES
+        || is_store && matches!(name.rsplit('.').next(), Some("location" | "type"))
+    {
+        return Some(ConfigType::AnyString);
+    }
+    if name == PER_IP {
+        return Some(ConfigType::Int(0, i32::MAX));
+    }
     definitions().find(|(known, _)| *known == name).map(|(_, definition)| definition.kind)
 }
 
@@ -82,12 +92,14 @@ pub(crate) fn dynamic_type(name: &str) -> Option<ConfigType> {
 
 /// Validates changes of the configs of a broker, or of the cluster-wide defaults if `resource` is
 /// empty. A deletion is always valid. Where Kafka rejects a change too, the error is Kafka's.
+///
+/// Returns the resulting configs, for the listeners to validate those that are [`Reconfigurable`].
 pub(crate) fn validate(
     defaults: &BrokerDefaults,
     image: &ClusterImage,
     resource: &str,
     changes: &[(&str, AlterConfigOp)],
-) -> Result<(), ApiError> {
+) -> Result<ConfigOverrides, ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
     let mut configs = overrides_in(image, ConfigResourceType::BROKER, resource);
     let mut written = Vec::new();
@@ -96,7 +108,7 @@ pub(crate) fn validate(
             configs.remove(name);
             continue;
         }
-        written.push((name, check_name(resource, name).map_err(invalid)?));
+        written.extend(check_name(resource, name).map_err(invalid)?.map(|kind| (name, kind)));
         let definition = definitions().find(|(known, _)| *known == name).map(|(_, it)| it);
         let applied = change.clone().apply_to(definition, defaults, &mut configs, name);
         applied.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
@@ -115,18 +127,28 @@ pub(crate) fn validate(
             check_value(&configs, name).map_err(invalid)?;
         }
     }
-    Ok(())
+    Ok(configs)
 }
 
-/// Returns the type of a config that can be set through this broker.
-fn check_name(resource: &str, name: &str) -> Result<ConfigType, String> {
+/// Checks that a config can be set through this broker, and returns its type if that is known.
+fn check_name(resource: &str, name: &str) -> Result<Option<ConfigType>, String> {
     let is_tiered_storage = TIERED_STORAGE_CONFIGS.iter().any(|(tiered, _)| *tiered == name);
+    let part = Reconfigurable::of(name);
+    let is_per_broker = name == CORDONED || matches!(part, Some(Reconfigurable::Stores(_)));
     match dynamic_type(name) {
-        Some(_) if name == CORDONED && resource.is_empty() => Err(format!(
+        _ if is_per_broker && resource.is_empty() => Err(format!(
             "Cannot update these configs at default cluster level, broker id must be specified: \
              [{name}]"
         )),
-        Some(kind) if !is_tiered_storage => Ok(kind),
+        _ if STORE_KEYS.contains(&name) => Err(format!(
+            "These security configs can be dynamically updated only per-listener using the \
+             listener prefix: [{name}]"
+        )),
+        _ if part == Some(Reconfigurable::Providers) && resource.is_empty() => {
+            Err(cannot_validate(name))
+        }
+        _ if part.is_some() => Ok(known_type(name)),
+        Some(kind) if !is_tiered_storage => Ok(Some(kind)),
         None if known_type(name).is_some() || OTHER_STATIC_CONFIGS.contains(&name) => {
             Err(format!("Cannot update these configs dynamically: [{name}]"))
         }
@@ -203,7 +225,8 @@ pub(crate) fn newly_ignored<'a>(
             let has_effect = topic_config.is_some_and(|it| {
                 !is_ignored_topic_config(it.name) && it.kind.check(name, value).is_ok()
             }) || (name == CORDONED && !resource.is_empty())
-                || is_replication_throttle;
+                || is_replication_throttle
+                || Reconfigurable::applies(name, resource.is_empty());
             let has_changed =
                 before.config(ConfigResourceType::BROKER, &resource, name) != Some(value);
             if has_changed && !has_effect && !names.contains(&name) {

@@ -192,6 +192,11 @@ impl ConfigFile {
         }
     }
 
+    /// The warnings so far.
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        self.warnings.take()
+    }
+
     /// The warnings, the last of which names the keys that were not read. An error leaves keys
     /// unread that do have an effect, so none is named unless the file `is_valid`.
     pub(crate) fn into_warnings(self, is_valid: bool) -> Vec<String> {

@@ -19,11 +19,12 @@ use super::membership_error::{
 };
 use super::{Quorum, observer, requests};
 use crate::config::access::UnenforcedConfig;
+use crate::config::file::ConfigError;
 use crate::console::RateLimitedWarning;
 use crate::random::SystemRandom;
 use crate::storage::disk;
 use crate::sync::lock;
-use crate::tasks::spawn_thread;
+use crate::tasks::{block, spawn_thread};
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, LifecycleConfig, LifecycleEffect,
     Registration, directory_assignments,
@@ -166,6 +167,9 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
         if let (true, Some(update), Some(leader)) = (is_caught_up, update, leader) {
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
             check_cluster(&quorum.args, &config.registration, update.image(), leader)?;
+            // With the stores of the file, it could serve clients that the operator has shut out.
+            reconfigure_listeners(quorum, update.image())
+                .map_err(MembershipError::ListenerConfig)?;
             let unenforced = unenforced_configs(quorum, update.image()).into_iter().next();
             return unenforced.map_or(Ok(()), |config| Err(config.into()));
         }
@@ -175,9 +179,14 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
     }
 }
 
+fn reconfigure_listeners(quorum: &Quorum, image: &ClusterImage) -> Result<(), ConfigError> {
+    let node = quorum.node();
+    node.listeners.reconfiguration(image, node.id).map_or(Ok(()), |it| block(|| it.run()))
+}
+
 fn unenforced_configs(quorum: &Quorum, image: &ClusterImage) -> Vec<UnenforcedConfig> {
     let node = quorum.node();
-    quorum.args.file_values.unenforced(image, node.id, &node.listeners)
+    node.listeners.file_values.unenforced(image, node.id, &node.listeners)
 }
 
 /// Closes the listeners whose dynamic configs are not enforced, and opens the others again. Leaving
@@ -323,6 +332,11 @@ impl LifecycleManager {
         }
         if update.configs().any(|(kind, _)| kind == ConfigResourceType::BROKER) {
             close_listeners(&self.quorum, update.image());
+        }
+        if let Err(error) = reconfigure_listeners(&self.quorum, update.image()) {
+            for problem in error.lines() {
+                error!("a change of the listeners is refused, and the old config stays: {problem}");
+            }
         }
         // Unlike an ACL, a new listener is no reason to leave: that would also hurt the clients of
         // the listeners that this broker has.

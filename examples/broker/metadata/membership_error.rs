@@ -3,6 +3,7 @@
 
 use super::ClusterArgs;
 use crate::config::access::UnenforcedConfig;
+use crate::config::file::ConfigError;
 use crate::net::protocol_name;
 use crate::storage::disk;
 use kafka_coordination::ErrorCode;
@@ -49,6 +50,11 @@ pub(crate) enum MembershipError {
     Acls,
     #[error(transparent)]
     Config(#[from] UnenforcedConfig),
+    #[error(
+        "a dynamic config cannot be applied: {0}. To change it, use `kafka-configs.sh \
+         --bootstrap-controller HOST:PORT --alter --entity-type brokers`"
+    )]
+    ListenerConfig(ConfigError),
     #[error(
         "the cluster has {name} {level}, which this broker does not support. \
          `kafka-features.sh --bootstrap-controller {address} describe` lists the levels, and its \

@@ -2,17 +2,20 @@
 //! keys in `--config-file`, or else from `--listen`, `--advertised` and `--listener`.
 
 use super::Stream;
+use super::address_limits::{AddressLimits, AddressQuotas};
 use super::admission::Admission;
+use super::reconfiguration::Replaceable;
 use super::sasl::{Login, SaslServer};
 use super::tls::{TlsClient, TlsServer};
 use crate::args::{Args, Endpoint, parse_listener_name, split_address};
+use crate::config::access::FileValues;
 use crate::config::file::{ConfigError, ConfigFile, ListenerConfig, Problems};
 use crate::stats::ListenerCounters;
 use kafka_coordination::lifecycle::AdvertisedListener;
-use kafka_coordination::metadata::SecurityProtocol;
+use kafka_coordination::metadata::{ClusterImage, SecurityProtocol};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::{fs, io};
 use tokio::net::TcpStream;
 
@@ -35,6 +38,10 @@ pub(crate) struct Listeners {
     pub(crate) all: Vec<Arc<Listener>>,
     pub(crate) inter_broker: Arc<Connector>,
     pub(crate) controller: Arc<Connector>,
+    pub(crate) file_values: FileValues,
+    pub(super) address_quotas: Arc<AddressQuotas>,
+    /// The image whose dynamic configs were applied last.
+    pub(super) last_image: Mutex<Option<ClusterImage>>,
 }
 
 #[derive(Debug)]
@@ -51,9 +58,11 @@ pub(crate) struct Listener {
     pub(crate) advertised: Option<Endpoint>,
     /// False if `advertised.listeners` leaves the listener out.
     is_registered: bool,
-    pub(super) tls: Option<TlsServer>,
+    pub(super) tls: Option<Replaceable<TlsServer>>,
     pub(super) sasl: Option<SaslServer>,
     pub(crate) admission: Admission,
+    /// Shared by all listeners.
+    pub(super) address_quotas: Arc<AddressQuotas>,
 }
 
 /// How the broker connects to one listener of its peers.
@@ -61,7 +70,7 @@ pub(crate) struct Listener {
 pub(crate) struct Connector {
     /// The name of that listener.
     pub(crate) listener: String,
-    tls: Option<TlsClient>,
+    pub(super) tls: Option<Replaceable<TlsClient>>,
     pub(crate) login: Option<Login>,
 }
 
@@ -93,7 +102,7 @@ impl Connector {
     ) -> Result<Arc<Self>, ConfigError> {
         let config = &ListenerConfig::new(file, listener);
         let (tls, login) = ConfigError::both(
-            has_tls(protocol).then(|| TlsClient::new(config)).transpose(),
+            has_tls(protocol).then(|| TlsClient::new(config).map(Replaceable::new)).transpose(),
             has_sasl(protocol).then(|| Login::new(config, mechanism_key)).transpose(),
         )?;
         Ok(Arc::new(Self { listener: listener.to_owned(), tls, login }))
@@ -108,7 +117,7 @@ impl Connector {
         let socket = TcpStream::connect((host, port)).await?;
         socket.set_nodelay(true)?;
         match &self.tls {
-            Some(tls) => tls.connect(host, socket).await,
+            Some(tls) => tls.get().connect(host, socket).await,
             None => Ok(Stream::Plaintext(socket)),
         }
     }
@@ -117,6 +126,7 @@ impl Connector {
 impl Listeners {
     /// The one plaintext listener of a broker without a config file.
     pub(crate) fn from_options(args: &Args) -> Self {
+        let address_quotas = Arc::default();
         let listener = Listener {
             name: args.cluster.listener.clone(),
             protocol: SecurityProtocol::Plaintext,
@@ -128,11 +138,15 @@ impl Listeners {
             tls: None,
             sasl: None,
             admission: Admission::default(),
+            address_quotas: Arc::clone(&address_quotas),
         };
         Self {
             all: vec![Arc::new(listener)],
             inter_broker: Connector::plaintext(&args.cluster.listener),
             controller: Connector::plaintext(&args.cluster.controller_listener),
+            file_values: FileValues::default(),
+            address_quotas,
+            last_image: Mutex::default(),
         }
     }
 
@@ -145,6 +159,8 @@ impl Listeners {
         has_listener_option: bool,
     ) -> Result<Self, ConfigError> {
         let mut problems = Problems::default();
+        let address_quotas =
+            AddressQuotas::new(problems.note(AddressLimits::new(file, false)).unwrap_or_default());
         let advertised = problems.note(endpoints(file, ADVERTISED));
         let (is_advertised_valid, advertised) = (advertised.is_some(), advertised.flatten());
         // Without these, it is unknown which keys of TLS and SASL apply.
@@ -195,9 +211,10 @@ impl Listeners {
             let sasl = has_sasl(protocol).then(|| SaslServer::new(config, args.is_clustered()));
             all.push(Arc::new(Listener {
                 protocol,
-                tls: tls.and_then(|it| problems.note(it)),
+                tls: tls.and_then(|it| problems.note(it)).map(Replaceable::new),
                 sasl: sasl.and_then(|it| problems.note(it)),
                 admission: Admission::default(),
+                address_quotas: Arc::clone(&address_quotas),
                 address: if is_overridden { args.listen.clone() } else { address(&endpoint) },
                 source: if is_overridden { "--listen" } else { LISTENERS },
                 counters: ListenerCounters::default(),
@@ -217,7 +234,14 @@ impl Listeners {
             connector(&inter_broker, "sasl.mechanism.inter.broker.protocol"),
             connector(controller, "sasl.mechanism.controller.protocol"),
         ))?;
-        problems.finish().map(|()| Self { all, inter_broker, controller })
+        problems.finish().map(|()| Self {
+            all,
+            inter_broker,
+            controller,
+            file_values: FileValues::of(file),
+            address_quotas,
+            last_image: Mutex::default(),
+        })
     }
 
     /// The listeners to register with the controller, given the address that each is bound to.

@@ -3,6 +3,7 @@
 //! A request or response holds memory until its transfer ends, so each has a reservation in a
 //! [`MemoryPool`]. While other connections wait for that memory, slow peers are disconnected.
 
+mod address_limits;
 mod admission;
 mod bound_socket;
 mod connections;
@@ -11,6 +12,7 @@ pub(crate) mod crypto;
 pub(crate) mod frame;
 mod listeners;
 pub(crate) mod memory_pool;
+mod reconfiguration;
 pub(crate) mod sasl;
 pub(crate) mod server;
 mod stream;

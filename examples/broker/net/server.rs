@@ -164,6 +164,10 @@ impl<H: Handler> Server<H> {
             if listener.admission.is_closed() {
                 continue;
             }
+            let Some(permit) = listener.address_quotas.admit(client.ip()) else {
+                info!(%client, "connection refused: its address is at max.connections.per.ip");
+                continue;
+            };
             let id = NEXT_CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
             let slots = if listener.is_secured() { handshakes } else { connections };
             let Some(connection) = slots.admit(id, false).await else { return };
@@ -181,6 +185,7 @@ impl<H: Handler> Server<H> {
                     server.stats.broken_connections.add(1);
                 }
                 listener.counters.closed.add(1);
+                drop(permit);
                 server.handler.disconnected(id);
             });
         }
@@ -194,7 +199,7 @@ impl<H: Handler> Server<H> {
     ) -> io::Result<(Stream, Option<Box<Session>>)> {
         let listener = Arc::clone(&peer.listener);
         let (mut stream, user) = match &listener.tls {
-            Some(tls) => tls.accept(socket).await?,
+            Some(tls) => tls.get().accept(socket).await?,
             None => (Stream::Plaintext(socket), None),
         };
         let mut session = None;

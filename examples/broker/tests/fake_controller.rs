@@ -55,8 +55,8 @@ impl FakeController {
         let (admin_sender, admin_requests) = unbounded_channel();
         thread::spawn(move || {
             for stream in listener.incoming() {
-                let _until_the_broker_disconnects =
-                    serve(stream.unwrap(), voters, &sender, &admin_sender);
+                let (sender, admin_sender) = (sender.clone(), admin_sender.clone());
+                thread::spawn(move || serve(stream.unwrap(), voters, &sender, &admin_sender));
             }
         });
         Self {

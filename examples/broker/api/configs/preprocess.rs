@@ -11,12 +11,13 @@ use crate::config::dynamic_broker;
 use crate::config::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::metadata::Publisher;
 use crate::metadata::local::configs::{ResourceConfigChanges, check_changes, parse_change};
+use crate::tasks::block;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::access::{Operation, Resource};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 use std::cell::LazyCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 const MAX_ERROR_MESSAGE_CHARS: usize = 200;
 
@@ -110,7 +111,7 @@ fn check(
     match resource.kind {
         TOPIC | GROUP | CLIENT_METRICS => Ok(()),
         // The reason can depend on the broker's configs, so only a client that may alter them gets it.
-        BROKER => validate(publisher, resource)
+        BROKER => validate(publisher, resource, &authorize)
             .map_err(|error| authorize().err().map_or(error, ApiError::from)),
         // The controller would take it for its own loggers, which need another permission.
         BROKER_LOGGER if resource.is_incremental => {
@@ -135,7 +136,11 @@ fn check_own_id(publisher: &Publisher, name: &str) -> Result<(), ApiError> {
 
 /// Validates the changes of a `BROKER` resource, since the controller would store any value. Only
 /// the broker that it names can do that.
-fn validate(publisher: &Publisher, resource: &ResourceConfigChanges) -> Result<(), ApiError> {
+fn validate(
+    publisher: &Publisher,
+    resource: &ResourceConfigChanges,
+    authorize: impl Fn() -> Result<(), ErrorCode>,
+) -> Result<(), ApiError> {
     let name = &*resource.name;
     if !name.is_empty() {
         check_own_id(publisher, name)?;
@@ -145,5 +150,17 @@ fn validate(publisher: &Publisher, resource: &ResourceConfigChanges) -> Result<(
         .iter()
         .map(|(name, operation, value)| Ok((&**name, parse_change(*operation, value.as_deref())?)));
     let changes = changes.collect::<Result<Vec<_>, ApiError>>()?;
-    dynamic_broker::validate(&publisher.defaults, publisher.cache.topics().image(), name, &changes)
+    let (topics, listeners) = (publisher.cache.topics(), &publisher.cache.node.listeners);
+    let mut configs =
+        dynamic_broker::validate(&publisher.defaults, topics.image(), name, &changes)?;
+    let written: BTreeSet<_> = changes.iter().map(|(name, _)| *name).collect();
+    configs.retain(|name, _| resource.is_incremental || written.contains(&**name));
+    if let Some(validation) =
+        listeners.validation(topics.image(), name, configs, written.into_iter())
+    {
+        // It opens the files and resolves the hosts that the client names.
+        authorize()?;
+        block(|| validation.run()).map_err(|error| invalid(&error.to_string()))?;
+    }
+    Ok(())
 }

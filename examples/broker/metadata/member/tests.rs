@@ -1,6 +1,7 @@
 //! The lifecycle of a broker, against a controller that accepts everything.
 
 mod access_configs;
+mod reconfiguration;
 
 use super::*;
 use crate::args::Args;

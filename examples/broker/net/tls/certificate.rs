@@ -85,10 +85,11 @@ impl Certificate {
     fn has_supported_key(&self) -> bool {
         let key = self.fields().subject_public_key_info();
         match key.algorithm.oid {
-            rfc5912::RSA_ENCRYPTION => <[UintRef<'_>; 2]>::from_der(
-                key.subject_public_key.raw_bytes(),
-            )
-            .is_ok_and(|[modulus, _]| (2_048..=8_192).contains(&(8 * modulus.as_bytes().len()))),
+            rfc5912::RSA_ENCRYPTION => {
+                let numbers = Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes());
+                let bits = numbers.ok().and_then(|it| Some(8 * it.first()?.as_bytes().len()));
+                matches!(bits, Some(2_048..=8_192))
+            }
             rfc5912::ID_EC_PUBLIC_KEY => {
                 let curve = key.algorithm.parameters.as_ref().and_then(|it| it.decode_as().ok());
                 matches!(curve, Some(rfc5912::SECP_256_R_1 | rfc5912::SECP_384_R_1))

@@ -45,8 +45,8 @@ impl Key {
             let is_match = *key.public_key()? == *public_key;
             is_match.then_some((key, certificate))
         });
-        let (key, own) =
-            found.ok_or(if loaded.is_some() { NO_CERTIFICATE } else { UNSUPPORTED_KEY })?;
+        let refusal = if loaded.is_some() { NO_CERTIFICATE } else { UNSUPPORTED_KEY };
+        let (key, own) = found.ok_or(refusal)?;
         let issuers = if assigned.len() > 1 { assigned } else { others };
         let (mut chain, mut next) = (vec![own], 0);
         while let Some(issued) = chain.get(next).copied() {
@@ -107,6 +107,11 @@ fn with_public_key(
 }
 
 impl KeyStore {
+    /// The certificate of each key.
+    pub(super) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        self.0.iter().filter_map(|it| it.chain.first())
+    }
+
     /// The first of the keys that the peer is most likely to accept.
     fn choose(
         &self,

@@ -3,6 +3,7 @@
 mod certificate;
 mod keys;
 pub(crate) mod mapper;
+mod rotation;
 mod stores;
 pub(crate) mod subject;
 mod suites;
@@ -11,7 +12,9 @@ mod verifier;
 
 use super::{Stream, crypto};
 use crate::config::file::{ConfigError, ListenerConfig};
+use keys::KeyStore;
 use mapper::PrincipalMapper;
+pub(super) use rotation::check_trust_store;
 use std::fmt::{self, Display};
 use std::io;
 use std::sync::Arc;
@@ -62,12 +65,18 @@ const EXPLANATIONS: [(&str, &str); 9] = [
 /// The TLS of a listener.
 pub(crate) struct TlsServer {
     acceptor: TlsAcceptor,
+    keys: Arc<KeyStore>,
+    verifies_clients: bool,
     /// `None` if the principal comes from SASL.
     mapper: Option<PrincipalMapper>,
 }
 
 /// The TLS of connections to a listener of other nodes.
-pub(crate) struct TlsClient(TlsConnector);
+pub(crate) struct TlsClient {
+    connector: TlsConnector,
+    keys: Arc<KeyStore>,
+    verifier: Arc<ServerVerifier>,
+}
 
 impl TlsServer {
     pub(super) fn new(config: &ListenerConfig<'_>, has_sasl: bool) -> Result<Self, ConfigError> {
@@ -76,6 +85,8 @@ impl TlsServer {
                 || config.missing("ssl.keystore.location", "TLS needs a key and a certificate");
             Some(keys).filter(|it| !it.0.is_empty()).ok_or_else(missing)
         });
+        // These keys have their effect later.
+        rotation::allowed_changes(config);
         let mapper = (!has_sasl).then(|| {
             let rules = config.get_or("ssl.principal.mapping.rules", "DEFAULT");
             PrincipalMapper::parse(rules.value).map_err(|error| rules.error(error))
@@ -92,13 +103,14 @@ impl TlsServer {
             let message = "no supported one fits the type of the key. Add one with ECDHE and GCM";
             return Err(config.get_or(SUITES, "").error(message));
         }
+        let (keys, verifies_clients) = (Arc::new(keys), verifier.offer_client_auth());
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| ConfigError::new(SUITES, error))?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(keys));
+            .with_cert_resolver(keys.clone());
         server.ignore_client_order = config.non_empty(SUITES).is_some();
-        Ok(Self { acceptor: Arc::new(server).into(), mapper })
+        Ok(Self { acceptor: Arc::new(server).into(), keys, verifies_clients, mapper })
     }
 
     /// Completes the handshake. Returns the user that the client's certificate maps to, if the
@@ -130,20 +142,20 @@ impl TlsClient {
             ConfigError::both(stores::key_store(config), stores::trust_store(config)),
             ConfigError::both(suites::provider(config), checks_name),
         )?;
-        let algorithms = provider.signature_verification_algorithms;
+        let (keys, algorithms) = (Arc::new(keys), provider.signature_verification_algorithms);
         let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
         let client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| ConfigError::new(SUITES, error))?
             .dangerous()
-            .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(Arc::new(keys));
-        Ok(Self(Arc::new(client).into()))
+            .with_custom_certificate_verifier(verifier.clone())
+            .with_client_cert_resolver(keys.clone());
+        Ok(Self { connector: Arc::new(client).into(), keys, verifier })
     }
 
     pub(super) async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = self.0.connect(name, socket).await.map_err(handshake_error)?;
+        let stream = self.connector.connect(name, socket).await.map_err(handshake_error)?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 }

@@ -35,6 +35,12 @@ pub(super) fn extension(id: u8, is_critical: bool, value: &[u8]) -> Vec<u8> {
     tlv(0x30, &[&[6, 3, 0x55, 0x1d, id], critical, &tlv(4, &[value])])
 }
 
+/// The alternative names 127.0.0.N.
+fn hosts(last_bytes: &[u8]) -> Vec<u8> {
+    let names: Vec<_> = last_bytes.iter().flat_map(|it| [0x87, 4, 127, 0, 0, *it]).collect();
+    extension(17, false, &tlv(0x30, &[&names]))
+}
+
 /// `CA:TRUE`.
 pub(super) fn authority() -> Vec<u8> {
     extension(19, true, b"\x30\x03\x01\x01\xff")
@@ -69,6 +75,11 @@ impl Identity {
         Self::issue(name, issuer, version, &[], NEVER)
     }
 
+    /// Self-signed, and also for the host 127.0.0.`last`.
+    pub(crate) fn with_host(name: &str, last: u8) -> Self {
+        Self::with(name, None, &[hosts(&[1, last])])
+    }
+
     pub(super) fn expired(name: &str) -> Self {
         Self::issue(name, None, 3, &[], b"\x17\x0d210101000000Z")
     }
@@ -98,7 +109,8 @@ impl Identity {
         let pkcs8 =
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
                 .unwrap();
-        let [version, algorithm, key] = <[AnyRef<'_>; 3]>::from_der(pkcs8.as_ref()).unwrap();
+        let [version, algorithm, key] =
+            Vec::<AnyRef<'_>>::from_der(pkcs8.as_ref()).unwrap().try_into().unwrap();
         let fields = Vec::<AnyRef<'_>>::from_der(key.value()).unwrap();
         let key = tlv(4, &[&[fields[0], fields[1]].to_der().unwrap()]);
         let short = [version, algorithm, AnyRef::from_der(&key).unwrap()].to_der().unwrap();
@@ -124,13 +136,13 @@ impl Identity {
         let name = tlv(0x30, &[&rdns]);
         let (issuer_name, issuer_key) = issuer.map_or((&name, &key), |it| (&it.name, &it.key));
         let validity = tlv(0x30, &[b"\x17\x0d200101000000Z", expiry]);
-        let alternative_name = b"\x06\x03\x55\x1d\x11\x04\x08\x30\x06\x87\x04\x7f\x00\x00\x01";
+        let has_hosts = extensions.iter().any(|it| it[2..].starts_with(&[6, 3, 0x55, 0x1d, 17]));
+        let host = if has_hosts { Vec::new() } else { hosts(&[1]) };
         let (version, extensions) = match version {
             1 => (Vec::new(), Vec::new()),
-            _ => (
-                tlv(0xa0, &[&[2, 1, 2]]),
-                tlv(0xa3, &[&tlv(0x30, &[&tlv(0x30, &[alternative_name]), &extensions.concat()])]),
-            ),
+            _ => {
+                (tlv(0xa0, &[&[2, 1, 2]]), tlv(0xa3, &[&tlv(0x30, &[&host, &extensions.concat()])]))
+            }
         };
         let public_key = key.public_key().unwrap().to_vec();
         let signed = tlv(

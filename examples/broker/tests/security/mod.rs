@@ -99,7 +99,7 @@ async fn principal(client: &mut Client) -> Option<String> {
 }
 
 /// Loads the file of a member whose inter-broker listener `A` has this protocol.
-fn member(protocol: &str, keys: &str) -> Result<Args, clap::Error> {
+pub(crate) fn member(protocol: &str, keys: &str) -> Result<Args, clap::Error> {
     member_in(&[], protocol, keys)
 }
 

@@ -8,18 +8,22 @@ use std::net::SocketAddr;
 use tokio::net::TcpListener;
 
 const JAAS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";";
-const BLOCKS: &str = "max.connections.per.ip.overrides";
+const BLOCKS: &str = "max.connections";
 
 /// Broker 7, with a listener of each name, the first of which is for brokers.
-struct Member {
+pub(super) struct Member {
     broker: Arc<Broker>,
-    quorum: Arc<Quorum>,
+    pub(super) quorum: Arc<Quorum>,
     _controller: FakeController,
     _directory: Directory,
 }
 
 impl Member {
     fn new(name: &str, listeners: &[&str]) -> Self {
+        Self::with(name, listeners, "")
+    }
+
+    pub(super) fn with(name: &str, listeners: &[&str], more: &str) -> Self {
         let (controller, directory) = (FakeController::start(&[1]), Directory::new(name).unwrap());
         let listeners: Vec<_> = listeners.iter().map(|it| format!("{it}://127.0.0.1:0")).collect();
         let (listeners, identity) = (listeners.join(","), Identity::new("ca", None));
@@ -28,7 +32,7 @@ impl Member {
              listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT,A:PLAINTEXT,\
              B:PLAINTEXT,TLS:SSL,SASL:SASL_SSL\n\
              ssl.client.auth=required\nlistener.name.tls.ssl.enabled.protocols=TLSv1.3\n\
-             sasl.enabled.mechanisms=PLAIN\nlistener.name.sasl.plain.sasl.jaas.config={JAAS}\n{}{}",
+             sasl.enabled.mechanisms=PLAIN\nlistener.name.sasl.plain.sasl.jaas.config={JAAS}\n{}{}{more}",
             controller.node.port,
             identity.key_store(),
             identity.trust_store(),
@@ -43,7 +47,7 @@ impl Member {
         Self { broker, quorum, _controller: controller, _directory: directory }
     }
 
-    async fn serve<const N: usize>(&self) -> [SocketAddr; N] {
+    pub(super) async fn serve<const N: usize>(&self) -> [SocketAddr; N] {
         let mut sockets = Vec::new();
         for _ in 0..N {
             sockets.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
@@ -54,20 +58,20 @@ impl Member {
     }
 }
 
-fn loader() -> MetadataLoader {
+pub(super) fn loader() -> MetadataLoader {
     let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 30 };
     let mut loader = MetadataLoader::new();
     assert!(loader.load_records(0, [level.into()]).is_empty());
     loader
 }
 
-fn set(loader: &mut MetadataLoader, resource: &str, name: &str, value: Option<&str>) {
+pub(super) fn set(loader: &mut MetadataLoader, resource: &str, name: &str, value: Option<&str>) {
     let (resource_name, value) = (resource.into(), Secret(value.map(Into::into)));
     let record = ConfigRecord { resource_type: 4, resource_name, name: name.into(), value };
     assert!(loader.load_records(0, [record.into()]).is_empty());
 }
 
-async fn is_served(address: SocketAddr) -> bool {
+pub(super) async fn is_served(address: SocketAddr) -> bool {
     let mut client = Client::connect(address).await.unwrap();
     client.call(0, &ApiVersionsRequest::default()).await.is_ok()
 }
@@ -81,10 +85,7 @@ async fn a_dynamic_config_that_decides_who_connects_stops_the_start() {
     let mut failures = Vec::new();
     // Each line has the broker id, if any, and a config. The last one concerns these listeners.
     for (lines, concerned) in [
-        ("7 listener.name.tls.ssl.truststore.location=/hunter2", "TLS"),
-        ("7 listener.name.tls.ssl.truststore.certificates=hunter2", "TLS"),
-        ("7 listener.name.sasl.ssl.keystore.location=/hunter2", "SASL"),
-        ("7 listener.name.controller.ssl.truststore.location=/hunter2", "CONTROLLER"),
+        ("7 listener.name.controller.ssl.cipher.suites=hunter2", "CONTROLLER"),
         ("7 listener.name.tls.ssl.principal.mapping.rules=RULE:a/b/", "TLS"),
         ("7 listener.name.sasl.plain.sasl.jaas.config=hunter2", "SASL"),
         ("7 listener.name.sasl.plain.connections.max.reauth.ms=1", "SASL"),
@@ -95,12 +96,11 @@ async fn a_dynamic_config_that_decides_who_connects_stops_the_start() {
         ("7 listener.name.sasl.ssl.client.auth=required", "SASL"),
         ("7 listeners=PLAINTEXT://127.0.0.1:0,TLS://127.0.0.2:0", "TLS, SASL"),
         ("7 listener.security.protocol.map=PLAINTEXT:SSL,TLS:SSL,SASL:SASL_SSL", "PLAINTEXT"),
-        (" max.connections.per.ip.overrides=a:5, 127.0.0.9: 0", ALL),
-        (" max.connections.per.ip=5\n7 max.connections.per.ip=0", ALL),
+        (" max.connections=5\n7 max.connections=0", ALL),
         (" max.connections=00", ALL),
         (" listener.name.tls.max.connections=0", "TLS"),
         (" max.connections.per.ip=0\n7 max.connections.per.ip=5", ""),
-        (" max.connections=10\n max.connections.per.ip.overrides=a:10\n num.io.threads=0", ""),
+        (" max.connections=10\n max.connections.per.ip.overrides=::1:0\n num.io.threads=0", ""),
         ("8 listener.name.tls.ssl.truststore.location=/a", ""),
         ("7 listener.name.other.ssl.truststore.location=/a", ""),
         ("7 listener.name.plaintext.ssl.truststore.location=/a", ""),
@@ -140,7 +140,7 @@ async fn a_later_config_closes_its_client_listeners_until_it_is_deleted() {
     let loader = &mut loader();
     for (name, value, expected) in [
         ("listener.name.a.max.connections", Some("0"), [true, false, true]),
-        (BLOCKS, Some("127.0.0.9:0"), [true, false, false]),
+        (BLOCKS, Some("0"), [true, false, false]),
         ("listener.name.a.max.connections", None, [true, false, false]),
         (BLOCKS, None, [true; 3]),
     ] {
@@ -160,7 +160,7 @@ async fn a_sole_listener_is_closed_to_all_but_brokers() {
     let member = Member::new("sole-listener", &["PLAINTEXT"]);
     let ([address], (manager, _heartbeats)) = (member.serve().await, start(&member.quorum));
     let loader = &mut loader();
-    for value in [Some("127.0.0.9:0"), None] {
+    for value in [Some("0"), None] {
         set(loader, "7", BLOCKS, value);
         manager.apply(loader.publish().unwrap()).await.unwrap();
         let client = async || Client::connect(address).await.unwrap();

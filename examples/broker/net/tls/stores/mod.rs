@@ -112,7 +112,7 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
         config,
         source,
         refused,
-        "Brokers like this one may refuse it, and clients with its like",
+        "This broker may refuse peers and clients that have such a certificate",
     );
     Ok(KeyStore(keys))
 }
