@@ -34,7 +34,7 @@ const UNSUPPORTED_ALGORITHMS: &str =
     "P-521, Ed448, DSA, RSA below 2,048 bits, SHA-1, and ECDSA with SHA-512 are not supported";
 
 /// What the errors of `rustls` mean, for certificates that Java accepts or that are mixed up.
-const EXPLANATIONS: [(&str, &str); 9] = [
+const EXPLANATIONS: [(&str, &str); 12] = [
     (
         "UnsupportedCertVersion",
         "It is an X.509 version 1 certificate. Issue it again with extensions",
@@ -49,7 +49,7 @@ const EXPLANATIONS: [(&str, &str); 9] = [
         "Neither it nor its issuer is in the trust store. An issuer needs CA:TRUE and keyCertSign",
     ),
     ("UnsupportedSignatureAlgorithm", UNSUPPORTED_ALGORITHMS),
-    ("SignatureSchemes", UNSUPPORTED_ALGORITHMS),
+    ("NoSignatureSchemesInCommon", UNSUPPORTED_ALGORITHMS),
     (
         "peer sent no certificates",
         "A client also sends none if its issuer is not in the trust store, or if its chain needs \
@@ -59,6 +59,9 @@ const EXPLANATIONS: [(&str, &str); 9] = [
         "NoCipherSuitesInCommon",
         "See ssl.cipher.suites. Those with CBC, or without ECDHE, are not supported",
     ),
+    ("NoKxGroupsInCommon", "The key exchange must be ECDHE with X25519, P-256 or P-384"),
+    ("BadSignature", "Its key is not that of the certificate, or is RSA below 2,048 bits"),
+    ("InvalidSignatureForPublicKey", "Its CA is another of that name, or has RSA below 2,048 bits"),
     ("InvalidContentType", "The peer does not use TLS"),
 ];
 
@@ -180,6 +183,8 @@ fn client_verifier(
 fn explain(error: &impl Display) -> String {
     let message = error.to_string();
     match EXPLANATIONS.iter().find(|(part, _)| message.contains(part)) {
+        // The rest of this message lists algorithms as bytes.
+        Some((part, UNSUPPORTED_ALGORITHMS)) => format!("{part}. {UNSUPPORTED_ALGORITHMS}"),
         Some((_, explanation)) => format!("{message}. {explanation}"),
         None => message,
     }

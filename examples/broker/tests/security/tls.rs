@@ -55,7 +55,7 @@ async fn a_broker_verifies_the_chain_and_the_name_of_its_peer() {
         (&authority, "", "127.0.0.1", ""),
         (&authority, "", "localhost", "subject alternative name"),
         (&authority, "ssl.endpoint.identification.algorithm=", "localhost", ""),
-        (&other, "", "127.0.0.1", "invalid peer certificate"),
+        (&other, "", "127.0.0.1", "Its CA is another of that name"),
         (&other, "ssl.endpoint.identification.algorithm=", "127.0.0.1", "invalid peer certificate"),
     ] {
         let mut peer = peer(&member("SSL", &(stores("client", trusted) + keys)).unwrap());
