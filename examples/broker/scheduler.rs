@@ -51,6 +51,7 @@ impl Scheduler {
                     // The next flush reports the error.
                     let _ = partition.log().release_if_idle();
                 }
+                it.logs.checkpoint_caught_up(&it.cache.topics());
                 if let Err(error) = it.logs.checkpoint(&it.replicas) {
                     CHECKPOINT_WARNING
                         .warn(format_args!("high watermarks are not stored: {error}"));

@@ -27,10 +27,19 @@ impl PartitionLog {
     /// Deviation: the headers of all batches in a producer's window stay, so that a replica that
     /// fetches or replays the log detects each retry. Kafka keeps only the last.
     ///
+    /// Deviation: a log that is open in a `Replication` keeps the tombstones and markers that another
+    /// replica may lack, for up to `tombstone_hold_max_ms`. It also keeps the header of each leader
+    /// epoch's first batch, from which a new replica learns where the epoch starts. Kafka does neither.
+    ///
     /// # Errors
     /// [`CleanerError::StalePlan`].
     pub fn begin_cleaning(&self, plan: CleaningPlan) -> Result<OffsetMap, CleanerError> {
         let plan = plan.revalidate(self.offsets())?;
+        #[cfg(feature = "cluster")]
+        let plan = match &self.compacted {
+            Some(it) => plan.replicated(it.replicated_offset, it.tombstone_hold_max_ms),
+            None => plan,
+        };
         // No client writes to a coordinator's log, so none retries.
         let batches = if self.is_coordinators() { 1 } else { WINDOW };
         let producers = self.producers.producers().flat_map(|(producer_id, entry)| {

@@ -116,6 +116,9 @@ pub struct PartitionLog {
     /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
+    /// `Some` for a replica of a compacted topic.
+    #[cfg(feature = "cluster")]
+    pub(super) compacted: Option<Box<super::replication::CompactedReplica>>,
 }
 
 /// The mistakes of the host that a log has reported. Each is logged once.
@@ -149,6 +152,8 @@ impl PartitionLog {
             live_records: None,
             #[cfg(feature = "cluster")]
             replica: None,
+            #[cfg(feature = "cluster")]
+            compacted: None,
         }
     }
 
@@ -606,6 +611,10 @@ impl PartitionLog {
             self.gapless.start = header.base_offset;
         }
         self.gapless.end = self.end_offset;
+        #[cfg(feature = "cluster")]
+        if let Some(compacted) = self.compacted.as_mut().filter(|_| self.leader_epoch.is_some()) {
+            compacted.appended(self.end_offset, now);
+        }
         let committed = self.producers.commit(append, now);
         debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");
         while let Some((completed, last_stable_offset)) = self.producers.next_completed() {

@@ -39,6 +39,15 @@ pub struct ReplicationConfig {
     /// size. Use the cluster's config, even if the host's segments have another size. At least
     /// 1 MiB; 1 GiB by default.
     pub log_segment_bytes: u32,
+    /// Whether `log.cleanup.policy` has `compact`, for topics for which the metadata has no value.
+    /// `false` by default.
+    pub log_cleanup_policy_has_compact: bool,
+    /// `log.cleaner.delete.retention.ms`, for topics for which the metadata has no value. At least
+    /// 0; one day by default.
+    pub log_cleaner_delete_retention_ms: i64,
+    /// How long beyond `delete.retention.ms` the `broker` layer keeps a tombstone or a marker for a
+    /// replica that has not fetched it. With 0 it cleans as Kafka does. At least 0; 7 days by default.
+    pub tombstone_hold_max_ms: i64,
     /// `replication.quota.window.num`: the number of samples over which the `broker` layer measures
     /// a throttled rate. At least 1; 11 by default.
     #[cfg(feature = "access")]
@@ -89,6 +98,9 @@ impl Default for ReplicationConfig {
             replica_selector: ReplicaSelector::Leader,
             max_delayed_operations: 1_000_000,
             log_segment_bytes: 1 << 30,
+            log_cleanup_policy_has_compact: false,
+            log_cleaner_delete_retention_ms: 86_400_000,
+            tombstone_hold_max_ms: 7 * 86_400_000,
             #[cfg(feature = "access")]
             replication_quota_window_num: 11,
             #[cfg(feature = "access")]
@@ -117,6 +129,8 @@ impl ReplicationConfig {
             ("min_insync_replicas", self.min_insync_replicas.into(), 1),
             ("max_delayed_operations", i64::from(self.max_delayed_operations), 1),
             ("log_segment_bytes", self.log_segment_bytes.into(), Self::MIN_SEGMENT_BYTES.into()),
+            ("log_cleaner_delete_retention_ms", self.log_cleaner_delete_retention_ms, 0),
+            ("tombstone_hold_max_ms", self.tombstone_hold_max_ms, 0),
             #[cfg(feature = "access")]
             ("replication_quota_window_num", self.replication_quota_window_num.into(), 1),
             #[cfg(feature = "access")]

@@ -121,6 +121,7 @@ pub(super) enum FetchState {
 }
 
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(super) struct FollowerState {
     state: FetchState,
     /// Whether the partition is in the `changed` list of the fetcher's `next_delta`.
@@ -134,6 +135,8 @@ pub(super) struct FollowerState {
     pub(super) warned_offset: Option<i64>,
     /// The leader's high watermark in its last response that did not diverge.
     pub(super) leader_high_watermark: i64,
+    /// Whether there was such a response in this leader epoch.
+    pub(super) has_matched_leader: bool,
 }
 
 impl FollowerState {

@@ -135,6 +135,11 @@ impl LogUpdate {
         self.leader_start_offset
     }
 
+    /// The high watermark of the response whose batches are appended.
+    pub(crate) fn leader_high_watermark(&self) -> Option<i64> {
+        self.append.as_ref().map(|append| append.response.high_watermark)
+    }
+
     pub(super) const fn truncation_to_high_watermark(partition: &Partition) -> Self {
         let operation = LogOperation::Truncate { end_offset: partition.log.high_watermark() };
         let Partition { key, leader_epoch, .. } = *partition;
@@ -259,6 +264,19 @@ impl ReplicaManager {
             (error, _) => partition.handle_error(error, cx, now),
         }
         None
+    }
+
+    /// Removes all records of a follower, in place of handling a response that it awaits.
+    pub(crate) fn drop_log(
+        &mut self,
+        key: PartitionKey,
+        leader_start_offset: i64,
+    ) -> Option<LogUpdate> {
+        let partition = self.partitions.get_mut(key)?;
+        let log = &partition.log;
+        let start_offset = leader_start_offset.clamp(log.start_offset(), log.end_offset());
+        let operation = LogOperation::TruncateFully { start_offset, batches: 0 };
+        Some(partition.begin_update(operation, None, &mut self.cx))
     }
 
     /// Handles the result of an [`Effect::ListOffsets`](super::Effect::ListOffsets): the offset, or
@@ -421,6 +439,18 @@ impl ReplicaManager {
 }
 
 impl Partition {
+    /// Whether this follower's last records may have diverged, though the leader reports no
+    /// diverging epoch: to the leader, all epochs before its first end at its log start offset.
+    ///
+    /// Deviation: Kafka's follower deletes such records, but keeps their sequence numbers and open
+    /// transactions.
+    pub(crate) fn has_unverifiable_tail(&self, leader_start_offset: i64) -> bool {
+        self.log.end_offset() == leader_start_offset
+            && self.log.high_watermark() < leader_start_offset
+            && self.log.epochs().latest().is_some_and(|it| it.epoch < self.leader_epoch)
+            && self.follower().is_some_and(|it| !it.has_matched_leader)
+    }
+
     fn handle_records(
         &mut self,
         response: &FetchedPartition,
@@ -431,6 +461,7 @@ impl Partition {
     ) -> Option<LogUpdate> {
         if let Role::Follower(follower) = &mut self.role {
             follower.leader_high_watermark = response.high_watermark.max(0);
+            follower.has_matched_leader = true;
         }
         // A former leader may have overwritten its log while it sent the response (KAFKA-18723).
         let leader_epoch = self.leader_epoch;

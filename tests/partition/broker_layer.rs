@@ -1,5 +1,7 @@
 //! Replication in the `broker` layer. `tests/cluster_simulation` runs whole clusters on it.
 
+mod compaction;
+
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;
 use kafka_coordination::broker::{
@@ -126,13 +128,20 @@ struct Follower {
     broker: Broker,
     storage: Storage,
     now: Monotonic,
+    time: Timestamp,
     leader_start_offset: i64,
 }
 
 impl Follower {
     fn new(capacity: usize) -> Self {
         let storage = Storage { batches: Vec::new(), capacity };
-        Self { broker: Broker::new("orders", 1, 2), storage, now: NOW, leader_start_offset: 0 }
+        Self {
+            broker: Broker::new("orders", 1, 2),
+            storage,
+            now: NOW,
+            time: TIME,
+            leader_start_offset: 0,
+        }
     }
 
     /// Runs one fetch with this response. Returns whether the request was a full fetch, or `None`
@@ -158,7 +167,7 @@ impl Follower {
         };
         let records = FetchedRecords::new(partition, records);
         if let Some(update) = replication.handle_fetched(&fetch, log, &records, self.now) {
-            let updated = log.update(update, &mut self.storage, TIME);
+            let updated = log.update(update, &mut self.storage, self.time);
             replication.log_updated(updated, log, self.now).unwrap();
         }
         replication.finish_fetch(fetch, self.now);
@@ -236,6 +245,28 @@ fn a_follower_that_diverges_below_the_leaders_start_keeps_no_producer_state_from
         follower.leader_start_offset = leader_start_offset;
         follower.fetch(2, Some(2), &[]);
         assert_eq!(follower.broker.logs[0].producers().producer(7).is_some(), is_kept);
+    }
+}
+
+/// To a leader whose epoch starts at its log start offset, each earlier epoch ends there.
+#[test]
+fn a_tail_that_ends_at_a_new_leaders_start_leaves_no_producer_state() {
+    for (is_new_leader, high_watermark, starts, is_kept) in [
+        (true, 1, &[2][..], false),
+        (true, 2, &[2], true),
+        (true, 1, &[1, 2], true),
+        (false, 1, &[2], true),
+    ] {
+        let mut follower = Follower::new(9);
+        follower.fetch(high_watermark, None, &[batch(0, false), batch(1, true)].concat());
+        follower.broker.apply(&[partition_change(is_new_leader.then_some(2), &[1, 2])]);
+        for &start in starts {
+            follower.leader_start_offset = start;
+            follower.fetch(start, None, &[]);
+        }
+        let log = &follower.broker.logs[0];
+        assert_eq!((log.start_offset(), follower.offsets()), (2, (2, 2)));
+        assert_eq!(log.producers().producer(7).is_some(), is_kept, "{high_watermark} {starts:?}");
     }
 }
 

@@ -342,6 +342,13 @@ impl StaticConfig {
 
     pub(crate) fn replication(&self) -> ReplicationConfig {
         let mut config = ReplicationConfig::default();
+        let policy = self.get::<String>("log.cleanup.policy").unwrap_or_default();
+        config.log_cleanup_policy_has_compact =
+            ConfigType::list_items(&policy).any(|it| it == "compact");
+        self.read_into(
+            "log.cleaner.delete.retention.ms",
+            &mut config.log_cleaner_delete_retention_ms,
+        );
         self.read_into("log.segment.bytes", &mut config.log_segment_bytes);
         self.read_into("min.insync.replicas", &mut config.min_insync_replicas);
         self.read_into("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);

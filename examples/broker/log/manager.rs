@@ -1,6 +1,7 @@
 //! All logs of the broker: the limits that they share, and how they are opened in the log
 //! directories, checkpointed and deleted. Kafka: `LogManager`.
 
+use super::caught_up::CaughtUpCheckpoints;
 use crate::console::RateLimitedWarning;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::log::{
@@ -11,6 +12,7 @@ use crate::partition::Replicas;
 use crate::storage::{LogDir, Startup, Store, in_parallel};
 use crate::sync::lock;
 use crate::tasks::propagate_panic;
+use crate::topics::Topics;
 use kafka_coordination::partition::Partition;
 use kafka_coordination::producer::{ExpiryTime, ProducerConfig};
 use kafka_coordination::{LogDirectoryId, Timestamp, TopicIdPartition, TopicName, TopicPartition};
@@ -25,6 +27,7 @@ use tokio::time::sleep;
 /// How long after an error the deletion of removed logs is repeated.
 const DELETION_RETRY: Duration = Duration::from_secs(5);
 
+static CAUGHT_UP_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 static DELETION_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 #[derive(Debug)]
@@ -39,6 +42,7 @@ pub(crate) struct LogManager {
     /// Held from the reading of the high watermarks until they are noted, so that older ones never
     /// replace newer ones.
     checkpointing: Mutex<()>,
+    caught_up: CaughtUpCheckpoints,
 }
 
 /// A replica whose log is to be opened.
@@ -76,6 +80,7 @@ impl LogManager {
             user_topic_resources: Arc::new(resources),
             store,
             checkpointing: Mutex::default(),
+            caught_up: CaughtUpCheckpoints::default(),
         }
     }
 
@@ -113,9 +118,12 @@ impl LogManager {
             })?;
             before_changes()?;
             startup.commit()?;
+            if self.user_topic_resources.is_replicated {
+                self.caught_up.read(store)?;
+            }
             verified.extend(in_parallel(converted, verify)?);
             recovered.extend(in_parallel(verified, |(id, log)| {
-                log.recover(now).map(|recovered| (id, Box::new(recovered)))
+                self.recover(id, *log, now).map(|recovered| (id, Box::new(recovered)))
             })?);
             startup.finish();
         }
@@ -137,12 +145,23 @@ impl LogManager {
             && directory.has_folder(replica.id.topic_id, &replica.partition())?
         {
             let path = directory.folder(&replica.partition());
-            return Ok(self
-                .verify(replica, directory, &path, &[], LastShutdown::Unclean, now)?
-                .recover(now)?
-                .0);
+            let log = self.verify(replica, directory, &path, &[], LastShutdown::Unclean, now)?;
+            return Ok(self.recover(replica.id, *log, now)?.0);
         }
         Ok(self.create(replica, cordoned))
+    }
+
+    fn recover(
+        &self,
+        id: TopicIdPartition,
+        log: VerifiedLog,
+        now: Timestamp,
+    ) -> io::Result<(Log, RecoveryStats)> {
+        let (mut log, stats) = log.recover(now)?;
+        if let Some(caught_up) = self.caught_up.get(id) {
+            log.state.restore_caught_up(caught_up);
+        }
+        Ok((log, stats))
     }
 
     /// An empty log. It gets its folder with its first batch.
@@ -231,6 +250,19 @@ impl LogManager {
     pub(crate) fn checkpoint(&self, replicas: &Replicas) -> io::Result<()> {
         self.note_high_watermarks(replicas);
         self.store.as_ref().map_or(Ok(()), |store| store.store_checkpoints())
+    }
+
+    /// Stores when a member's replicas of compacted topics were last caught up, if that has changed.
+    /// An error only warns: the previous times stay valid.
+    pub(crate) fn checkpoint_caught_up(&self, topics: &Topics) {
+        let store = self.store.as_ref().filter(|_| self.user_topic_resources.is_replicated);
+        let Some(store) = store else { return };
+        let compacted = topics.all().filter(|topic| topic.config.log.topic.compact);
+        let replicas = compacted.flat_map(|topic| topic.replicas.iter().flatten());
+        let current = replicas.filter_map(|it| Some((it.id, it.log().state.caught_up()?)));
+        if let Err(error) = self.caught_up.write(store, &current.collect()) {
+            CAUGHT_UP_WARNING.warn(format_args!("a checkpoint is not stored: {error}"));
+        }
     }
 
     /// Deletes the files of removed logs on a blocking thread, forever.

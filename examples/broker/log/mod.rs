@@ -13,8 +13,10 @@
 //! | [`retention`], [`compaction`] | removing records |
 //! | [`listing`], [`scan`], [`recovery`] | opening a folder |
 //! | [`gaps`], [`indexes`] | which gaps are lost records; when rebuilt indexes are written |
+//! | [`caught_up`] | when each replica of a compacted topic was last caught up |
 //! | [`space`] | rejecting batches that do not fit in memory or on disk |
 
+mod caught_up;
 mod compaction;
 mod config;
 mod epochs;

@@ -109,6 +109,7 @@ impl Publisher {
     pub(crate) fn close(&self) -> io::Result<()> {
         self.logs.note_high_watermarks(&self.replicas);
         let topics = self.cache.topics();
+        self.logs.checkpoint_caught_up(&topics);
         let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
         let image = topics.image();
         let mut local_replicas = image.topics().flat_map(|topic| {

@@ -6,6 +6,7 @@
 //! meta.properties           in a cluster: the ids of the cluster, the node and the directory
 //! .kafka_cleanshutdown      all files are flushed and complete
 //! *-offset-checkpoint       recovery points, log start offsets, dirty offsets, high watermarks
+//! caught-up-checkpoint      in a cluster: when each compacted log was last caught up
 //! reserve                   disk space for deleting records and ending transactions
 //! metadata.journal          of a single node: cluster id, topics, configs, producer ids
 //! topology-descriptions/N   of a single node: the topology description of a streams group

@@ -212,14 +212,24 @@ impl Replication {
         let partition = self.partition(log).filter(|_| is_processable)?;
         let (key, response) = (partition.key(), &records.partition);
         let is_diverging = response.diverging_epoch.is_some_and(|end| end.epoch != -1);
+        let is_usable = !is_diverging && partition.awaits(&fetch.pending);
+        let drops_log = response.error == ErrorCode::None
+            && is_usable
+            && self.manager.has_begun(&fetch.pending)
+            && (partition.has_unverifiable_tail(response.log_start_offset)
+                || log.decide_refetch(records.valid, partition, self.manager.config(), now));
         if response.error == ErrorCode::None
             && partition.leader_id() == Some(fetch.leader_id())
-            && (is_diverging || !partition.awaits(&fetch.pending))
+            && (drops_log || !is_usable)
         {
             self.reset_session(fetch.leader_id());
         }
         #[cfg(feature = "access")]
         self.record_fetched(key, records.valid.len(), now);
+        if drops_log {
+            let update = self.manager.drop_log(key, response.log_start_offset)?;
+            return FollowerUpdate::new(update, &[], &self.manager);
+        }
         let update = self.manager.handle_fetched(
             &fetch.pending,
             key,

@@ -5,6 +5,7 @@ use super::effect::PartitionChange;
 use super::{OpenReplica, Replication};
 use crate::broker::log::PartitionLog;
 use crate::leader_epoch::LeaderEpochs;
+use crate::log::ConfigType;
 use crate::metadata::{
     ClusterImage, ConfigResourceType, CoordinatorType, ImageChanges, ImageUpdate, LocalChanges,
     MetadataImage as _, PartitionRegistration,
@@ -73,7 +74,7 @@ pub enum MetadataStep {
     TopicsChanged(ImageChanges),
 }
 
-/// The new `PartitionRegistration`, `min.insync.replicas` and `segment.bytes` of a local replica.
+/// The new `PartitionRegistration` and topic configs of a local replica.
 #[derive(Clone, Debug)]
 #[must_use = "pass it to `Replication::open` or `Replication::update`"]
 pub struct ReplicaChange {
@@ -90,6 +91,8 @@ pub struct ReplicaChange {
 struct TopicConfig {
     min_insync_replicas: u32,
     segment_bytes: u32,
+    is_compacted: bool,
+    delete_retention_ms: i64,
 }
 
 /// Why a [`ReplicaChange`] is not applied.
@@ -213,6 +216,12 @@ impl Replication {
         if let Some(replica) = &mut log.replica {
             replica.segment_bytes = change.config.segment_bytes;
         }
+        log.configure_compacted(
+            change.config.is_compacted.then_some(change.config.delete_retention_ms),
+            &change.registration,
+            self.manager.broker_id(),
+            self.manager.config(),
+        );
         self.copy_state_to(log);
         applied.map(drop).map_err(ReplicaError::from)
     }
@@ -326,23 +335,43 @@ impl Replication {
 
     /// The configs of a topic, or the broker's defaults.
     fn topic_config(&self, image: &ClusterImage, topic: Option<&str>) -> TopicConfig {
+        let defaults = self.manager.config();
+        let policy = self.values(image, topic, "cleanup.policy", "log.cleanup.policy").next();
+        let has_compact = |policy| ConfigType::list_items(policy).any(|it| it == "compact");
+        let retention_ms = self
+            .values(image, topic, "delete.retention.ms", "log.cleaner.delete.retention.ms")
+            .find_map(|value| value.trim().parse().ok());
         TopicConfig {
+            is_compacted: policy.map_or(defaults.log_cleanup_policy_has_compact, has_compact),
+            delete_retention_ms: retention_ms.unwrap_or(defaults.log_cleaner_delete_retention_ms),
             min_insync_replicas: self.min_insync_replicas(image, topic),
             segment_bytes: self.segment_bytes(image, topic),
         }
     }
 
+    /// The values that the metadata has for a topic config and its default, by precedence.
+    fn values<'a>(
+        &self,
+        image: &'a ClusterImage,
+        topic: Option<&str>,
+        name: &str,
+        default_name: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let values = [
+            topic.and_then(|topic| image.config(ConfigResourceType::TOPIC, topic, name)),
+            image.broker_config(self.manager.broker_id(), default_name),
+            image.config(ConfigResourceType::BROKER, "", default_name),
+        ];
+        values.into_iter().flatten()
+    }
+
     /// The `segment.bytes` of a topic, or the broker's default. The controller does not validate
     /// broker configs, so invalid values are skipped.
     fn segment_bytes(&self, image: &ClusterImage, topic: Option<&str>) -> u32 {
-        let values = [
-            topic.and_then(|topic| image.config(ConfigResourceType::TOPIC, topic, "segment.bytes")),
-            image.broker_config(self.manager.broker_id(), LOG_SEGMENT_BYTES),
-            image.config(ConfigResourceType::BROKER, "", LOG_SEGMENT_BYTES),
-        ];
         let valid = ReplicationConfig::MIN_SEGMENT_BYTES..=i32::MAX.cast_unsigned();
         let parse = |value: &str| value.trim().parse().ok().filter(|bytes| valid.contains(bytes));
-        let configured = values.into_iter().flatten().find_map(parse);
+        let configured =
+            self.values(image, topic, "segment.bytes", LOG_SEGMENT_BYTES).find_map(parse);
         configured.unwrap_or_else(|| self.manager.config().log_segment_bytes)
     }
 

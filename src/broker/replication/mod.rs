@@ -18,7 +18,7 @@
 //! | effect `UpdateLog` | the log's `update`, `log_updated`. The partition is not fetched until then |
 //! | effect `DeleteRecordsResponse` | respond to the request |
 //! | effect `AlterPartition` | (`alter_partition_request`), send it to the active controller, `handle_alter_partition_response` |
-//! | every few seconds | if `take_checkpoint_due`, write `replication-offset-checkpoint` with `partition::checkpoint` |
+//! | every few seconds | if `take_checkpoint_due`, write `replication-offset-checkpoint` with `partition::checkpoint`. Store each log's [`CaughtUp`] if it has changed |
 //!
 //! A follower reaches its stored batches through [`LogStorage`]. If the storage rejects a batch, as
 //! when it is full, the follower backs off and fetches it again.
@@ -38,6 +38,7 @@ mod effect;
 mod fetcher;
 mod metadata;
 mod read;
+mod refetch;
 mod storage;
 #[cfg(feature = "access")]
 mod throttle;
@@ -47,6 +48,8 @@ pub use effect::{PartitionChange, ReplicationEffect};
 pub use fetcher::{FetchedRecords, ReplicaFetch, ReplicaListOffsets};
 pub use metadata::{MetadataStep, ReplicaChange, ReplicaError};
 pub use read::{FetchOrigin, FetchResult, ListOffsetsQuery, PendingRead, ReadRecords};
+pub use refetch::CaughtUp;
+pub(super) use refetch::CompactedReplica;
 pub use storage::{FollowerUpdate, LogStorage, UpdatedLog};
 
 use super::log::PartitionLog;
@@ -83,6 +86,17 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// | shutdown | [`begin_controlled_shutdown`](Self::begin_controlled_shutdown), [`close`](Self::close) |
 ///
 /// `examples/replication.rs` is a small host.
+///
+/// # Compacted topics
+///
+/// A replica that is away for `delete.retention.ms` can miss tombstones and transaction markers. Two
+/// rules keep it from serving deleted keys or aborted records:
+///
+/// - A follower drops its log and fetches it again, if the leader has compacted records that it
+///   lacks, and it was last caught up more than half of `delete.retention.ms` ago. It does not while
+///   its metadata allows its election. Across a restart this needs a stored [`CaughtUp`].
+/// - [`PartitionLog::begin_cleaning`] keeps the tombstones and markers that a replica may lack, for
+///   up to [`tombstone_hold_max_ms`](ReplicationConfig::tombstone_hold_max_ms).
 ///
 /// # Throttles
 ///
@@ -244,6 +258,9 @@ impl Replication {
             log.high_watermark = log.high_watermark.min(state.high_watermark());
             log.advance_high_watermark(state.high_watermark());
             log.replica = Some(OpenReplica::of(partition, segment_bytes));
+            if let Some(compacted) = &mut log.compacted {
+                compacted.sync(partition);
+            }
         }
         before != (log.leader_epoch(), log.high_watermark())
     }

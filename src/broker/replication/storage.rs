@@ -134,7 +134,7 @@ enum UpdateOutcome {
     Complete,
     /// A batch was not appended; the batches before it were.
     Incomplete,
-    /// The storage failed to truncate. The log is unchanged.
+    /// The storage failed to truncate, or compaction has overtaken the log. The log is unchanged.
     Refused,
     /// The partition has a new leader epoch or has been removed. The log is unchanged.
     Superseded,
@@ -185,6 +185,9 @@ impl PartitionLog {
 
     /// Applies a follower's update to the storage, the producer state and the aborted transactions.
     /// O(batches); a truncation [recovers](Self::recover) the log.
+    ///
+    /// A log that has to be [fetched again](Replication#compacted-topics) appends nothing. The
+    /// follower backs off, and a later update truncates the log fully.
     pub fn update(
         &mut self,
         update: FollowerUpdate<'_>,
@@ -224,9 +227,19 @@ impl PartitionLog {
             }
             return UpdatedLog { update, outcome };
         }
-        let appended = complete_batches(records).take(batch_count).try_for_each(|batch| {
+        let batches = || complete_batches(records).take(batch_count);
+        let was_blank = self.is_blank();
+        if !was_blank && self.detect_overtaken(batches(), now) {
+            return UpdatedLog { update, outcome: UpdateOutcome::Refused };
+        }
+        let mut last = None;
+        let appended = batches().try_for_each(|batch| {
             self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
+                .map(|()| last = Some(batch))
         });
+        if let Some((last, high_watermark)) = last.zip(update.leader_high_watermark()) {
+            self.note_fetched(&last, was_blank, high_watermark, now);
+        }
         if let Err(error) = appended {
             if matches!(error, LogError::Storage { .. }) {
                 debug!(partition = ?self.partition(), %error, "the storage has refused a batch");
@@ -275,7 +288,10 @@ impl PartitionLog {
 
     /// Replaces the log's contents. It stays open, and the reads that have begun become stale.
     fn replace_with(&mut self, mut log: Self) {
-        log.replica = self.replica;
+        (log.replica, log.compacted) = (self.replica, self.compacted.take());
+        if let Some(compacted) = &mut log.compacted {
+            compacted.truncated(log.end_offset);
+        }
         *self = log;
     }
 

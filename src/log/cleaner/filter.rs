@@ -27,7 +27,7 @@ use crate::time::Timestamp;
 /// | a record | it is aborted, has no key, or a later record has its key |
 /// | a tombstone | its *delete horizon* has passed, `delete.retention.ms` after the first round that kept it |
 /// | a marker | likewise, after the first round that found no batch of its transaction |
-/// | a batch without records | unless it is a [`LastRecord`](super::LastRecord) of an active producer, or ends at the high watermark |
+/// | a batch without records | unless it is a [`LastRecord`](super::LastRecord) of an active producer, ends at the high watermark, or starts a leader epoch of a replicated log |
 #[derive(Debug)]
 #[must_use]
 pub struct Cleaner {
@@ -40,6 +40,8 @@ pub struct Cleaner {
     mapped_bytes: u64,
     is_changed: bool,
     has_failed: bool,
+    /// The leader epoch of the last batch.
+    leader_epoch: i32,
     selection: Selection,
     /// The last rewritten batch.
     rewritten: Vec<u8>,
@@ -88,6 +90,7 @@ impl Cleaner {
             mapped_bytes,
             is_changed: false,
             has_failed: false,
+            leader_epoch: 0,
             selection: Selection::default(),
             rewritten: Vec::new(),
         }
@@ -166,15 +169,19 @@ impl Cleaner {
         self.progress.advance(batch)?;
         let (header, retain) = (batch.header(), self.classify(batch)?);
         let horizon = has_delete_horizon(batch.bytes()).then_some(header.base_timestamp);
-        let plan = &self.map.plan;
-        let has_expired = !plan.has_delete_retention || horizon.is_some_and(|it| it <= plan.now);
+        let has_expired = self.map.plan.has_expired(header.last_offset(), horizon);
+        let previous_epoch =
+            core::mem::replace(&mut self.leader_epoch, header.partition_leader_epoch);
         let wants_horizon = self.select(batch, retain, has_expired, codec)?;
 
         let plan = &self.map.plan;
         if self.selection.count() == 0 {
             // A new follower reaches the high watermark only through a batch that ends there.
             let is_last = header.last_offset().saturating_add(1) == plan.offsets.high_watermark;
-            if !is_last && !self.map.transactions.is_last_of_producer(header) {
+            // A new follower would take the gap for a part of the previous epoch. As the leader, it
+            // would then accept another replica's diverged records there.
+            let starts_epoch = plan.replica_hold.is_some() && self.leader_epoch > previous_epoch;
+            if !is_last && !starts_epoch && !self.map.transactions.is_last_of_producer(header) {
                 return Ok(Outcome::Removed);
             }
             write_empty(header, &mut self.rewritten);

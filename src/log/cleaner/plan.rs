@@ -38,7 +38,10 @@ pub struct CleaningPlan {
     pub(super) map_bytes_max: usize,
     pub(super) map_keys_max: usize,
     pub(super) batch_bytes_max: u64,
-    pub(super) has_delete_retention: bool,
+    has_delete_retention: bool,
+    /// For a replicated log, the first offset that a replica may lack, and for how many milliseconds
+    /// the tombstones and markers from there on outlast their delete horizons.
+    pub(super) replica_hold: Option<(i64, i64)>,
 }
 
 /// Consecutive segments that become one.
@@ -123,6 +126,7 @@ impl CleaningPlan {
             map_keys_max: usize::MAX,
             batch_bytes_max: config.segment_bytes,
             has_delete_retention: true,
+            replica_hold: None,
         })
     }
 
@@ -200,6 +204,21 @@ impl CleaningPlan {
         }
         self.offsets = offsets;
         Ok(self)
+    }
+
+    /// Plans for a log whose other replicas may lack the batches from `offset` on.
+    #[cfg(feature = "cluster")]
+    pub(crate) const fn replicated(mut self, offset: i64, hold_ms: i64) -> Self {
+        self.replica_hold = Some((offset, hold_ms));
+        self
+    }
+
+    /// Whether the tombstones or the marker of a batch may be removed.
+    pub(super) fn has_expired(&self, last_offset: i64, horizon: Option<Timestamp>) -> bool {
+        let hold = self.replica_hold.filter(|(offset, _)| last_offset >= *offset);
+        let hold_ms = hold.map_or(0, |(_, ms)| ms);
+        !self.has_delete_retention
+            || horizon.is_some_and(|it| it.saturating_add(hold_ms) <= self.now)
     }
 
     /// Groups the segments that start below `end_offset`. Kafka: `groupSegmentsBySize`.

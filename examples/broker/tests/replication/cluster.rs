@@ -102,8 +102,18 @@ impl Cluster {
         id: usize,
         changes: &[MetadataRecord<'_>],
     ) -> (Arc<Broker>, Directory) {
+        self.reopen_from(id, &self.nodes[id].directory, changes)
+    }
+
+    /// Like [`Self::reopen`], from a copy of other files.
+    pub(super) fn reopen_from(
+        &self,
+        id: usize,
+        files: &Directory,
+        changes: &[MetadataRecord<'_>],
+    ) -> (Arc<Broker>, Directory) {
         let node = &self.nodes[id];
-        let directory = node.directory.copy_as_if_crashed(&directory_name()).unwrap();
+        let directory = files.copy_as_if_crashed(&directory_name()).unwrap();
         let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
         assert!(loader.load_records(0, changes.iter().copied()).is_empty());
         broker.publisher.open(&loader.publish().unwrap().from_empty()).unwrap();

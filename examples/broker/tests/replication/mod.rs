@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod compaction;
 mod coordinators;
 mod fetches;
 mod share_fetch;
