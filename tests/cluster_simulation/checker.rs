@@ -32,6 +32,11 @@ pub(crate) enum Invariant {
     /// is the log end offset, and there is no pending ISR change, delayed operation or failed
     /// partition.
     ReplicasConverge,
+    /// A replica that reaches the end of the committed log gives a `read_committed` consumer the
+    /// same value of each key as that log.
+    ReplicasServeSameValues,
+    /// A replica that ends where the committed log ends has the open transactions of that log.
+    ReplicasHaveSameOpenTransactions,
     /// CM-12: a broker acts on no metadata image that is older than its own registration.
     NoStaleMetadataImage,
     /// CM-13: a broker hosts a coordinator exactly for the partitions that it leads in its metadata
@@ -113,6 +118,7 @@ pub(crate) struct Checker {
     assignments: BTreeMap<(TopicIdPartition, i32), String>,
     committed: BTreeMap<TopicIdPartition, CommittedLog>,
     has_unclean_elections: bool,
+    has_ended: bool,
 }
 
 impl Checker {
@@ -125,14 +131,25 @@ impl Checker {
             assignments: BTreeMap::new(),
             committed: BTreeMap::new(),
             has_unclean_elections: workload == Workload::UncleanElections,
+            has_ended: false,
         }
     }
 
     /// Records a violation, which ends the run, unless unclean elections permit it.
     pub(crate) fn fail(&mut self, invariant: Invariant, detail: String) {
-        if !self.has_unclean_elections || invariant.holds_with_unclean_elections() {
-            self.violation.get_or_insert(Violation { invariant, detail });
+        let is_permitted = self.has_unclean_elections && !invariant.holds_with_unclean_elections();
+        if !is_permitted && !self.has_ended {
+            (self.violation, self.has_ended) = (Some(Violation { invariant, detail }), true);
         }
+    }
+
+    /// Ends a run that has reached a state for which the crate promises nothing.
+    pub(crate) const fn end_without_violation(&mut self) {
+        self.has_ended = true;
+    }
+
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     pub(crate) fn log(&self, id: TopicIdPartition) -> &CommittedLog {
@@ -287,7 +304,7 @@ impl Checker {
             if partition.isr.contains(&broker)
                 && Some(broker) != self.broker_with_data_loss
                 && Some(follower.broker_epoch()) == controller.broker_epoch(broker)
-                && last >= self.log(id).start_offset
+                && last >= self.log(id).start_offset.max(self.log(id).compacted_offset)
                 && !disk(broker)
                     .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
             {
@@ -346,7 +363,7 @@ pub(crate) fn convergence_failure(
         let Some(replicas) = replicas.collect::<Option<Vec<_>>>() else {
             return Some(format!("{id:?} is not open everywhere: {partition:?}"));
         };
-        let start_offset = checker.log(id).start_offset;
+        let start_offset = checker.log(id).start_offset.max(checker.log(id).compacted_offset);
         // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());

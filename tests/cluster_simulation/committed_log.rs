@@ -2,12 +2,17 @@
 //! ever below a leader's high watermark.
 
 use crate::storage::{BatchId, Storage, first_value};
+use bytes::Bytes;
 use kafka_coordination::producer::RecordBatch;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(crate) struct CommittedLog {
     batches: Vec<BatchId>,
+    /// The batches as they were appended.
+    pub(crate) bytes: Vec<Bytes>,
+    /// Below this offset, a cleaner may have removed or rewritten a replica's batches.
+    pub(crate) compacted_offset: i64,
     /// The highest log start offset of any leader. No invariant covers the records below it.
     pub(crate) start_offset: i64,
     /// The leader of each leader epoch, or -1.
@@ -32,6 +37,19 @@ impl CommittedLog {
     pub(crate) fn readable_end(&self, is_read_committed: bool) -> i64 {
         let first_unstable = self.open_transactions.values().map(|it| it[0]).min();
         first_unstable.filter(|_| is_read_committed).unwrap_or_else(|| self.end_offset())
+    }
+
+    /// The ids of the producers that have an open transaction, in order.
+    pub(crate) fn open_producers(&self) -> impl Iterator<Item = &i64> {
+        self.open_transactions.keys()
+    }
+
+    /// Whether a replica's batch is one of this log, or what compaction has left of one.
+    pub(crate) fn contains(&self, batch: BatchId) -> bool {
+        self.batch_at(batch.base_offset).is_some_and(|it| {
+            let may_be_rewritten = it.base_offset < self.compacted_offset;
+            it == batch || may_be_rewritten && it == BatchId { checksum: it.checksum, ..batch }
+        })
     }
 
     pub(crate) fn is_aborted(&self, offset: i64) -> bool {
@@ -65,6 +83,7 @@ impl CommittedLog {
             let is_next = id.base_offset == self.end_offset();
             assert!(is_next || id.leader_epoch == 0, "only the log of an earlier cluster has gaps");
             self.batches.push(*id);
+            self.bytes.push(bytes.clone());
             let batch = RecordBatch::read(bytes).unwrap();
             let header = batch.header();
             if header.is_control {
@@ -85,11 +104,15 @@ impl CommittedLog {
         duplicate
     }
 
-    /// Returns the offset up to which a replica equals this log, ignoring deleted records.
+    /// Returns the offset up to which a replica equals this log, ignoring deleted and compacted
+    /// records.
     pub(crate) fn matching_prefix_end(&self, disk: &mut Storage) -> i64 {
         let mut offset = disk.verified_offset.max(self.start_offset);
         while let Some(committed) = self.batches_from(offset).first()
-            && disk.batches_from(offset).first().is_some_and(|it| it.0 == *committed)
+            && match disk.batches_from(offset).first() {
+                Some((id, _)) if id.base_offset < committed.end_offset => self.contains(*id),
+                _ => committed.base_offset < self.compacted_offset,
+            }
         {
             offset = committed.end_offset;
         }

@@ -160,12 +160,15 @@ impl Controller {
 
     /// Sets the cluster-wide default of a broker config.
     fn set_default(&mut self, name: &str, value: usize) {
-        let value = value.to_string();
+        self.set_config(ConfigResourceType::BROKER, "", name, &value.to_string());
+    }
+
+    fn set_config(&mut self, kind: ConfigResourceType, resource: &str, name: &str, value: &str) {
         let record = ConfigRecord {
-            resource_type: ConfigResourceType::BROKER.0,
-            resource_name: "".into(),
+            resource_type: kind.0,
+            resource_name: resource.into(),
             name: name.into(),
-            value: Secret(Some(value.as_str().into())),
+            value: Secret(Some(value.into())),
         };
         self.write(0, record);
     }
@@ -174,6 +177,10 @@ impl Controller {
     /// that a topic can be created before its brokers register.
     fn create_topic(&mut self, topic_id: TopicId, partitions: i32, cx: &mut Context) {
         self.write(0, TopicRecord { name: topic_name(topic_id).into(), topic_id });
+        if cx.scenario.is_compacted(topic_id) && !cx.has_bug(Bug::ReplicationIgnoresCompaction) {
+            let (kind, topic) = (ConfigResourceType::TOPIC, topic_name(topic_id));
+            self.set_config(kind, topic, "cleanup.policy", "compact,delete");
+        }
         for partition_id in 0..partitions {
             let first = cx.rng.below(cx.scenario.brokers as usize) as i32;
             let replicas: Vec<_> = (first..first + 3).map(|id| id % cx.scenario.brokers).collect();

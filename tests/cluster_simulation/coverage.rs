@@ -36,6 +36,8 @@ rare_states! {
     TruncationFromCheckpoint,
     FullTruncationToLeaderStartOffset,
     FullTruncationInsideBatch,
+    OvertakenLogDropped,
+    CopyOutlastedTombstone,
     FetchedBatchAppended,
     FollowerDiskFull,
     FetchOfEarlierIncarnation,

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | `CLUSTER_SEEDS=1000` | runs that many seeds |
 //! | `CLUSTER_SECONDS=3600` | runs seeds for that long |
+//! | `CLUSTER_WORKLOAD=Compaction` | skips the seeds that pick another [`Workload`] |
 //! | `CLUSTER_SEED=17` | runs that seed and prints its trace; with `CLUSTER_MESSAGES=1` every message too |
 //! | `PROPTEST_RNG_SEED` | determines the first seed |
 
@@ -30,6 +31,7 @@ mod broker;
 mod checker;
 mod clients;
 mod committed_log;
+mod contents;
 mod controller;
 mod coverage;
 mod fault_injector;
@@ -44,7 +46,8 @@ mod storage;
 
 use broker::BUGS;
 use coverage::Coverage;
-use scenario::Workload;
+use kafka_coordination::SeededRandom;
+use scenario::{Rng, ScenarioConfig, Workload};
 use simulation::run;
 use std::time::{Duration, Instant};
 use tracing::Level;
@@ -73,7 +76,15 @@ fn clusters_keep_their_invariants() {
     let end = env_number("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
     let count = env_number("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));
     let (mut coverage, mut runs, mut events, mut failed) = (Coverage::new(), 0, 0, Vec::new());
-    for seed in seed::seeds(count).take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
+    let workload = std::env::var("CLUSTER_WORKLOAD").ok();
+    let is_selected = |seed: &u64| {
+        let picked = ScenarioConfig::new(None, &mut Rng(SeededRandom::new(*seed))).workload;
+        workload.as_ref().is_none_or(|name| *name == format!("{picked:?}"))
+    };
+    for seed in seed::seeds(count)
+        .filter(is_selected)
+        .take_while(|_| end.is_none_or(|end| Instant::now() < end))
+    {
         let outcome = run(seed, None, None);
         coverage.add(&outcome.coverage);
         (runs, events) = (runs + 1, events + outcome.events);
@@ -83,9 +94,10 @@ fn clusters_keep_their_invariants() {
         }
     }
     println!("{runs} seeds, {events} events. The seeds that reached each rare state:\n{coverage}");
+    assert!(runs > 0, "no seed has run");
     assert!(failed.is_empty(), "replay each with CLUSTER_SEED: {failed:?}");
     assert!(
-        runs < SEEDS_FOR_FULL_COVERAGE || coverage.missing().is_empty(),
+        runs < SEEDS_FOR_FULL_COVERAGE || workload.is_some() || coverage.missing().is_empty(),
         "{:?}",
         coverage.missing()
     );

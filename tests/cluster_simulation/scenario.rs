@@ -150,11 +150,14 @@ pub(crate) enum Workload {
     ExactlyOnce,
     /// Like `ExactlyOnce`, plus a `read_committed` share group on the events and the output.
     ShareGroups,
+    /// Like `ExactlyOnce`, but the events have keys and tombstones. Each broker compacts them, and
+    /// the logs of both coordinators.
+    Compaction,
 }
 
 impl Workload {
     pub(crate) const fn has_transactions(self) -> bool {
-        matches!(self, Self::ExactlyOnce | Self::ShareGroups)
+        matches!(self, Self::ExactlyOnce | Self::ShareGroups | Self::Compaction)
     }
 }
 
@@ -164,6 +167,16 @@ pub(crate) struct ShareScenario {
     pub(crate) max_record_locks: u32,
     pub(crate) has_dead_letter_queue: bool,
     pub(crate) updates_per_snapshot: u32,
+}
+
+/// The parameters of [`Workload::Compaction`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CompactionScenario {
+    pub(crate) delete_retention_ms: i64,
+    /// With 0, leaders remove tombstones as Kafka's do.
+    pub(crate) tombstone_hold_max_ms: i64,
+    /// The chance that a broker's timer compacts a log.
+    pub(crate) cleaning_percent: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -191,15 +204,18 @@ pub(crate) struct ScenarioConfig {
     /// Whether storage is asynchronous, so that a log may change during a read.
     pub(crate) has_slow_reads: bool,
     pub(crate) shares: Option<ShareScenario>,
+    pub(crate) compaction: Option<CompactionScenario>,
 }
 
 impl ScenarioConfig {
     pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
         use Workload::{
-            CompactedLog, ExactlyOnce, LargeBatches, Producers, ShareGroups, UncleanElections,
+            CompactedLog, Compaction, ExactlyOnce, LargeBatches, Producers, ShareGroups,
+            UncleanElections,
         };
         let other = rng.pick(&[LargeBatches, CompactedLog]);
-        let picked = rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ShareGroups]);
+        let picked =
+            rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ShareGroups, Compaction]);
         let workload = workload.unwrap_or(picked);
         let mut faults = vec![Fault::ElectLeader];
         for (fault, weight) in FAULTS {
@@ -231,6 +247,15 @@ impl ScenarioConfig {
                 has_dead_letter_queue: rng.percent(40),
                 updates_per_snapshot: rng.pick(&[0, 3, 500]),
             }),
+            compaction: (workload == Compaction).then(|| CompactionScenario {
+                delete_retention_ms: rng.pick(&[0, 300, 2_000]),
+                tombstone_hold_max_ms: rng.pick(&[0, 0, 1_000]),
+                cleaning_percent: rng.pick(&[10, 40]),
+            }),
         }
+    }
+
+    pub(crate) fn is_compacted(&self, topic_id: TopicId) -> bool {
+        self.compaction.is_some() && ![INPUT_TOPIC, OUTPUT_PARTITION.topic_id].contains(&topic_id)
     }
 }

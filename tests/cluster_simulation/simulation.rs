@@ -130,7 +130,7 @@ impl Simulation {
         unmet_condition: fn(&Self) -> Option<String>,
     ) {
         let deadline = self.cx.now.saturating_add(max_ms);
-        while self.cx.checker.violation.is_none()
+        while !self.cx.checker.has_ended()
             && let Some(unmet_condition) = unmet_condition(self)
         {
             if self.cx.now >= deadline {
@@ -142,7 +142,7 @@ impl Simulation {
 
     fn run_for(&mut self, ms: i64) {
         let end = self.cx.now.saturating_add(ms);
-        while self.cx.now < end && self.cx.checker.violation.is_none() {
+        while self.cx.now < end && !self.cx.checker.has_ended() {
             let (node, event) = self.cx.next_event();
             let _span = tracing::info_span!("at", ms = self.cx.now.as_millis(), ?node).entered();
             tracing::trace!(?event);

@@ -3,11 +3,13 @@
 use crate::network::START_TIME;
 use crate::scenario::Rng;
 use bytes::Bytes;
-use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog};
+use kafka_coordination::broker::{CaughtUp, Checkpoint, LogStorage, PartitionLog};
+use kafka_coordination::log::{CleaningPlan, LogConfig};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::wire::dispatch::{AvailableBytes, BatchRead, RecordSearch};
 use kafka_coordination::{ErrorCode, LeaderEpochs, OffsetAndEpoch, Timestamp};
 use std::cmp::Reverse;
+use std::mem;
 use std::ops::Range;
 
 /// The fields that distinguish a batch from any other.
@@ -57,6 +59,12 @@ pub(crate) struct Storage {
     pub(crate) is_disk_full: bool,
     /// The offset up to which the invariant checker has found this log equal to the committed log.
     pub(crate) verified_offset: i64,
+    pub(crate) caught_up: Option<CaughtUp>,
+    /// Whether a compacted log was empty, and has not been in sync since.
+    pub(crate) is_copy_unfinished: bool,
+    /// A crash loses no batch below this offset. The cleaner flushes the log.
+    flushed_offset: i64,
+    is_changed: bool,
 }
 
 impl Storage {
@@ -82,7 +90,51 @@ impl Storage {
         let id = BatchId::of(&RecordBatch::read(&bytes).unwrap());
         assert!(id.base_offset >= self.batches.last().map_or(0, |it| it.0.end_offset));
         self.batches.push((id, bytes.into()));
+        self.verified_offset = self.verified_offset.min(id.base_offset);
+        self.is_changed = true;
         Ok(())
+    }
+
+    /// Whether a batch was appended or compacted since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        mem::take(&mut self.is_changed)
+    }
+
+    /// Runs a round of the cleaner, and returns the offset below which it has cleaned.
+    pub(crate) fn compact(
+        &mut self,
+        log: &mut PartitionLog,
+        config: &LogConfig,
+        now: Timestamp,
+    ) -> i64 {
+        self.flushed_offset = log.end_offset();
+        let plan = CleaningPlan::without_segments(log.offsets(), None, config, now).unwrap();
+        let mut map = log.begin_cleaning(plan).unwrap();
+        let offsets = map.offsets();
+        for (_, bytes) in self.batches.iter().filter(|it| offsets.contains(&it.0.base_offset)) {
+            assert!(map.add(&RecordBatch::read(bytes).unwrap(), None).unwrap().is_continue());
+        }
+        let mut cleaner = map.finish().unwrap();
+        let Some(offsets) = cleaner.group() else { return 0 };
+        self.batches.retain_mut(|(id, bytes)| {
+            if offsets.contains(&id.base_offset) {
+                let batch = RecordBatch::read(bytes).unwrap();
+                let Some(kept) = cleaner.clean(&batch, None).unwrap() else { return false };
+                *bytes = Bytes::copy_from_slice(kept);
+                id.checksum = checksum(bytes);
+            }
+            true
+        });
+        let group = cleaner.finish_group().unwrap();
+        log.apply_cleaned(&group);
+        self.is_changed |= group.is_changed;
+        // A checkpoint may have a transaction whose marker is now removed.
+        self.checkpoints.retain(|it| it.offset >= offsets.end);
+        for checkpoint in &mut self.checkpoints {
+            let aborted = log.transaction_index(0..checkpoint.offset);
+            checkpoint.aborted_transactions = aborted.copied().collect();
+        }
+        offsets.end
     }
 
     /// Returns the batch that contains `offset`, and all later batches.
@@ -144,7 +196,8 @@ impl Storage {
 
     /// Drops a random number of batches at the end. The three checkpoint files stay unchanged.
     pub(crate) fn lose_unflushed_batches(&mut self, rng: &mut Rng) {
-        let max_lost = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
+        let unflushed = self.batches_from(self.flushed_offset).len();
+        let max_lost = rng.pick(&[2, 5, usize::MAX]).min(unflushed);
         let kept = self.batches.len() - rng.below(max_lost + 1);
         if let Some((first_lost, _)) = self.batches.get(kept) {
             self.truncate_to(first_lost.base_offset);
@@ -172,6 +225,7 @@ impl Storage {
         self.checkpoints.retain(|it| it.offset <= offset);
         let end_offset = self.batches.last().map_or(0, |it| it.0.end_offset);
         self.verified_offset = self.verified_offset.min(end_offset);
+        self.flushed_offset = self.flushed_offset.min(end_offset);
     }
 
     const fn check_space(&self) -> Result<(), ErrorCode> {
@@ -197,7 +251,9 @@ impl LogStorage for Storage {
 
     fn truncate_fully(&mut self, start_offset: i64) -> Result<(), ErrorCode> {
         self.check_space()?;
-        *self = Self { start_offset, high_watermark: self.high_watermark, ..Self::default() };
+        let Self { high_watermark, caught_up, is_copy_unfinished, .. } = *self;
+        *self =
+            Self { start_offset, high_watermark, caught_up, is_copy_unfinished, ..Self::default() };
         Ok(())
     }
 

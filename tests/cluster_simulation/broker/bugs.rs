@@ -10,7 +10,7 @@ use crate::checker::Invariant::{self, *};
 use crate::coverage::RareState;
 use crate::network::Context;
 use crate::scenario::Workload::{
-    self, CompactedLog, ExactlyOnce, LargeBatches, Producers, ShareGroups,
+    self, CompactedLog, Compaction, ExactlyOnce, LargeBatches, Producers, ShareGroups,
 };
 use crate::storage::Storage;
 use kafka_coordination::broker::{FetchOrigin, ReplicaChange};
@@ -92,10 +92,13 @@ pub(crate) enum Bug {
     LockEndsEarly,
     AcceptanceIsConfirmedBeforeWrite,
     ShareFetchIgnoresIsolationLevel,
+    /// No follower fetches its log again, and no tombstone waits for one. Kafka 4.4.0 has this bug.
+    ReplicationIgnoresCompaction,
+    CaughtUpTimeIsNotStored,
 }
 
 /// Each bug, a workload that exposes it, and the invariants that it may violate first.
-pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 43] = [
+pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 45] = [
     (Bug::FollowerTruncatesToHighWatermark, Producers, &[IsrAndElrHaveCommittedLog]),
     (Bug::HighWatermarkIgnoresProposedMember, Producers, &[MaximalIsrCoversIsrAndElr]),
     (Bug::IsrShrinksBeforeControllerResponse, Producers, &[MaximalIsrCoversIsrAndElr]),
@@ -159,6 +162,8 @@ pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 43] = [
     (Bug::LockEndsEarly, ShareGroups, &[OneMemberPerRecord]),
     (Bug::AcceptanceIsConfirmedBeforeWrite, ShareGroups, &[NoDeliveryAfterAcceptance]),
     (Bug::ShareFetchIgnoresIsolationLevel, ShareGroups, &[NoAbortedRecord]),
+    (Bug::ReplicationIgnoresCompaction, Compaction, &[ReplicasServeSameValues]),
+    (Bug::CaughtUpTimeIsNotStored, Compaction, &[ReplicasServeSameValues]),
 ];
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;

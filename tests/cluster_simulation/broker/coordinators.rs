@@ -354,7 +354,7 @@ impl Broker {
     ) {
         self.check_local_replicas(cx);
         if let Some(last) = self.coordinators.shards[&id].last_loaded
-            && cx.checker.log(id).batch_at(last.base_offset) != Some(last)
+            && !cx.checker.log(id).contains(last)
         {
             let detail = format!("broker {} serves {id:?} with {last:?}", self.id);
             cx.checker.fail(Invariant::LoadedRecordsAreCommitted, detail);

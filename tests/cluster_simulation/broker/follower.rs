@@ -80,13 +80,23 @@ impl Broker {
                 RareState::Truncation
             }
             LogOperation::Truncate { .. } => RareState::TruncationFromCheckpoint,
+            LogOperation::TruncateFully { batches: 0, start_offset }
+                if start_offset < log.end_offset() =>
+            {
+                RareState::OvertakenLogDropped
+            }
             LogOperation::TruncateFully { batches: 0, .. } => {
                 RareState::FullTruncationToLeaderStartOffset
             }
             LogOperation::TruncateFully { .. } => RareState::FullTruncationInsideBatch,
         });
+        let id = update.id();
+        storage.is_copy_unfinished |= cx.scenario.is_compacted(id.topic_id)
+            && (log.start_offset() == log.end_offset()
+                || matches!(update.operation(), LogOperation::TruncateFully { .. }));
         let updated = log.update(update, storage, cx.time());
         self.replication.log_updated(updated, log, cx.now).unwrap();
+        self.check_copy(id, cx);
     }
 }
 

@@ -2,6 +2,7 @@
 //! effects (I/O requests) that the state machines return.
 
 mod bugs;
+mod compaction;
 mod coordinators;
 mod fetch;
 mod follower;
@@ -153,6 +154,10 @@ impl Broker {
         config.replica_fetch_wait_max_ms = 250;
         config.replica_fetch_max_bytes = cx.scenario.replica_fetch_limits.partition_max_bytes;
         config.replica_fetch_response_max_bytes = cx.scenario.replica_fetch_limits.max_bytes;
+        if let Some(compaction) = cx.scenario.compaction {
+            config.log_cleaner_delete_retention_ms = compaction.delete_retention_ms;
+            config.tombstone_hold_max_ms = compaction.tombstone_hold_max_ms;
+        }
         let cache_config = CacheConfig::default().with_change_tracking(ChangeTracking::On);
         let cache_config = cache_config
             .with_slots(cx.scenario.fetch_session_slots)
@@ -280,6 +285,8 @@ impl Broker {
             }
             Event::Timer => {
                 self.timer.take_if(|at| *at <= cx.now);
+                self.compact_logs(cx);
+                self.check_contents(cx);
                 self.lifecycle.handle_timeout(cx.now);
                 self.replication.handle_timeout(cx.now);
                 self.handle_coordinator_timeouts(cx);
@@ -291,6 +298,7 @@ impl Broker {
             Event::Metadata => self.read_metadata(cx),
         }
         self.execute_effects(cx);
+        self.write_caught_up(cx);
         true
     }
 
@@ -385,6 +393,9 @@ impl Broker {
         let mut log = PartitionLog::new(partition, ProducerConfig::default());
         let (start_offset, high_watermark) = (storage.start_offset, storage.high_watermark);
         log.recover(storage, start_offset, high_watermark, cx.time()).unwrap();
+        if let Some(caught_up) = storage.caught_up {
+            log.restore_caught_up(caught_up);
+        }
         self.replication.open(change, &mut log, storage.recovered_epochs(), cx.now).unwrap();
         self.logs.insert(id, log);
     }
@@ -509,7 +520,7 @@ impl Broker {
                 // The producer checks this too, but only after the network's latency.
                 self.check_local_replicas(cx);
                 let log = cx.checker.log(id);
-                let is_committed = batch.is_some() && log.batch_at(last_offset) == batch;
+                let is_committed = batch.is_some_and(|it| log.contains(it));
                 if !is_committed && last_offset >= log.start_offset {
                     cx.checker.fail(
                         Invariant::AcknowledgedWriteIsCommitted,

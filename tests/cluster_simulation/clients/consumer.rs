@@ -1,5 +1,5 @@
-//! A consumer without a group, which reads all topics from their leaders. It finds its positions
-//! with `ListOffsets`, and seeks at random.
+//! A consumer without a group, which reads all uncompacted topics from their leaders. It finds its
+//! positions with `ListOffsets`, and seeks at random.
 
 use super::fetcher::{Fetcher, Position};
 use super::{Connection, Leader};
@@ -94,7 +94,11 @@ impl Consumer {
 
     /// Sends a request for all partitions of one leader.
     fn send(&mut self, controller: &Controller, cx: &mut Context) {
-        let ids = controller.partitions.keys().copied();
+        let ids = controller
+            .partitions
+            .keys()
+            .copied()
+            .filter(|id| !cx.scenario.is_compacted(id.topic_id));
         let ids: Vec<_> = ids.filter(|id| !topic_name(id.topic_id).starts_with("__")).collect();
         let seeks = cx.injects_faults() && cx.rng.percent(20);
         let position = |id| self.positions.get(id).copied().flatten();

@@ -195,7 +195,7 @@ fn batch(
     (producer, sequence): (ProducerKey, i32),
     in_transaction: bool,
     timestamp: Timestamp,
-    value: &[u8],
+    record: (&[u8], Option<&[u8]>),
     count: usize,
 ) -> Bytes {
     let header = BatchHeader {
@@ -205,5 +205,5 @@ fn batch(
         is_transactional: in_transaction,
         ..BatchHeader::new(timestamp)
     };
-    encode_records(header, iter::repeat_n((&b""[..], Some(value)), count)).unwrap().into()
+    encode_records(header, iter::repeat_n(record, count)).unwrap().into()
 }

@@ -252,7 +252,8 @@ impl TransactionalClient {
             Step::Produce => {
                 let value = [self.input.partition.into(), self.offset, self.serial as i64];
                 let value = value.map(i64::to_be_bytes).concat();
-                let records = batch((producer, self.sequence), true, self.started_at, &value, 1);
+                let records =
+                    batch((producer, self.sequence), true, self.started_at, (b"", Some(&value)), 1);
                 (OUTPUT_PARTITION, self.sender.request(-1, vec![(OUTPUT_PARTITION, records)], cx))
             }
             Step::CommitOffset => {

@@ -20,6 +20,8 @@ const LARGE_BATCH_OVERHEAD: usize = 72;
 
 /// A batch that is not acknowledged yet.
 struct PendingBatch {
+    /// The key of each record. It is empty unless the topic is compacted.
+    key: Vec<u8>,
     /// The value of each record. It starts with a unique id.
     value: Vec<u8>,
     count: usize,
@@ -214,9 +216,13 @@ impl PartitionState {
     }
 
     fn encoded_batch(&mut self, cx: &mut Context) -> Bytes {
-        let PendingBatch { value, count, timestamp, encoded } =
+        let PendingBatch { key, value, count, timestamp, encoded } =
             self.batch.get_or_insert_with(|| PendingBatch::random(self.id, cx));
-        let encode = || batch((self.id_and_epoch, self.sequence), false, *timestamp, value, *count);
+        // In a compacted topic, the producer that is not idempotent writes tombstones.
+        let is_tombstone = !key.is_empty() && self.sequence < 0;
+        let record = (&key[..], Some(&value[..]).filter(|_| !is_tombstone));
+        let encode =
+            || batch((self.id_and_epoch, self.sequence), false, *timestamp, record, *count);
         encoded.get_or_insert_with(encode).clone()
     }
 }
@@ -238,7 +244,8 @@ impl PendingBatch {
         value[..8].copy_from_slice(&cx.unique_id().to_be_bytes());
         // Timestamps do not rise with the offsets.
         let timestamp = cx.time().saturating_add(-cx.rng.between(0, 500));
-        Self { value, count, timestamp, encoded: None }
+        let key = cx.scenario.is_compacted(id.topic_id).then(|| vec![cx.rng.below(8) as u8]);
+        Self { key: key.unwrap_or_default(), value, count, timestamp, encoded: None }
     }
 }
 
