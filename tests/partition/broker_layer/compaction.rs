@@ -1,7 +1,7 @@
 //! Replicas of a compacted topic: when a follower fetches its log again, and what the cleaner keeps
 //! for other replicas.
 
-use super::{Follower, config, non_idempotent_batch, partition_change, produce};
+use super::{Follower, batch, config, non_idempotent_batch, partition_change, produce};
 use crate::replicating_broker::{BROKER_EPOCH, NOW, TOPIC, fetch_params};
 use kafka_coordination::Timestamp;
 use kafka_coordination::broker::{CaughtUp, FetchOrigin};
@@ -105,6 +105,18 @@ fn a_follower_that_may_have_missed_a_tombstone_fetches_its_log_again() {
         assert_eq!(follower.fetch(9, None, &records), Some(true));
         assert_eq!(follower.storage.batches.concat(), records);
     }
+}
+
+/// The abort marker was at offset 2. The producer's next commit would also commit offset 1.
+#[test]
+fn a_follower_that_has_missed_a_marker_keeps_nothing_of_its_transaction() {
+    let mut follower = Follower::in_sync(compacted());
+    follower.fetch(2, None, &batch(1, true));
+    let mut follower = follower.away_for(DAY_MS);
+    assert!(follower.broker.logs[0].producers().has_ongoing_transaction(7, 0));
+    assert_eq!(follower.receive(4, &batch(3, true)), DROPPED);
+    assert_eq!(follower.receive(4, &[value(0), batch(3, true)].concat()), [0, 3]);
+    assert_eq!(follower.broker.logs[0].offsets().last_stable, 3);
 }
 
 #[test]
