@@ -15,6 +15,7 @@ EFFECT_SECONDS = 60
 class Cause(Enum):
     NEW_LEADER = "a new leader"
     KAFKA_REPLACED = "the replacement of a leader of Kafka's"
+    BACKLOG = "the start of clients that have a backlog"
     DAMAGE = "damage to that broker's logs"
 
 

@@ -118,6 +118,10 @@ STOPPED_CONTROLLERS = [
     r"Timed out when requesting AllocateProducerIds",
     r"controller event queue overloaded",
     r"RegistrationResponseHandler: channel manager timed out",
+    # A request reaches a controller that is elected but not active yet, or that is just being replaced.
+    r"ControllerApis .* Unexpected error handling request .*\n\S+\.NotControllerException",
+    # A leader that was suspended or removed learns of its successor, unless one of its writes has failed before.
+    r"Renouncing the leadership due to a metadata log event",
     # A former leader truncates what was not committed.
     r"Detected non-monotonic update of fetch offset",
     # Kafka closes some clients twice when it shuts down.
@@ -199,6 +203,7 @@ LATE_CONTROLLER_RESPONSES = [
 
 # What the faults of the scenario `swap` may log, while no broker is Kafka's.
 SWAPPED = [
+    *STOPPED_CONTROLLERS,
     *SWAPPED_IN_PLACE,
     *LATE_CONTROLLER_RESPONSES,
     *DAMAGED_LOGS,
@@ -229,8 +234,25 @@ PROVOKED_IN_CLUSTER = {
     "secured": [
         r"apiKey=(WRITE_TXN_MARKERS|DESCRIBE_ACLS|ADD_PARTITIONS_TO_TXN).*\n\S+\.ClusterAuthorizationException",
     ],
+    "shapes": [
+        *SWAPPED_IN_PLACE,
+        *LATE_CONTROLLER_RESPONSES,
+        # One shape has the variables of Kafka's image, and one has cipher suites that rustls lacks.
+        r"these environment variables are not read: KAFKA_NODE_ID|ssl\.cipher\.suites: only these are supported",
+        # With `--kafka`: what Kafka thinks of some shapes, and of the request without a login.
+        r"'broker\.id' configuration is deprecated|'ssl\.client\.auth' is applied only to SSL listeners",
+        r"InvalidRequestException: Invalid request, potential reasons: kafka client configured with the wrong security",
+    ],
+    "docs": [*SWAPPED_IN_PLACE, *LATE_CONTROLLER_RESPONSES],
     "in_place": SWAPPED_IN_PLACE,
-    "swap": [*SWAPPED, *RAISED_LOG_START, *MOVED_KAFKA_COORDINATOR, *MOVED_SHARE_PARTITIONS],
+    "swap": [
+        *SWAPPED,
+        *RAISED_LOG_START,
+        *MOVED_KAFKA_COORDINATOR,
+        *MOVED_SHARE_PARTITIONS,
+        # On a slow machine Kafka refuses a batch with CONCURRENT_TRANSACTIONS, and then those in flight behind it.
+        After(Cause.BACKLOG, r"append operation on partition \S+:numbers-(streamed|copied).*\n\S+\.OutOfOrderSequence"),
+    ],
     "swap-faults": SWAPPED,
     "coordinators": MOVED_KAFKA_COORDINATOR,
     "share": MOVED_SHARE_PARTITIONS,

@@ -14,7 +14,8 @@ import expected
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
 from descriptions import descriptions
-from faults import FAULTS, checker, faults, memory, shutdowns
+from docs import docs
+from faults import checker, faults, memory, shutdowns
 from in_place import in_place
 from joining import metadata, refusals
 from logs import check_logs, forget_logs
@@ -28,6 +29,7 @@ from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
 from secured import secured, secured_cluster
+from shapes import ShapesCluster, shapes
 from share import share
 from swap import swap, swap_cluster
 
@@ -57,7 +59,7 @@ REPLICATED: Configs = {"num.partitions": 3, "default.replication.factor": 3, "mi
 
 def main() -> int:
     options = arguments()
-    limit(3000 + 60 * options.faults + 5 * options.moves)
+    limit(3600 + 60 * (options.faults or 0) + 5 * options.moves)
     report = Report()
     try:
         java.install()
@@ -65,7 +67,7 @@ def main() -> int:
         (report.fail if os.environ.get("CI") == "true" else report.skip)("everything", error)
         report.close()
         return 1 if report.failed else 0
-    program = options.program or build("broker")
+    program = (options.program or build("broker")).resolve()
 
     def mixed(directory: Path) -> Cluster:
         site = Site(new_uuid(), directory, BROKER | REPLICATED | small_internal_topics(3), Network())
@@ -112,6 +114,7 @@ def main() -> int:
     run(without_brokers, {"migration": migration})
     run(partial(secured_cluster, program), {"secured": secured})
     run(without_brokers, {"in_place": in_place})
+    run(partial(ShapesCluster, program), {"shapes": partial(shapes, is_kafka=options.kafka), "docs": docs})
     swapped = partial(swap_cluster, program, BROKER | REPLICATED, CONTROLLER | REPLICATED)
     run(swapped, {"swap": partial(swap, count=options.faults, seed=options.seed)})
     report.close()
@@ -122,10 +125,11 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description=__doc__)
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="see README.md (default: all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
-    parser.add_argument("--faults", type=int, default=len(FAULTS), metavar="N", help="default: one of each kind")
+    parser.add_argument("--faults", type=int, metavar="N", help="default: one of each kind")
     parser.add_argument("--moves", type=int, default=40, metavar="N", help="of single leaders in `partitions` (40)")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of faults and moves")
-    parser.add_argument("--controllers", type=int, default=1, choices=(1, 3), help="with 3, failovers are faults too")
+    parser.add_argument("--controllers", type=int, default=1, choices=(1, 3), help="with 3, `faults` hits them too")
+    parser.add_argument("--kafka", action="store_true", help="`shapes` starts Kafka in place of the example broker")
     return parser.parse_args()
 
 

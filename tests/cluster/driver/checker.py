@@ -5,15 +5,18 @@ import io
 import struct
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from cluster import Cluster
-from nodes import wait
+from nodes import Broker, wait
 from process import Died
 from report import Report
 
 Records = list[tuple[int, str, int]]
 CONTROL, GZIP = 0x20, 1
+# By their numbers in the attributes of a batch.
+CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # How many keys a producer of `Load.java` cycles through.
 KEYS = 16
 
@@ -103,6 +106,19 @@ def check_replicas(
         report.check(what, len(found) == len(named), f"only {found} exist")
     except Died:
         report.fail(what, differing_replicas(cluster, found, compacted, changing))
+
+
+def check_codecs(report: Report, cluster: Cluster, codecs: dict[str, str]) -> None:
+    """Checks that each broker stores these topics with these codecs. Markers and empty batches have none."""
+
+    def stored(broker: Broker, topic: str) -> set[str]:
+        logs = (batches(broker.log_directory(*partition)) for partition in cluster.metadata().of(topic))
+        return {CODECS[it[22] & 7] for log in logs for it in log if len(it) > 61 and not it[22] & CONTROL}
+
+    for topic, codec in codecs.items():
+        # The cleaner may remove a segment while it is read.
+        found = [wait(f"{topic} is read", partial(stored, broker, topic)) for broker in cluster.brokers]
+        report.check(f"each broker stores {topic} with {codec}", all(it == {codec} for it in found), found)
 
 
 def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> int:

@@ -3,6 +3,7 @@
 import base64
 import json
 import re
+import socket
 import uuid
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
@@ -41,11 +42,14 @@ class Cluster:
         site.controllers = ",".join(node.address for node in self.controllers)
         voters = ",".join(f"{node.id}@{node.address}:{new_uuid()}" for node in self.controllers)
         for node in self.controllers:
-            node.format(voters)
+            node.format("--initial-controllers", voters, *self._format_options())
         for node in self.controllers:
             node.start()
         for node in self.controllers:
             node.wait_started()
+
+    def _format_options(self) -> list[str]:
+        return []
 
     def add(self, kafka: tuple[int, ...] = (), ours: tuple[int, ...] = ()) -> list[Broker]:
         """Starts brokers with these ids."""
@@ -66,9 +70,9 @@ class Cluster:
     def servers(self) -> str:
         return ",".join(broker.address for broker in self.brokers)
 
-    @cached_property
+    @property
     def tools(self) -> java.Tools:
-        return java.Tools(self.site.directory)
+        return self.site.tools
 
     @cached_property
     def load(self) -> java.Load:
@@ -92,8 +96,15 @@ class Cluster:
         file.write_text(json.dumps(content))
         return file
 
+    def admin_configs(self) -> Configs:
+        """The configs with which a tool logs in."""
+        return {}
+
+    def connect(self, broker: Broker) -> socket.socket:
+        return socket.create_connection(("127.0.0.1", broker.port), 10)
+
     def metadata_of(self, broker: Broker) -> wire.Metadata:
-        return wire.metadata(broker.port)
+        return wire.metadata(self.connect(broker))
 
     def metadata(self) -> wire.Metadata:
         """The metadata, once all brokers report the same."""

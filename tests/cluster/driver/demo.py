@@ -2,7 +2,6 @@
 
 import argparse
 import os
-import shlex
 import signal
 import sys
 import tempfile
@@ -31,11 +30,6 @@ The logs are in {directory}. Ctrl-C stops the cluster and removes it.
 """
 
 
-def write_script(path: Path, command: list[str]) -> None:
-    path.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
-    path.chmod(0o755)
-
-
 def restart(broker: Broker) -> None:
     """Restarts the broker as a child of this process, so that it ends with the cluster."""
     if broker.process.running():
@@ -51,11 +45,9 @@ def run(directory: Path, program: Path) -> None:
     cluster = Cluster(Site(new_uuid(), directory, configs | small_internal_topics(3)), program, 1, configs)
     kafka, first, second = cluster.add(kafka=(11,), ours=(21, 22))
     cluster.create("demo")
-    (directory / "bin").mkdir()
-    for name, tool in java.TOOLS.items():
-        write_script(directory / "bin" / f"kafka-{name}.sh", java.command(tool, level="warn"))
+    java.write_tool_scripts(directory / "bin")
     signal.signal(signal.SIGUSR1, lambda *_: restart(first))
-    write_script(directory / "bin" / f"broker-{first.id}", ["sh", "-c", f"kill -USR1 {os.getpid()}"])
+    java.write_script(directory / "bin" / f"broker-{first.id}", ["sh", "-c", f"kill -USR1 {os.getpid()}"])
     print(SUGGESTIONS.format(directory=directory, kafka=kafka, first=first, second=second), flush=True)
     while True:
         signal.pause()

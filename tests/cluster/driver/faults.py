@@ -2,10 +2,9 @@
 
 import os
 import random
-import re
 import signal
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import wire
 from causes import Cause, causing
@@ -22,7 +21,7 @@ from checker import (
 from cluster import INTERNAL, Cluster
 from nodes import WAIT_SECONDS, Broker, ExampleBroker, Node, wait
 from partitions import move_partition, start_mixed_load, stop_mixed_load
-from process import Died
+from quorum import change_voters, kill_controller, pause_controller
 from report import Report
 
 Fault = Callable[[Cluster, Broker, random.Random], None]
@@ -92,47 +91,32 @@ def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
     cluster.site.network.cut = set()
 
 
-def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
-    """The active controller is killed or hangs, and an example broker must forward requests to the new one."""
-    active = int(re.search(r"LeaderId:\s+(\d+)", cluster.tool("metadata-quorum", "describe", "--status"))[1])
-    controller, is_killed = cluster.controllers[active - 1], rng.random() < 0.5
-    controller.process.signal(signal.SIGKILL if is_killed else signal.SIGSTOP)
-    # A tool might choose Kafka's broker, which waits 30 s for a hung controller. The example broker must not wait.
-    broker = rng.choice([it for it in cluster.brokers if isinstance(it, ExampleBroker)])
-    if error := wire.set_topic_config(broker.port, "numbers", "retention.ms", rng.randrange(10**9, 10**10), seconds=25):
-        raise Died(f"broker {broker.id} responds to a forwarded request with the error {error}")
-    cluster.await_progress("producer", "copier")
-    if is_killed:
-        restart(controller)
-    else:
-        controller.process.signal(signal.SIGCONT)
-
-
 def move_partitions(cluster: Cluster, _: Broker, rng: random.Random) -> None:
     for number in range(4):
         move_partition(cluster, "mixed", rng, is_copied=number == 0)
 
 
 FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link, move_partitions]
+CONTROLLER_FAULTS: list[Fault] = [kill_controller, pause_controller, change_voters]
 # The topics of `start_load` whose leaders `inject` gathers on one broker.
 TOPICS = "numbers", "numbers-copied", "updated", *INTERNAL
 
 
-def start_load(cluster: Cluster, partitions: int, updates: Sequence[str] = (), consumer: Sequence[str] = ()) -> None:
-    """The producer of the compacted topic gets the configs `updates`, and the consumer of mixed sizes `consumer`."""
+def start_load(cluster: Cluster, partitions: int, configs: Mapping[str, Sequence[str]]) -> None:
+    """`configs` has further configs of the clients, by their names."""
     for topic in ("numbers", "numbers-copied"):
         cluster.create(topic)
     cluster.create("updated", "cleanup.policy=compact", "segment.ms=1000")
-    cluster.load("produce", "producer", "numbers")
-    cluster.load("produce", "updates", "updated", *updates)
-    cluster.load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
-    start_mixed_load(cluster, "mixed", partitions, long=4, period=200, configs=consumer)
+    cluster.load("produce", "producer", "numbers", *configs.get("producer", ()))
+    cluster.load("produce", "updates", "updated", *configs.get("updates", ()))
+    cluster.load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000", *configs.get("copier", ()))
+    start_mixed_load(cluster, "mixed", partitions, long=4, period=200, configs=configs.get("mixed-consumer", ()))
 
 
-def schedule(cluster: Cluster, count: int, rng: random.Random) -> Iterator[tuple[int, Fault]]:
-    """Numbers random faults from 1. Each kind occurs before any repeats."""
-    kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
-    for number in range(1, count + 1):
+def schedule(cluster: Cluster, count: int | None, rng: random.Random) -> Iterator[tuple[int, Fault]]:
+    """Numbers random faults from 1, by default one of each kind. Each kind occurs before any repeats."""
+    kinds, remaining = FAULTS + (CONTROLLER_FAULTS if len(cluster.controllers) > 1 else []), []
+    for number in range(1, (len(kinds) if count is None else count) + 1):
         remaining = remaining or rng.sample(kinds, len(kinds))
         yield number, remaining.pop()
 
@@ -143,17 +127,17 @@ def inject(cluster: Cluster, number: int, fault: Fault, rng: random.Random, topi
     broker = rng.choices(cluster.brokers, [1 if it.is_kafka else 3 for it in cluster.brokers])[0]
     if rng.random() < 0.5:
         cluster.move_leadership(broker, *topics)
-    target = "" if fault in (fail_over, move_partitions) else f" {broker.id}"
+    target = "" if fault in (*CONTROLLER_FAULTS, move_partitions) else f" {broker.id}"
     print(f"     {number}: {fault.__name__}{target}", flush=True)
     with causing(Cause.NEW_LEADER):
         fault(cluster, broker, rng)
         cluster.await_in_sync()
 
 
-def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
+def faults(report: Report, cluster: Cluster, count: int | None, seed: int) -> None:
     rng = random.Random(seed)
     print(f"     --seed {seed}", flush=True)
-    start_load(cluster, partitions=4)
+    start_load(cluster, partitions=4, configs={})
     cluster.await_progress("producer", "copier")
     for number, fault in schedule(cluster, count, rng):
         inject(cluster, number, fault, rng)

@@ -1,5 +1,6 @@
-"""Apache Kafka's programs, and our two programs that run its tools and its clients in one JVM each."""
+"""Apache Kafka's programs, and our programs that run its tools and its clients in one JVM each."""
 
+import shlex
 import time
 from pathlib import Path
 
@@ -10,8 +11,9 @@ WORK = ROOT / "target" / "cluster"
 CLASSPATH, CLASSES = WORK / "classpath", WORK / "classes"
 CLIENTS = ROOT / "tests" / "clients" / "java"
 
-# No program of a test lives long enough to gain from the C2 compiler.
-SHORT_LIVED = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
+# No program of a test lives long enough to gain from the C2 compiler. Verifying the classes would slow each start.
+NO_VERIFIER = "-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"
+SHORT_LIVED = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *NO_VERIFIER)
 # The JVM options of Kafka's start script: tiered compilation, G1 and a 1 GiB heap.
 SERVER = ("-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
 COMMAND_SECONDS = 480
@@ -35,6 +37,7 @@ TOOLS = {
     "producer-perf-test": "org.apache.kafka.tools.ProducerPerformance",
     "reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
     "share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+    "storage": "kafka.tools.StorageTool",
     "streams-groups": "org.apache.kafka.tools.streams.StreamsGroupCommand",
     "topics": "org.apache.kafka.tools.TopicCommand",
     "transactions": "org.apache.kafka.tools.TransactionsCommand",
@@ -66,6 +69,18 @@ def command(program: str, *arguments: object, options: tuple[str, ...] = SHORT_L
     return ["java", *options, *properties, "-cp", f"{CLASSPATH.read_text()}:{CLASSES}", program, *map(str, arguments)]
 
 
+def write_script(path: Path, words: list[str]) -> None:
+    path.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+    path.chmod(0o755)
+
+
+def write_tool_scripts(directory: Path) -> None:
+    """Creates a directory like the `bin` of Kafka's distribution."""
+    directory.mkdir()
+    for name, tool in TOOLS.items():
+        write_script(directory / f"kafka-{name}.sh", command(tool, level="warn"))
+
+
 class Tools:
     """Calling an instance with a script's name and arguments runs that tool and returns its output."""
 
@@ -80,6 +95,17 @@ class Tools:
         if line != "exit 0":
             raise Failed(f"kafka-{tool} {' '.join(map(str, arguments))}: {' | '.join(lines[:4])}")
         return "\n".join(lines)
+
+
+class Clients:
+    """`Secured.java`, which describes the commands."""
+
+    def __init__(self, directory: Path) -> None:
+        self._process = Process("the clients", command("Secured", level="warn"), directory / "secured.log")
+
+    def __call__(self, *words: object) -> str:
+        self._process.send_line("\t".join(map(str, words)))
+        return self._process.until(time.monotonic() + COMMAND_SECONDS)
 
 
 class Load:

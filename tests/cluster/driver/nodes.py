@@ -4,9 +4,11 @@ import json
 import re
 import shutil
 import signal
+import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,7 +17,6 @@ from causes import Cause
 from network import Network
 from ports import free_ports
 from process import Died, Process
-from programs import run
 
 # A guard against hangs. Kafka has needed 100 s to start on a busy machine.
 WAIT_SECONDS = 360
@@ -37,6 +38,11 @@ def wait(what: str, condition: Callable[[], T | None], seconds: float = WAIT_SEC
     raise Died(f"not within {seconds} s: {what}")
 
 
+def write_properties(file: Path, configs: Configs) -> Path:
+    file.write_text("".join(f"{name}={value}\n" for name, value in configs.items()))
+    return file
+
+
 @dataclass
 class Site:
     """The settings that all nodes of a cluster share."""
@@ -48,6 +54,10 @@ class Site:
     network: Network | None = None
     controllers: str = ""
     jvm: tuple[str, ...] = java.SHORT_LIVED
+
+    @cached_property
+    def tools(self) -> java.Tools:
+        return java.Tools(self.directory)
 
 
 class Node:
@@ -64,6 +74,7 @@ class Node:
         self.data = site.directory / f"node-{node_id}"
         self.log = self.data.with_suffix(".log")
         self.log.touch()
+        self.properties = self.data.with_suffix(".properties")
         self.process: Process | None = None
         self._starts = 0
 
@@ -92,6 +103,9 @@ class Node:
         if (code := self.process.ended(WAIT_SECONDS)) != self.EXIT_CODE:
             raise Died(f"node {self.id} exited with {code} after SIGTERM; {self.process.last_output()}")
 
+    def format(self, *options: str) -> None:
+        self.site.tools("storage", "format", "-t", self.site.cluster_id, "-c", self.properties, *options)
+
     def wipe(self) -> None:
         shutil.rmtree(self.data)
 
@@ -107,9 +121,7 @@ class Node:
             "log.dirs": self.data,
             "log.cleaner.dedupe.buffer.size": 2 << 20,
         }
-        file = self.data.with_suffix(".properties")
-        file.write_text("".join(f"{name}={value}\n" for name, value in (properties | configs).items()))
-        return file
+        return write_properties(self.properties, properties | configs)
 
 
 class Controller(Node):
@@ -117,15 +129,12 @@ class Controller(Node):
         super().__init__(site, node_id)
         self._configs = configs
 
-    def format(self, voters: str) -> None:
-        arguments = "-t", self.site.cluster_id, "-c", self._properties(), "--initial-controllers", voters
-        run(*java.command("kafka.tools.StorageTool", "format", *arguments))
+    def format(self, *options: str) -> None:
+        self._kafka("controller", "CONTROLLER", self._configs)
+        super().format(*options)
 
     def command(self) -> list[str]:
-        return java.command("kafka.Kafka", self._properties(), options=self.site.jvm)
-
-    def _properties(self) -> Path:
-        return self._kafka("controller", "CONTROLLER", self._configs)
+        return java.command("kafka.Kafka", self.properties, options=self.site.jvm)
 
 
 class Broker(Node):
@@ -208,26 +217,17 @@ class ExampleBroker(Broker):
         return json.loads(wait(f"node {self.id} prints its counters", lambda: printed()[count:])[-1])
 
 
-class InPlaceBroker(Broker):
-    """Two log directories and one `server.properties`, on which either Kafka or the example broker runs."""
+class EitherBroker(Broker):
+    """Either Kafka or the example broker, with the same `server.properties`, environment and `--override`s."""
 
-    def __init__(self, site: Site, node_id: int, program: Path, configs: Configs) -> None:
+    def __init__(self, site: Site, node_id: int, program: Path) -> None:
         super().__init__(site, node_id)
         self._program = program
+        self.environment: dict[str, str] = {}
+        self.overrides: list[str] = []
         # The example broker's further options, and its `ulimit -n`.
         self.options: list[str] = []
         self.open_files: int | None = None
-        self.directories = [self.data / "first", self.data / "second"]
-        own = {"broker.rack": self.rack, "log.dirs": ",".join(map(str, self.directories))}
-        self._properties = self._kafka("broker", "PLAINTEXT", own | site.configs | configs)
-        self._format()
-
-    def _format(self) -> None:
-        run(*java.command("kafka.tools.StorageTool", "format", "-t", self.site.cluster_id, "-c", self._properties))
-
-    def wipe(self) -> None:
-        super().wipe()
-        self._format()
 
     def start(self) -> None:
         kind = KafkaBroker if self.is_kafka else ExampleBroker
@@ -236,6 +236,37 @@ class InPlaceBroker(Broker):
 
     def command(self) -> list[str]:
         if self.is_kafka:
-            return java.command("kafka.Kafka", self._properties, options=self.site.jvm)
+            # Kafka's start script passes this variable to the JVM.
+            options = *self.site.jvm, *self.environment.get("KAFKA_OPTS", "").split()
+            return self._configured(*java.command("kafka.Kafka", options=options))
         limited = ["sh", "-c", f'ulimit -n {self.open_files} && exec "$0" "$@"'] if self.open_files else []
-        return [*limited, str(self._program), "--config-file", str(self._properties), *self.options]
+        return [*limited, *self._configured(str(self._program)), *self.options]
+
+    def run_example(self, *options: str) -> tuple[int, str]:
+        """Runs the example broker until it exits by itself. Returns its exit code and its output."""
+        command = [*self._configured(str(self._program)), *options]
+        try:
+            ended = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
+        except subprocess.TimeoutExpired:
+            raise Died(f"node {self.id} does not exit with the options {options}") from None
+        return ended.returncode, ended.stdout + ended.stderr
+
+    def _configured(self, *program: str) -> list[str]:
+        variables = (f"{name}={value}" for name, value in self.environment.items())
+        overrides = (word for it in self.overrides for word in ("--override", it))
+        return ["env", *variables, *program, str(self.properties), *overrides]
+
+
+class InPlaceBroker(EitherBroker):
+    """A broker with two log directories."""
+
+    def __init__(self, site: Site, node_id: int, program: Path, configs: Configs) -> None:
+        super().__init__(site, node_id, program)
+        self.directories = [self.data / "first", self.data / "second"]
+        own = {"broker.rack": self.rack, "log.dirs": ",".join(map(str, self.directories))}
+        self._kafka("broker", "PLAINTEXT", own | site.configs | configs)
+        self.format()
+
+    def wipe(self) -> None:
+        super().wipe()
+        self.format()

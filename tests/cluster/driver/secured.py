@@ -8,11 +8,10 @@ import time
 from functools import partial
 from pathlib import Path
 
-import java
 import wire
 from cluster import INTERNAL, small_internal_topics
+from java import Clients
 from nodes import Broker, Configs, wait
-from process import Process
 from programs import ROOT, run
 from report import Report
 from security import CERTIFIED, SecuredCluster
@@ -60,17 +59,6 @@ def secured_cluster(program: Path, directory: Path) -> SecuredCluster:
     cluster = SecuredCluster(directory, program, BROKER | small_internal_topics(3), users)
     cluster.add(kafka=(11,), ours=(21, 22))
     return cluster
-
-
-class Clients:
-    """`Secured.java`, which describes the commands."""
-
-    def __init__(self, directory: Path) -> None:
-        self._process = Process("the clients", java.command("Secured", level="warn"), directory / "secured.log")
-
-    def __call__(self, *words: object) -> str:
-        self._process.send_line("\t".join(map(str, words)))
-        return self._process.until(time.monotonic() + java.COMMAND_SECONDS)
 
 
 def secured(report: Report, cluster: SecuredCluster) -> None:

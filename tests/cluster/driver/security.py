@@ -8,10 +8,9 @@ import struct
 from functools import cached_property
 from pathlib import Path
 
-import java
 import wire
 from cluster import Cluster, new_uuid
-from nodes import Broker, Configs, Controller, ExampleBroker, KafkaBroker, Site, wait
+from nodes import Broker, Configs, ExampleBroker, KafkaBroker, Site, wait, write_properties
 from ports import free_ports
 from programs import run
 
@@ -32,9 +31,34 @@ class Secrets:
         self._certify("authority", "/CN=authority")
         self.authority = directory / "authority.crt"
         issuer = "-CA", str(self.authority), "-CAkey", str(directory / "authority.key")
-        issued = *issuer, "-addext", "basicConstraints=critical,CA:FALSE"
-        self.node = self._certify("node", "/CN=node", *issued, "-addext", "subjectAltName=IP:127.0.0.1")
-        self.client = self._certify("client", "/O=tests/CN=certified", *issued)
+        self._issued = *issuer, "-addext", "basicConstraints=critical,CA:FALSE"
+        self.node = self.certify_node("node")
+        self.client = self._certify("client", "/O=tests/CN=certified", *self._issued)
+        self.store_password = secrets.token_hex(16)
+
+    def certify_node(self, name: str) -> Path:
+        return self._certify(name, "/CN=node", *self._issued, "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost")
+
+    def pkcs12(self, pem: Path) -> Path:
+        """Returns a key store with the key and the certificate of this file."""
+        store, password = pem.with_suffix(".p12"), f"pass:{self.store_password}"
+        run("openssl", "pkcs12", "-export", "-in", str(pem), "-out", str(store), "-passout", password)
+        return store
+
+    def connect(self, port: int, is_certified: bool = False) -> ssl.SSLSocket:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(self.authority)
+        if is_certified:
+            context.load_cert_chain(self.client)
+        plain = socket.create_connection(("127.0.0.1", port), 60)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return context.wrap_socket(plain, server_hostname="127.0.0.1")
+
+    def is_served(self, store: Path, port: int) -> bool:
+        """Whether the listener presents the certificate of a key store that was made here."""
+        certificate = ssl.PEM_cert_to_DER_cert(store.with_suffix(".crt").read_text())
+        with self.connect(port, is_certified=True) as connection:
+            return connection.getpeercert(binary_form=True) == certificate
 
     def _certify(self, name: str, subject: str, *options: str) -> Path:
         """Returns a file with a new key and its certificate."""
@@ -44,45 +68,45 @@ class Secrets:
         both.write_text(key.read_text() + certificate.read_text())
         return both
 
-    def _login(self, module: str, user: str, more: str = "") -> str:
+    def login(self, module: str, user: str, more: str = "") -> str:
         return f'{module} username="{user}" password="{self.passwords[user]}"{more};'
 
-    def _stores(self, keystore: Path | None) -> Configs:
+    def plain_server(self) -> str:
+        """The login of a node that also knows the password of each user."""
+        return self.login(PLAIN, ADMIN, "".join(f' user_{user}="{it}"' for user, it in self.passwords.items()))
+
+    def scram_options(self, sha_512: tuple[str, ...] = (ADMIN,)) -> list[str]:
+        """The options of `kafka-storage` that give all users SCRAM-SHA-256, and these users SCRAM-SHA-512 too."""
+        pairs = [(256, user) for user in self.passwords] + [(512, user) for user in sha_512]
+        return [f"--add-scram=SCRAM-SHA-{bits}=[name={user},password={self.passwords[user]}]" for bits, user in pairs]
+
+    def stores(self, keystore: Path | None) -> Configs:
         trust: Configs = {"ssl.truststore.type": "PEM", "ssl.truststore.location": self.authority}
         return trust | ({"ssl.keystore.type": "PEM", "ssl.keystore.location": keystore} if keystore else {})
 
     def node_configs(self) -> Configs:
         """Brokers log in to each other with SCRAM, and to the controller with PLAIN."""
-        users = "".join(f' user_{user}="{password}"' for user, password in self.passwords.items())
-        return self._stores(self.node) | {
+        return self.stores(self.node) | {
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": f"User:{ADMIN}",
             "listener.security.protocol.map": "CONTROLLER:SASL_SSL,INTERNAL:SASL_SSL,MUTUAL:SSL",
             "sasl.mechanism.controller.protocol": "PLAIN",
-            "listener.name.controller.plain.sasl.jaas.config": self._login(PLAIN, ADMIN, users),
+            "listener.name.controller.plain.sasl.jaas.config": self.plain_server(),
             "inter.broker.listener.name": "INTERNAL",
             "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512",
             "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-            "listener.name.internal.plain.sasl.jaas.config": self._login(PLAIN, ADMIN, users),
+            "listener.name.internal.plain.sasl.jaas.config": self.plain_server(),
             "listener.name.internal.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
-            "listener.name.internal.scram-sha-512.sasl.jaas.config": self._login(SCRAM, ADMIN),
+            "listener.name.internal.scram-sha-512.sasl.jaas.config": self.login(SCRAM, ADMIN),
             "listener.name.mutual.ssl.client.auth": "required",
         }
 
     def client_configs(self, user: str) -> Configs:
         """The configs of a Java client."""
         if user == CERTIFIED:
-            return self._stores(self.client) | {"security.protocol": "SSL"}
-        sasl = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.jaas.config": self._login(SCRAM, user)}
-        return self._stores(None) | {"security.protocol": "SASL_SSL"} | sasl
-
-
-class SecuredController(Controller):
-    def format_with(self, passwords: dict[str, str]) -> None:
-        credentials = [("SCRAM-SHA-256", user) for user in passwords] + [("SCRAM-SHA-512", ADMIN)]
-        scram = (f"--add-scram={mechanism}=[name={user},password={passwords[user]}]" for mechanism, user in credentials)
-        arguments = "-t", self.site.cluster_id, "-c", self._properties(), "--standalone", *scram
-        run(*java.command("kafka.tools.StorageTool", "format", *arguments))
+            return self.stores(self.client) | {"security.protocol": "SSL"}
+        sasl = {"sasl.mechanism": "SCRAM-SHA-256", "sasl.jaas.config": self.login(SCRAM, user)}
+        return self.stores(None) | {"security.protocol": "SASL_SSL"} | sasl
 
 
 class SecuredBroker(Broker):
@@ -122,18 +146,17 @@ class SecuredCluster(Cluster):
         configs: Configs,
         users: tuple[str, ...],
         controller: Configs | None = None,
+        controllers: int = 1,
     ) -> None:
-        """Starts a controller with the configs `controller`. Brokers get `configs`, and each of `users` a password."""
+        """Starts controllers with the configs `controller`. Brokers get `configs`, and each of `users` a password."""
         self.secrets = Secrets(directory, users)
         security = self.secrets.node_configs()
-        self.site, self.program = Site(new_uuid(), directory, configs | security), program
+        site = Site(new_uuid(), directory, configs | security)
         own = {"listener.name.controller.sasl.enabled.mechanisms": "PLAIN", "auto.leader.rebalance.enable": "false"}
-        node = SecuredController(self.site, 1, security | own | (controller or {}))
-        self.controllers, self.brokers = [node], []
-        self.site.controllers = node.address
-        node.format_with(self.secrets.passwords)
-        node.start()
-        node.wait_started()
+        super().__init__(site, program, controllers, security | own | (controller or {}))
+
+    def _format_options(self) -> list[str]:
+        return self.secrets.scram_options()
 
     def add(self, kafka: tuple[int, ...] = (), ours: tuple[int, ...] = ()) -> list[Broker]:
         added: list[Broker] = [SecuredKafkaBroker(self.site, node_id) for node_id in kafka]
@@ -142,13 +165,7 @@ class SecuredCluster(Cluster):
 
     def connect(self, broker: Broker, user: str = ADMIN) -> socket.socket:
         """Opens a connection, and authenticates with PLAIN or with the certificate."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(self.secrets.authority)
-        if user == CERTIFIED:
-            context.load_cert_chain(self.secrets.client)
-        plain = socket.create_connection(("127.0.0.1", self._port(broker, user)), 60)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        connection = context.wrap_socket(plain, server_hostname="127.0.0.1")
+        connection = self.secrets.connect(self._port(broker, user), is_certified=user == CERTIFIED)
         if user != CERTIFIED:
             token = f"\0{user}\0{self.secrets.passwords[user]}".encode()
             for key, body in (17, wire.encoded("PLAIN")), (36, struct.pack(">i", len(token)) + token):
@@ -165,14 +182,13 @@ class SecuredCluster(Cluster):
         servers = ",".join(f"127.0.0.1:{self._port(broker, user)}" for broker in self.brokers)
         configs = self.secrets.client_configs(user) | {"bootstrap.servers": servers}
         file = self.site.directory / f"client-{'certified' if user == CERTIFIED else user}.properties"
-        file.write_text("".join(f"{name}={value}\n" for name, value in configs.items()))
-        return file
+        return write_properties(file, configs)
 
     def tool(self, name: str, *arguments: object, via: Broker | None = None) -> str:
         return super().tool(name, *arguments, "--command-config", self.client_file(ADMIN), via=via)
 
-    def metadata_of(self, broker: Broker) -> wire.Metadata:
-        return wire.metadata(self.connect(broker))
+    def admin_configs(self) -> Configs:
+        return self.secrets.client_configs(ADMIN)
 
     def allow(self, acls: dict[str, list[str]]) -> None:
         """Adds the ACLs of each user, which are options of `kafka-acls`, and waits for those of the last."""

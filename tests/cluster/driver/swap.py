@@ -7,14 +7,16 @@ from pathlib import Path
 import expected
 import java
 import wire
-from checker import check_records, check_replicas
+from causes import Cause, causing
+from checker import check_codecs, check_records, check_replicas
 from cluster import INTERNAL, small_internal_topics
 from faults import TOPICS, inject, restart, schedule, start_load, stop_load, wipe
 from logs import check_logs
 from network import Network
-from nodes import WAIT_SECONDS, Configs, InPlaceBroker, wait
+from nodes import WAIT_SECONDS, Configs, InPlaceBroker, wait, write_properties
+from programs import run
 from report import Report
-from security import CERTIFIED, SecuredBroker, SecuredCluster
+from security import ADMIN, CERTIFIED, SCRAM, Secrets, SecuredBroker, SecuredCluster
 from share import GROUP, STATE, start_members, stop_members
 
 # All clients log in as this user with SCRAM, but for the two that have the certificate.
@@ -31,12 +33,14 @@ ACLS = {
 # In bytes per second. The producer of the compacted topic exceeds it with a request for each record, and keeps up
 # once its batches have grown. Its metrics cover the last two seconds.
 QUOTA = 3000
-THROTTLED = "linger.ms=0", "compression.type=gzip", "metrics.sample.window.ms=1000"
+THROTTLED = "linger.ms=0", "metrics.sample.window.ms=1000"
 CLIENTS = "producer", "updates", "copier", "mixed-producer", "mixed-consumer", "streams", "worker"
 STREAMED = "numbers-streamed"
+# The topic `mixed` is not compressed. The checker decodes the compacted topic, and has only gzip.
+CODECS = {"updated": "gzip", "numbers": "lz4", "numbers-copied": "zstd", STREAMED: "snappy"}
 # Most faults last as long as one of these timeouts.
 BROKER: Configs = {"broker.heartbeat.interval.ms": 1000, "replica.lag.time.max.ms": 6000}
-CONTROLLER: Configs = {"broker.session.timeout.ms": 6000}
+CONTROLLER: Configs = {"broker.session.timeout.ms": 6000, "controller.quorum.fetch.timeout.ms": 5000}
 # Beside the load and the other nodes, Kafka may need more than the default of a minute to start.
 START: Configs = {"initial.broker.registration.timeout.ms": WAIT_SECONDS * 1000}
 
@@ -58,11 +62,41 @@ class SwapCluster(SecuredCluster):
         return metadata
 
 
+def java_stores(secrets: Secrets) -> Configs:
+    """The configs of a PKCS12 key store and a JKS trust store, whose password comes from a config provider."""
+    trusted, password = secrets.directory / "authority.jks", secrets.store_password
+    store = "-keystore", str(trusted), "-storetype", "JKS", "-storepass", password
+    run("keytool", "-importcert", "-noprompt", "-file", str(secrets.authority), *store)
+    passwords = write_properties(secrets.directory / "passwords.properties", {"stores": password})
+    return {
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "ssl.keystore.type": "PKCS12",
+        "ssl.keystore.location": secrets.pkcs12(secrets.node),
+        "ssl.keystore.password": f"${{file:{passwords}:stores}}",
+        "ssl.truststore.type": "JKS",
+        "ssl.truststore.location": trusted,
+        "ssl.truststore.password": f"${{file:{passwords}:stores}}",
+    }
+
+
+def jaas_file(secrets: Secrets) -> Path:
+    """The inter-broker listener has its own section. The login to the controllers comes from the general one."""
+    file, plain, scram = secrets.directory / "jaas.conf", secrets.plain_server(), secrets.login(SCRAM, ADMIN)
+    file.write_text(f"KafkaServer {{\n  {plain}\n}};\ninternal.KafkaServer {{\n  {scram}\n  {plain}\n}};\n")
+    return file
+
+
 def swap_cluster(program: Path, brokers: Configs, controller: Configs, directory: Path) -> SwapCluster:
     configs = brokers | BROKER | small_internal_topics(3)
-    cluster = SwapCluster(directory, program, configs, (USER, STRANGER), controller | CONTROLLER)
-    cluster.site.network = Network()
-    cluster.start([SwappedBroker(cluster.site, node_id, program, START) for node_id in (11, 12, 13)])
+    cluster = SwapCluster(directory, program, configs, (USER, STRANGER), controller | CONTROLLER, controllers=3)
+    site, jaas = cluster.site, jaas_file(cluster.secrets)
+    site.network = Network()
+    site.configs = {key: it for key, it in site.configs.items() if "jaas" not in key} | java_stores(cluster.secrets)
+    added = [SwappedBroker(site, node_id, program, START) for node_id in (11, 12, 13)]
+    for broker in added:
+        broker.environment["KAFKA_OPTS"] = f"-Djava.security.auth.login.config={jaas}"
+    cluster.start(added)
     return cluster
 
 
@@ -72,15 +106,37 @@ def start_clients(cluster: SwapCluster) -> None:
     cluster.allow(ACLS)
     certified = cluster.client_file(CERTIFIED).read_text().splitlines()
     cluster.create(STREAMED)
-    start_load(cluster, partitions=12, updates=(*certified, *THROTTLED), consumer=certified)
-    cluster.load("streams", "streams", "numbers", STREAMED, cluster.site.directory / "streams")
+    codec = {topic: f"compression.type={it}" for topic, it in CODECS.items()}
+    configs = {
+        "producer": [codec["numbers"]],
+        "copier": [codec["numbers-copied"]],
+        "updates": [codec["updated"], *certified, *THROTTLED],
+        "mixed-consumer": certified,
+    }
+    start_load(cluster, partitions=12, configs=configs)
+    cluster.load("streams", "streams", "numbers", STREAMED, cluster.site.directory / "streams", codec[STREAMED])
     start_members(cluster, "numbers", "worker")
     cluster.await_progress(*CLIENTS)
 
 
-def swap_all(cluster: SwapCluster, rng: random.Random) -> None:
+def rotate_certificate(cluster: SwapCluster, broker: SwappedBroker) -> Path:
+    """Gives the listener with mutual TLS a new key store by a dynamic config, and returns that store."""
+    secrets = cluster.secrets
+    store = secrets.pkcs12(secrets.certify_node(f"rotated-on-{'kafka' if broker.is_kafka else 'example'}"))
+    config = f"listener.name.mutual.ssl.keystore.location={store}"
+    cluster.tool("configs", "--alter", "--broker", broker.id, "--add-config", config)
+    wait(f"{broker.id} serves the new certificate", lambda: secrets.is_served(store, broker.mutual_port))
+    return store
+
+
+def swap_all(report: Report, cluster: SwapCluster, rng: random.Random) -> None:
     """Stops one broker after the other, starts the other kind in its place, and lets that one lead."""
+    rotated = cluster.brokers[0]
+    store = rotate_certificate(cluster, rotated)
     for broker in rng.sample(cluster.brokers, len(cluster.brokers)):
+        if broker.is_kafka:
+            code, output = broker.run_example("--check")
+            report.check(f"--check passes while Kafka runs as {broker.id}", code == 0, output)
         broker.stop()
         broker.is_kafka = not broker.is_kafka
         print(f"     {'Kafka' if broker.is_kafka else 'the example broker'} takes over {broker.id}", flush=True)
@@ -88,6 +144,7 @@ def swap_all(cluster: SwapCluster, rng: random.Random) -> None:
         with cluster.replacing_leaders(cluster.await_in_sync().partitions.values()):
             cluster.elect_preferred("--all-topic-partitions")
         cluster.await_progress(*CLIENTS)
+    report.check("a rotated certificate outlasts the swap", cluster.secrets.is_served(store, rotated.mutual_port))
 
 
 def check_access(report: Report, cluster: SwapCluster) -> None:
@@ -100,11 +157,13 @@ def check_access(report: Report, cluster: SwapCluster) -> None:
     report.check("the producer with a quota is throttled", is_throttled)
 
 
-def swap(report: Report, cluster: SwapCluster, count: int, seed: int) -> None:
+def swap(report: Report, cluster: SwapCluster, count: int | None, seed: int) -> None:
     rng = random.Random(seed)
     print(f"     --seed {seed}", flush=True)
-    start_clients(cluster)
-    swap_all(cluster, rng)
+    files = [it.properties.read_bytes() for it in cluster.brokers]
+    with causing(Cause.BACKLOG):
+        start_clients(cluster)
+    swap_all(report, cluster, rng)
     check_logs(report, expected.of_cluster("swap"))
     for number, fault in schedule(cluster, count, rng):
         if fault is wipe:
@@ -115,10 +174,12 @@ def swap(report: Report, cluster: SwapCluster, count: int, seed: int) -> None:
         cluster.await_progress(*CLIENTS)
     check_access(report, cluster)
     check_logs(report, expected.of_cluster("swap-faults"))
-    swap_all(cluster, rng)
+    swap_all(report, cluster, rng)
+    report.check("no server.properties has changed", files == [it.properties.read_bytes() for it in cluster.brokers])
 
     written = stop_load(report, cluster)
     check_records(report, cluster, STREAMED, written)
     cluster.load("stop", "streams")
     stop_members(report, cluster, written, "worker")
     check_replicas(report, cluster, STREAMED, changing=(STATE,))
+    check_codecs(report, cluster, CODECS)

@@ -76,10 +76,11 @@ class Connection:
         return exchange(self._socket, request(api_key, version, body))[4:]
 
 
-def set_topic_config(port: int, topic: str, name: str, value: object, seconds: float) -> int:
+def set_topic_config(connection: socket.socket, topic: str, name: str, value: object, seconds: float) -> int:
     """Version 0 of IncrementalAlterConfigs. Returns the error code."""
     config = struct.pack(">i", 1) + encoded(name) + bytes([0]) + encoded(str(value))
-    response = call(port, 44, 0, struct.pack(">ib", 1, 2) + encoded(topic) + config + bytes([False]), seconds)
+    connection.settimeout(seconds)
+    response = call(connection, 44, 0, struct.pack(">ib", 1, 2) + encoded(topic) + config + bytes([False]))
     return struct.unpack_from(">ih", response)[1]
 
 

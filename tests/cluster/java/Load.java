@@ -8,7 +8,7 @@
 //   copy NAME FROM TO [KEY=VALUE...]         an exactly-once loop, which aborts and repeats every tenth transaction
 //   consume NAME TOPIC [KEY=VALUE...]        a member of the group NAME, which commits what it has read
 //   share NAME GROUP TOPIC FILE              a member of a share group, which accepts and writes as `read` does
-//   streams NAME FROM TO DIRECTORY           Kafka Streams in a streams group, exactly once
+//   streams NAME FROM TO DIR [KEY=VALUE...]  Kafka Streams in a streams group, exactly once
 //   begin NAME TOPIC COUNT                   a transaction with the numbers below COUNT, which `stop` commits
 //   status NAME | stop NAME
 //   servers HOST:PORT,...                    the bootstrap servers of later clients
@@ -213,9 +213,10 @@ public final class Load {
     }
 
     private static void copy(Task task, String name, String from, String to, List<String> given) {
+        List<String> transactional = Stream.concat(Stream.of("transactional.id=" + name), given.stream()).toList();
         while (task.running) {
             try (KafkaConsumer<String, String> consumer = consumer(name, given);
-                KafkaProducer<String, String> producer = producer(List.of("transactional.id=" + name))) {
+                KafkaProducer<String, String> producer = producer(transactional)) {
                 producer.initTransactions();
                 consumer.subscribe(List.of(from));
                 for (long number = 1; task.running; number++) {
@@ -289,11 +290,12 @@ public final class Load {
         }
     }
 
-    private static void streams(Task task, String name, List<String> words) throws InterruptedException {
+    private static void streams(Task task, String name, List<String> words, List<String> given)
+        throws InterruptedException {
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream(words.get(0)).peek((key, value) -> task.add("done", 1)).to(words.get(1));
         String serde = Serdes.String().getClass().getName();
-        Properties config = config(List.of(), "application.id=" + name, "group.protocol=streams",
+        Properties config = config(given, "application.id=" + name, "group.protocol=streams",
             "processing.guarantee=exactly_once_v2", "commit.interval.ms=500", "state.dir=" + words.get(2),
             "transaction.timeout.ms=60000", "default.key.serde=" + serde, "default.value.serde=" + serde);
         try (KafkaStreams streams = new KafkaStreams(builder.build(), config)) {
@@ -322,7 +324,8 @@ public final class Load {
     }
 
     private static void read(String topic, String file) throws Exception {
-        try (KafkaConsumer<String, String> consumer = consumer(null, List.of());
+        // Closing waits for the last fetch.
+        try (KafkaConsumer<String, String> consumer = consumer(null, List.of("fetch.max.wait.ms=50"));
             PrintWriter out = new PrintWriter(file, StandardCharsets.UTF_8)) {
             List<TopicPartition> partitions = assignAll(consumer, topic);
             Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
@@ -344,7 +347,7 @@ public final class Load {
             case "copy" -> work = task -> copy(task, name, words.get(0), words.get(1), rest);
             case "consume" -> work = task -> consume(task, name, words.get(0), rest);
             case "share" -> work = task -> share(task, words.get(0), words.get(1), words.get(2));
-            case "streams" -> work = task -> streams(task, name, words);
+            case "streams" -> work = task -> streams(task, name, words, rest);
             case "begin" -> work = task -> transaction(task, name, words.get(0), Long.parseLong(words.get(1)));
             case "status" -> {
                 return tasks.get(name).status();

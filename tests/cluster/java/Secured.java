@@ -1,5 +1,5 @@
-// The clients of the scenario `secured`. Each input line is a command and its arguments, separated by tabs, and gets
-// one line of output. FILE has the properties of a client. An exception ends the program.
+// The clients of the scenarios `secured`, `shapes` and `docs`. Each input line is a command and its arguments, separated
+// by tabs, and gets one line of output. FILE has the properties of a client. An exception ends the program.
 //
 //   summary REQUEST RESPONSE         the error codes of a response, and the names in it; both arguments are in hex
 //   produce FILE TOPIC COUNT BYTES   writes records
@@ -107,7 +107,8 @@ public final class Secured {
     }
 
     private static int read(String file, String topic, int count) throws Exception {
-        try (var consumer = consumer(file, Map.of())) {
+        // Closing waits for the last fetch.
+        try (var consumer = consumer(file, Map.of("fetch.max.wait.ms", "50"))) {
             consumer.assign(consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList());
             int read = 0;
             while (read < count) {
