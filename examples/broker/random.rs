@@ -5,6 +5,13 @@ use std::hash::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::num::NonZeroU32;
 
+#[cfg(test)]
+thread_local! {
+    /// Replaces all generators on the thread of a simulation.
+    pub(crate) static SEEDED: std::cell::RefCell<Option<kafka_coordination::SeededRandom>> =
+        const { std::cell::RefCell::new(None) };
+}
+
 /// Generates keyed hashes of a counter. The standard library takes the key from the operating
 /// system.
 #[derive(Debug)]
@@ -20,6 +27,10 @@ impl SystemRandom {
 
     /// 64 random bits.
     pub(crate) fn next_u64(&mut self) -> u64 {
+        #[cfg(test)]
+        if let Some(bits) = SEEDED.with_borrow_mut(|it| Some(it.as_mut()?.below(NonZeroU32::MAX))) {
+            return bits.into();
+        }
         self.counter += 1;
         let mut hasher = self.key.build_hasher();
         hasher.write_u64(self.counter);

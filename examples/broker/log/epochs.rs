@@ -12,7 +12,7 @@ use kafka_coordination::partition::checkpoint::{
     LEADER_EPOCH_FILE, decode_leader_epochs, encode_leader_epochs,
 };
 use kafka_coordination::producer::BatchHeader;
-use std::io;
+use std::{io, mem};
 use tracing::warn;
 
 #[derive(Debug, Default)]
@@ -20,6 +20,9 @@ pub(super) struct EpochCheckpoint {
     epochs: LeaderEpochs,
     /// Whether the file matches `epochs`, once the queued operations are done.
     is_stored: bool,
+    /// Whether the file may have an epoch that was removed from the end. Recovery only adds epochs, so
+    /// the next write must be durable.
+    has_removed: bool,
 }
 
 impl EpochCheckpoint {
@@ -27,10 +30,14 @@ impl EpochCheckpoint {
     /// [recovered](Self::recover) from all batches.
     pub(super) fn read(files: &Files) -> io::Result<Option<Self>> {
         let path = files.folder.path.join(LEADER_EPOCH_FILE);
-        let Some(content) = disk::read(&path)?.filter(|it| !it.is_empty()) else { return Ok(None) };
+        // A power failure may have cut the file after its version, or within its last number.
+        let is_whole = |it: &Vec<u8>| it.ends_with(b"\n") && it != b"0\n";
+        let Some(content) = disk::read(&path)?.filter(is_whole) else {
+            return Ok(None);
+        };
         let epochs = decode_leader_epochs(&String::from_utf8_lossy(&content))
             .inspect_err(|error| warn!("{}: {error}. It is rebuilt from the log", path.display()));
-        Ok(epochs.ok().map(|epochs| Self { epochs, is_stored: true }))
+        Ok(epochs.ok().map(|epochs| Self { epochs, is_stored: true, has_removed: false }))
     }
 
     /// Adds the epoch of a batch read during recovery, if the file lacks it.
@@ -42,12 +49,14 @@ impl EpochCheckpoint {
 
     /// Removes the epochs that are outside a log with these offsets.
     pub(super) fn trim(&mut self, start_offset: i64, end_offset: i64) {
-        self.is_stored &= !self.epochs.truncate_from_end(end_offset);
+        if self.epochs.truncate_from_end(end_offset) {
+            (self.is_stored, self.has_removed) = (false, true);
+        }
         self.epochs.truncate_from_start(start_offset);
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self { has_removed: true, ..Self::default() };
     }
 }
 
@@ -58,7 +67,11 @@ impl LocalLog {
         header: &BatchHeader,
         priority: Priority,
     ) -> io::Result<()> {
-        let EpochCheckpoint { epochs, is_stored } = &mut self.epochs;
+        let EpochCheckpoint { epochs, is_stored, has_removed } = &mut self.epochs;
+        // An append that has failed may have left its epoch.
+        *has_removed |= epochs.latest().is_some_and(|it| {
+            it.epoch > header.partition_leader_epoch || it.start_offset > header.base_offset
+        });
         let assigned = epochs.assign(header.partition_leader_epoch, header.base_offset);
         *is_stored &= assigned != Ok(true);
         self.write_epochs(priority)
@@ -66,17 +79,21 @@ impl LocalLog {
 
     /// Writes the leader epoch checkpoint file, if it is stale.
     pub(super) fn write_epochs(&mut self, priority: Priority) -> io::Result<()> {
-        self.queue_epochs(false);
+        self.queue_epochs();
         self.catch_up(priority)
     }
 
     /// Queues the write of the leader epoch checkpoint file, if it is stale.
-    pub(super) fn queue_epochs(&mut self, is_synced: bool) {
+    pub(super) fn queue_epochs(&mut self) {
         let needs_write = self.resources.is_replicated && !self.epochs.is_stored;
         if let Some(files) = self.files.as_mut().filter(|_| needs_write) {
             let path = files.folder.path.join(LEADER_EPOCH_FILE);
             let bytes = encode_leader_epochs(&self.epochs.epochs).into_bytes();
+            let is_synced = mem::take(&mut self.epochs.has_removed);
             files.queue([Operation::Replace { path, bytes, is_synced }]);
+            if is_synced {
+                files.sync_folder();
+            }
             self.epochs.is_stored = true;
         }
     }

@@ -156,7 +156,11 @@ impl LogStorage for LocalLogStorage<'_> {
         self.stats.snapshots_loaded = self.loaded_snapshot.is_some().into();
         let end = self.retries_end.min(offset);
         if let Err(error) = self.local.read_for_retries(end, self.retry_window_bytes, each) {
-            warn!("{error}. Only the last batch of some producers is recognized in a retry");
+            if disk::has_failed() {
+                self.error = Some(error);
+            } else {
+                warn!("{error}. Only the last batch of some producers is recognized in a retry");
+            }
         }
         if self.error.is_none() {
             self.error = self.replay(offset, each).err();
@@ -198,6 +202,8 @@ impl LocalLog {
         let lengths = self.segments.truncate_active(truncated);
         if let Some(files) = &mut self.files {
             files.queue([Operation::Remove(files.path(base, TXN_INDEX))]);
+            // A later segment that returned after the cut would follow a hole.
+            files.sync_folder();
             files.queue(
                 lengths.map(|(it, len)| Operation::Truncate(files.path(base, extension(it)), len)),
             );
@@ -241,7 +247,7 @@ impl LocalLog {
     /// No power failure may bring back a removed file or epoch once there are new records.
     fn finish_truncation(&mut self) {
         self.segments.generation += 1;
-        self.queue_epochs(true);
+        self.queue_epochs();
         let base = self.segments.active_base();
         if let Some(files) = &mut self.files {
             files.forget_sealed_ends(|end| end > base);

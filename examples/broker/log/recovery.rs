@@ -16,7 +16,7 @@ use super::listing::Listing;
 use super::scan::{self, InvalidTail, SINGLE_NODE_EPOCH, Scanned};
 use super::{Log, LogContext, LogFolder};
 use crate::records::compression::invalid;
-use crate::storage::disk::{corrupt_file_error, is_disk_full};
+use crate::storage::disk::{self, corrupt_file_error, is_disk_full};
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::{Timestamp, TopicPartition};
@@ -325,7 +325,7 @@ impl VerifiedLog {
     /// Repairs the files, and makes the log ready for use. What needs space on a full disk is left
     /// for later.
     pub(crate) fn recover(self, now: Timestamp) -> io::Result<(Log, RecoveryStats)> {
-        let Self { mut log, warnings, has_lost_records, stats, .. } = self;
+        let Self { mut log, warnings, has_lost_records, stats, shutdown, .. } = self;
         for warning in warnings {
             warn!("{warning}");
         }
@@ -341,15 +341,30 @@ impl VerifiedLog {
                 files.folder.path.display()
             );
         }
+        let is_unclean = shutdown != LastShutdown::Clean;
+        if is_unclean {
+            // The checkpoints will rely on names that a killed process may not have fsynced.
+            disk::sync(&files.folder.path)?;
+        }
         let recovery_point = files.recovery_point;
         files.forget_sealed_ends(|end| end <= recovery_point || end > active);
         if !local.segments.unrenamed.is_empty() {
-            files.catch_up(Priority::Cleanup)?;
+            let renamed = files.catch_up(Priority::Cleanup);
+            // The renames come first. A later repair can wait for space.
+            let mut paths = local.segments.unrenamed.iter().map(|it| files.path(it.0, it.1));
+            if !is_disk_full(&renamed) || paths.any(|it| it.exists()) {
+                renamed?;
+            }
             local.segments.unrenamed.clear();
+        }
+        if is_unclean {
+            // What is cut here, or was by the killed process, must not return beside new records.
+            files.queue([Operation::Sync(files.path(active, LOG))]);
+            files.sync_folder();
         }
         local.adopt_rebuilt_indexes();
         if was_scanned {
-            local.queue_epochs(false);
+            local.queue_epochs();
         }
         let mut repaired = local.catch_up(Priority::Cleanup);
         if was_scanned {

@@ -60,6 +60,27 @@ pub(crate) struct ConnectionState {
 }
 
 impl ConnectionState {
+    pub(crate) fn new(
+        id: u64,
+        listener: Arc<Listener>,
+        local_address: SocketAddr,
+        remote_address: SocketAddr,
+        stats: &Stats,
+    ) -> Self {
+        Self {
+            id,
+            principal: ANONYMOUS.into(),
+            listener,
+            local_address: canonical(local_address),
+            remote_address: canonical(remote_address),
+            client: stats.client("", ""),
+            response_memory: None,
+            working_memory: None,
+            half_closed: Arc::default(),
+            muted_until: None,
+        }
+    }
+
     /// Reads no further request until a throttle time has passed. The response is not delayed
     /// (KIP-219).
     pub(crate) fn mute(&mut self, time: Duration) {
@@ -243,18 +264,8 @@ impl<H: Handler> Server<H> {
         socket: TcpStream,
     ) -> io::Result<()> {
         socket.set_nodelay(true)?;
-        let mut peer = ConnectionState {
-            id,
-            principal: ANONYMOUS.into(),
-            listener,
-            local_address: canonical(socket.local_addr()?),
-            remote_address: canonical(socket.peer_addr()?),
-            client: self.stats.client("", ""),
-            response_memory: None,
-            working_memory: None,
-            half_closed: Arc::default(),
-            muted_until: None,
-        };
+        let (local, remote) = (socket.local_addr()?, socket.peer_addr()?);
+        let mut peer = ConnectionState::new(id, listener, local, remote, &self.stats);
         let (mut stream, mut session) = if peer.listener.is_secured() {
             let admitted = Box::pin(connection.next_request(async {
                 let completed = timeout(HANDSHAKE_TIMEOUT, self.handshake(&mut peer, socket)).await;

@@ -91,6 +91,11 @@ impl Partition {
         try_lock(&self.log).map_or_else(|| self.size.load(Ordering::Relaxed), |log| log.size())
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_locked(&self) -> bool {
+        self.log.try_lock().is_err()
+    }
+
     /// Applies the first `PartitionRegistration` that the metadata has for this replica.
     pub(crate) fn open(self: &Arc<Self>, change: ReplicaChange) {
         self.replicas.register(self);

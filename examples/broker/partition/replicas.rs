@@ -6,6 +6,8 @@ use crate::fetch::Sessions;
 use crate::internal::is_internal;
 use crate::share::SharePartitions;
 use crate::stats::CleanerCounters;
+#[cfg(test)]
+use crate::storage::disk::injection;
 use crate::sync::lock;
 use kafka_coordination::broker::{
     Appended, PartitionChange, PartitionLog, Replication, ReplicationEffect,
@@ -144,10 +146,18 @@ impl Replicas {
     }
 
     pub(crate) fn now(&self) -> Monotonic {
+        #[cfg(test)]
+        if let Some(ms) = injection::NOW_MS.get() {
+            return Monotonic::from_millis(ms);
+        }
         self.clock.monotonic()
     }
 
     pub(crate) fn timestamp(&self) -> Timestamp {
+        #[cfg(test)]
+        if let Some(ms) = injection::NOW_MS.get() {
+            return Timestamp::from_millis(ms);
+        }
         self.clock.timestamp()
     }
 

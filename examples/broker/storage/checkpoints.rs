@@ -87,8 +87,6 @@ struct State {
     entries: BTreeMap<TopicPartition, CheckpointedOffsets>,
     has_recovery_points: bool,
     changed: BTreeSet<Checkpoint>,
-    /// The files that are fsynced before the checkpoints are written.
-    unflushed: BTreeSet<PathBuf>,
     /// The log start offsets that are stored once fsyncs prove that the logs reach them, and those
     /// whose fsyncs are running.
     unflushed_starts: BTreeMap<TopicPartition, UnflushedStart>,
@@ -208,13 +206,6 @@ impl Checkpoints {
         }
     }
 
-    /// Has another file of the directory fsynced before the next log is created.
-    pub(super) fn flush_later(&self, name: &str) {
-        let mut state = lock(&self.state);
-        state.unflushed.insert(self.directory.join(name));
-        state.urgent_changes += 1;
-    }
-
     /// Raises a log start offset once these files and folders are fsynced.
     pub(crate) fn raise_start_after_flush(
         &self,
@@ -268,16 +259,7 @@ impl Checkpoints {
     fn write_changes(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
         let mut state = lock(&self.state);
-        let (mut unflushed, urgent_changes) = (take(&mut state.unflushed), state.urgent_changes);
-        drop(state);
-
-        let synced = unflushed.iter().try_for_each(|path| disk::sync(path));
-        let mut state = lock(&self.state);
-        if synced.is_err() {
-            state.unflushed.append(&mut unflushed);
-            return synced;
-        }
-        let changed = take(&mut state.changed);
+        let (changed, urgent_changes) = (take(&mut state.changed), state.urgent_changes);
         let entries = if changed.is_empty() { BTreeMap::new() } else { state.entries.clone() };
         drop(state);
 

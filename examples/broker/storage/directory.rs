@@ -139,8 +139,9 @@ impl LogDir {
     pub(super) fn mark_running(&self) -> io::Result<()> {
         if self.was_clean {
             disk::remove(&self.path.join(CleanShutdown::FILE))?;
-            disk::sync(&self.path)?;
         }
+        // A process that was killed may also have left changes that are not durable.
+        disk::sync(&self.path)?;
         self.unfinished.iter().try_for_each(|folder| disk::remove_all(folder))
     }
 

@@ -1,8 +1,8 @@
 //! An append-only file of records. Each line has a checksum, followed by one JSON value.
 //!
-//! A crash can leave a partial last line, which is dropped. Any other line that does not match its
-//! checksum is corruption. An editor's changes to surrounding whitespace, line endings and byte
-//! order marks are tolerated.
+//! Each record is fsynced, so a crash can tear only the last line, which is dropped. Any other line
+//! that does not match its checksum is corruption. An editor's changes to surrounding whitespace,
+//! line endings and byte order marks are tolerated.
 
 use super::disk::{self, corrupt_file_error};
 use serde_json::Value;
@@ -25,6 +25,8 @@ pub(crate) struct Journal {
     len_when_rewritten: u64,
     /// Whether the last record is complete but has no line ending.
     lacks_newline: bool,
+    /// Whether the directory was fsynced since the file got its name.
+    is_name_synced: bool,
 }
 
 impl Journal {
@@ -37,11 +39,12 @@ impl Journal {
         let (content, _zeros) = file.split_at(len);
         let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
         let (mut records, mut lacks_newline) = (Vec::new(), false);
-        for (line_number, line) in (1..).zip(content.split_inclusive(|byte| *byte == b'\n')) {
+        let mut lines = (1..).zip(content.split_inclusive(|byte| *byte == b'\n')).peekable();
+        while let Some((line_number, line)) = lines.next() {
             if let Some(record) = parse_line(line) {
                 records.push(record);
                 lacks_newline = !line.ends_with(b"\n");
-            } else if is_torn(line) {
+            } else if lines.peek().is_none() && (is_torn(line) || has_lost_sector(line)) {
                 len -= line.len();
             } else if !line.trim_ascii().is_empty() {
                 return Err(corrupt_file_error(
@@ -51,10 +54,13 @@ impl Journal {
             }
         }
         let len = len as u64;
-        Ok((Self { path, len, len_when_rewritten: len, lacks_newline }, records))
+        Ok((
+            Self { path, len, len_when_rewritten: len, lacks_newline, is_name_synced: false },
+            records,
+        ))
     }
 
-    /// Appends a record. On error nothing is appended.
+    /// Appends a record, durably. After an error it is removed, at the latest by the next append.
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
         let content = if self.lacks_newline {
             format!("\n{}", encode_line(record))
@@ -62,14 +68,24 @@ impl Journal {
             encode_line(record)
         };
         disk::append(&self.path, self.len, content.as_bytes())?;
+        self.sync().inspect_err(|_| drop(disk::truncate(&self.path, self.len)))?;
         self.len += content.len() as u64;
         self.lacks_newline = false;
         Ok(())
     }
 
-    /// Fsyncs the appended records.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        disk::sync(&self.path)
+    /// Fsyncs the records, and the name of the file.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        disk::sync(&self.path)?;
+        self.sync_name()
+    }
+
+    fn sync_name(&mut self) -> io::Result<()> {
+        if !self.is_name_synced {
+            self.path.parent().map_or(Ok(()), disk::sync)?;
+            self.is_name_synced = true;
+        }
+        Ok(())
     }
 
     /// Whether the journal has grown enough that most of its records are probably obsolete.
@@ -83,8 +99,8 @@ impl Journal {
         disk::replace_synced(&self.path, content.as_bytes())?;
         self.len = content.len() as u64;
         self.len_when_rewritten = self.len;
-        self.lacks_newline = false;
-        self.path.parent().map_or(Ok(()), disk::sync)
+        (self.lacks_newline, self.is_name_synced) = (false, false);
+        self.sync_name()
     }
 }
 
@@ -98,6 +114,12 @@ fn parse_line(line: &[u8]) -> Option<Value> {
     let checksum_matches =
         u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());
     serde_json::from_str(record).ok().filter(|_| checksum_matches)
+}
+
+/// Whether `line` has zeros that no flipped bit explains: its end has reached the disk, and an earlier
+/// part has not.
+fn has_lost_sector(line: &[u8]) -> bool {
+    line.starts_with(&[0]) || line.windows(2).any(|pair| pair == [0, 0])
 }
 
 /// Whether `line` is a torn write: only a prefix of a line.

@@ -102,7 +102,8 @@ impl Metadata {
     /// release would show empty topics. Call it before any log is changed.
     pub(crate) fn mark_layout(&mut self, store: &Store) -> io::Result<()> {
         if self.has_layout {
-            return Ok(());
+            // The last process may have been killed before its fsync.
+            return self.journal.sync();
         }
         store.first.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || self.rewrite())
     }
@@ -138,8 +139,6 @@ impl Metadata {
             .first
             .reserve
             .write(priority, DISK_BLOCK_BYTES, || self.journal.append(&topic_record(id, &topic)))?;
-        // A power failure must not leave a log without its topic.
-        store.flush_journal_later();
         self.topics.insert(id, topic);
         self.deleted_topics.remove(&id);
         self.rewrite_if_needed();
@@ -151,7 +150,6 @@ impl Metadata {
         store.first.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
             self.journal.append(&deleted_topic_record(id))
         })?;
-        store.flush_journal_later();
         self.topics.remove(&id);
         self.deleted_topics.insert(id);
         self.rewrite_if_needed();
@@ -193,8 +191,6 @@ impl Metadata {
     pub(crate) fn allocate_producer_id_block(&mut self) -> io::Result<Range<i64>> {
         let first = self.next_producer_id;
         self.journal.append(&producer_ids_record(first + PRODUCER_ID_BLOCK_SIZE))?;
-        // After a power failure, a new producer must not get the id of one that a log still has.
-        self.journal.sync()?;
         self.next_producer_id = first + PRODUCER_ID_BLOCK_SIZE;
         self.rewrite_if_needed();
         Ok(first..first + PRODUCER_ID_BLOCK_SIZE)

@@ -87,6 +87,18 @@ fn a_flipped_bit_is_harmless_or_reported() {
 }
 
 #[test]
+fn a_lost_sector_is_a_torn_write_only_in_the_last_line() {
+    let file = TempJournal::new("sector");
+    let whole = two_lines(&file);
+    for (start, expected) in [(10, None), (whole.len() / 2 + 10, Some(vec![record(0)]))] {
+        let mut bytes = whole.clone();
+        bytes[start..start + 8].fill(0);
+        fs::write(&file.0, bytes).unwrap();
+        assert_eq!(file.open().ok().map(|(_, records)| records), expected);
+    }
+}
+
+#[test]
 fn whitespace_edits_lose_no_record() {
     let file = TempJournal::new("edited");
     let content = String::from_utf8(two_lines(&file)).unwrap();

@@ -10,8 +10,17 @@ pub(crate) struct Directory(PathBuf);
 
 impl Directory {
     pub(crate) fn new(name: &str) -> Result<Self, Failure> {
+        Self::within(&std::env::temp_dir(), name)
+    }
+
+    /// A directory in memory, if the system has a file system for that.
+    pub(crate) fn in_memory(name: &str) -> Result<Self, Failure> {
+        Self::within(Path::new("/dev/shm"), name).or_else(|_| Self::new(name))
+    }
+
+    fn within(parent: &Path, name: &str) -> Result<Self, Failure> {
         let file_name = format!("kafka-coordination-{}-{name}", std::process::id());
-        let path = std::env::temp_dir().join(file_name);
+        let path = parent.join(file_name);
         fs::create_dir(&path)?;
         Ok(Self(path))
     }

@@ -96,8 +96,8 @@ async fn the_removal_of_a_log_is_repeated_until_it_succeeds() {
         let topic = client.create("t", 1).await.unwrap();
         client.produce(&topic, 0, batch(&[1, 2, 3], 10).unwrap()).await.unwrap();
         assert_eq!(delete(&mut client, 2, &topic, 2).await.unwrap(), (0, 2));
-        // The journal is opened and appended to, and then the folder is renamed.
-        injection::crash_after(2);
+        // The journal is opened, appended to and fsynced, and then the folder is renamed.
+        injection::crash_after(3);
         super::topics::delete(&mut client, &topic).await.unwrap();
         injection::clear();
         assert!(directory.path().join("t-0").exists());

@@ -4,15 +4,15 @@
 mod fixture;
 
 use super::compact;
+use crate::log::tests::simulation::history::{
+    NON_IDEMPOTENT_PRODUCER, PRODUCERS, TRANSACTIONAL_PRODUCERS, Value,
+};
 use crate::log::{Log, LogResources};
 use crate::records::tests::{barely_compressible, decompressed};
 use crate::self_test::client;
 use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
-use fixture::{
-    Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, NON_IDEMPOTENT_PRODUCER, PRODUCERS,
-    RETENTION_MS, Step, TRANSACTIONAL_PRODUCERS, Value, config, read,
-};
+use fixture::{Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, RETENTION_MS, Step, config, read};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
 use proptest::prelude::*;
@@ -40,113 +40,29 @@ fn step() -> impl Strategy<Value = Step> {
         21 => client_step(),
         2 => Just(Step::Compact),
         1 => Just(Step::ReclaimSpace),
-        2 => (0_usize..50, 1_usize..6).prop_map(|(after, count)| Step::FailIo(after, count)),
         2 => (concurrent_steps(), concurrent_steps())
             .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
         3 => (1_i64..150).prop_map(Step::AdvanceTime),
-        2 => Just(Step::Restart),
-        1 => Just(Step::ShutDown),
-        2 => Just(Step::Flush),
-        2 => (0_usize..50).prop_map(Step::CrashAfter),
     ]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
+    /// In memory, with each codec and with a small offset map. The simulation has the logs on disk.
     #[test]
     fn compaction_retains_the_latest_value_of_each_key(
         steps in prop::collection::vec(step(), 1..120),
         has_delete_policy: bool,
         compaction_bytes in prop::sample::select(vec![200, usize::MAX]),
-        has_files in prop::bool::weighted(0.8),
         compression in prop::sample::select(vec!["producer", "gzip", "snappy", "lz4", "zstd"]),
     ) {
-        injection::clear();
         let mut config = config(has_delete_policy);
         config.resources = Arc::new(LogResources { compaction_bytes, ..LogResources::default() });
-        let mut fixture = Fixture::new(config, has_files, compression);
+        let mut fixture = Fixture::new(config, false, compression);
         for step in steps {
             fixture.step(step);
             fixture.check();
-        }
-    }
-}
-
-/// Rounds in which transactions are committed and aborted, and old records expire.
-fn rounds() -> impl Iterator<Item = Step> {
-    (0..3).flat_map(|round| {
-        let write = |producer, key, value| Step::Write { producer, records: vec![(key, value)] };
-        let end = |producer, commits| Step::EndTransaction { producer, commits };
-        [
-            write(0, 0, Some(round)),
-            write(1, 1, Some(round)),
-            write(NON_IDEMPOTENT_PRODUCER, 2, Some(round).filter(|round| round % 2 == 0)),
-            end(0, false),
-            write(0, 3, Some(round)),
-            write(2, 4, Some(round)),
-            end(1, round % 2 == 0),
-            end(0, true),
-            Step::Flush,
-            Step::EnforceRetention,
-            Step::Compact,
-            Step::AdvanceTime(DELETE_RETENTION_MS),
-            Step::DeleteRecords(20),
-        ]
-    })
-}
-
-#[test]
-fn the_log_survives_a_crash_before_any_file_operation() {
-    for has_delete_policy in [false, true] {
-        for operations in 0.. {
-            let mut fixture = Fixture::new(config(has_delete_policy), true, "producer");
-            injection::crash_after(operations);
-            for step in rounds() {
-                fixture.step(step);
-            }
-            let has_crashed = !injection::has_pending_failures();
-            injection::clear();
-            fixture.check();
-            fixture.step(Step::Restart);
-            fixture.check();
-            (0..NON_IDEMPOTENT_PRODUCER)
-                .for_each(|producer| fixture.step(Step::Retry { producer }));
-            if !has_crashed {
-                assert!(operations > 60, "{operations}");
-                break;
-            }
-        }
-    }
-}
-
-/// The log then has all flushed records, no deleted one, and the latest value of each key.
-#[test]
-fn the_log_survives_a_power_failure_before_any_file_operation() {
-    for (has_delete_policy, loss) in
-        [(false, Loss::Data), (true, Loss::Data), (true, Loss::DataAndNames)]
-    {
-        let mut context = config(has_delete_policy);
-        context.resources =
-            Arc::new(LogResources { is_replicated: true, ..LogResources::default() });
-        for operations in 0.. {
-            let mut fixture = Fixture::new(context.clone(), true, "producer");
-            injection::track_flushes(fixture.directory.as_ref().unwrap().path());
-            fixture.power_failure = Some(loss);
-            injection::crash_after(operations);
-            let has_crashed = rounds().any(|step| {
-                fixture.step(step);
-                fixture.has_lost_power
-            });
-            let is_clean = !has_crashed && lock(&fixture.log).shut_down().is_ok();
-            if !has_crashed {
-                fixture.step(if is_clean { Step::ShutDown } else { Step::Restart });
-            }
-            fixture.check();
-            if is_clean {
-                assert!(operations > 60, "{operations}");
-                break;
-            }
         }
     }
 }
@@ -180,29 +96,6 @@ fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
         injection::clear();
         fixture.step(Step::Restart);
         fixture.check();
-    }
-}
-
-/// The process keeps running, so acknowledged appends are stored and failed appends are not.
-#[test]
-fn the_log_survives_the_failure_of_any_file_operation() {
-    for (has_delete_policy, failures) in [(true, 1), (false, 4)] {
-        for operations in 0.. {
-            let mut fixture = Fixture::new(config(has_delete_policy), true, "producer");
-            fixture.step(Step::FailIo(operations, failures));
-            for step in rounds() {
-                fixture.step(step);
-                fixture.check();
-            }
-            let has_failed = !injection::has_pending_failures();
-            injection::clear();
-            fixture.step(Step::Restart);
-            fixture.check();
-            if !has_failed {
-                assert!(operations > 60, "{operations}");
-                break;
-            }
-        }
     }
 }
 

@@ -1,21 +1,20 @@
-//! Crash recovery after every append, and with the last segment truncated at every byte.
+//! Crash recovery of the batches that producers may retry, and of a last segment cut at any byte.
 
-use super::leader::{marker, parse};
-use crate::log::{Log, LogContext, RecoveryStats, flush};
+use super::leader::marker;
+use crate::log::{Log, LogContext, RecoveryStats};
 use crate::self_test::client::{BatchProducer, batch_from};
+use crate::storage::disk::injection::{self, Fault};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
-use kafka_coordination::producer::{BatchHeader, CachedBatch, OngoingTransaction};
+use kafka_coordination::producer::{CachedBatch, OngoingTransaction};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{Random, Timestamp, TransactionVersion};
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::num::NonZeroU32;
-use std::sync::Mutex;
 
 const PRODUCERS: u32 = 3;
-const STEPS: usize = 80;
 pub(super) const NOW: Timestamp = Timestamp::from_millis(1_000);
 
 /// A log context with segments of a few batches each.
@@ -86,55 +85,12 @@ pub(super) fn observed_state(log: &Log) -> ObservedState {
     }
 }
 
-/// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
-fn assert_cached_batches(reopened: &Log, original: &Log) {
-    for (id, entry) in original.state.producers().producers() {
-        let restored = reopened.state.producers().producer(id).unwrap();
-        assert_eq!(restored.window(), entry.window(), "producer {id}");
-    }
-}
-
 fn open(directory: &Directory, context: &LogContext) -> (Log, RecoveryStats) {
     Log::open(context, directory.path(), NOW).unwrap()
 }
 
 pub(super) fn random_producers(seed: u64) -> RandomProducers {
     RandomProducers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
-}
-
-#[test]
-fn recovery_restores_the_log_after_every_append() {
-    let mut snapshot_checks = 0;
-    for seed in super::seed::seeds(4) {
-        let directory = Directory::new(&format!("appends-{seed}")).unwrap();
-        let context = log_context(None);
-        let (mut log, _) = open(&directory, &context);
-        let mut random_producers = random_producers(seed);
-        for step in 0..STEPS {
-            random_producers.step(&mut log);
-            if step % 7 == 0 {
-                let flushed = Mutex::new(log);
-                flush(&flushed).unwrap();
-                log = flushed.into_inner().unwrap();
-                log.store_checkpoints().unwrap();
-            }
-            let crashed_copy = directory.copy_as_if_crashed(&format!("image-{seed}")).unwrap();
-            let (reopened, stats) = open(&crashed_copy, &context);
-            assert_eq!(observed_state(&reopened), observed_state(&log), "seed {seed}, step {step}");
-            assert_cached_batches(&reopened, &log);
-            // The snapshot before the last one that is not above the recovery point.
-            let flushed = log.local.files.as_ref().unwrap().recovery_point;
-            if let Some(&snapshot) = log.local.snapshots.offsets.range(..=flushed).nth_back(1) {
-                let after_snapshot =
-                    parse(&log.bytes()).filter(|it| it.header().base_offset >= snapshot).count();
-                assert_eq!(stats.snapshots_loaded, 1, "seed {seed}, step {step}");
-                assert!(stats.batches_replayed <= after_snapshot, "seed {seed}, step {step}");
-                snapshot_checks += 1;
-            }
-            assert_eq!(stats.truncated_bytes, 0);
-        }
-    }
-    assert!(snapshot_checks > 0);
 }
 
 /// A client may retry all five batches that it has in flight, but a snapshot has only the last.
@@ -152,6 +108,18 @@ fn the_batches_before_the_newest_snapshot_are_recovered_for_retries() {
     let (reopened, stats) = open(&directory, &context);
     assert_eq!(reopened.state.producers().producer(0).unwrap().window().len(), 5);
     assert!(stats.snapshots_loaded == 1 && stats.batches_replayed < 10, "{stats:?}");
+
+    // A start that could not read them would append the retries.
+    for reads in 0.. {
+        injection::schedule(Fault::ReadIo, reads, 1);
+        let opened = Log::open(&context, directory.path(), NOW);
+        let has_failed = !injection::has_pending_failures();
+        injection::clear();
+        assert_eq!(opened.is_err(), has_failed, "{reads}");
+        if !has_failed {
+            break;
+        }
+    }
 }
 
 #[test]
@@ -180,37 +148,4 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
         assert_eq!(observed_state(&reopened), *expected, "{len} bytes");
         assert_eq!(stats.truncated_bytes as u64, len - bytes);
     }
-}
-
-/// The offsets of the batches that `read_committed` consumers skip. After a restart a transaction's
-/// first offset is unknown if its segment was deleted, which makes no difference.
-fn aborted_batches(log: &Log) -> Vec<i64> {
-    let aborted = log.state.aborted_between(log.start(), log.end());
-    let bytes = log.bytes();
-    let headers = parse(&bytes).map(|batch| *batch.header());
-    let is_aborted = |header: &BatchHeader| {
-        let mut of_producer = aborted.iter().filter(|it| it.producer_id == header.producer_id);
-        of_producer.any(|it| (it.first_offset..it.last_offset).contains(&header.base_offset))
-    };
-    headers.filter(is_aborted).map(|header| header.base_offset).collect()
-}
-
-#[test]
-fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
-    let context = log_context(Some(1_500));
-    let directory = Directory::new("retention").unwrap();
-    let (mut log, _) = open(&directory, &context);
-    let mut random_producers = random_producers(2);
-    for step in 0..STEPS {
-        random_producers.step(&mut log);
-        let crashed_copy = directory.copy_as_if_crashed("retention-image").unwrap();
-        let (reopened, _) = open(&crashed_copy, &context);
-        assert_eq!(aborted_batches(&reopened), aborted_batches(&log), "step {step}");
-        let (reopened, original) = (observed_state(&reopened), observed_state(&log));
-        assert_eq!((reopened.start, reopened.end), (original.start, original.end), "step {step}");
-        assert_eq!(reopened.last_stable_offset, original.last_stable_offset, "step {step}");
-    }
-    assert!(log.start() > 0);
-    let (logs, snapshots) = (directory.files("log").unwrap(), directory.files("snapshot").unwrap());
-    assert!(logs.len() < 6 && snapshots.len() < 6, "{logs:?} {snapshots:?}");
 }

@@ -12,3 +12,4 @@ mod retries;
 mod search;
 #[path = "../../../../tests/support/seed.rs"]
 mod seed;
+pub(super) mod simulation;

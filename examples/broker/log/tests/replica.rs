@@ -6,7 +6,6 @@ use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{LastShutdown, Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
-use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{LogStorage, LogValidator};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
@@ -73,28 +72,6 @@ fn a_truncated_log_equals_a_log_that_never_had_the_records() {
             for extension in ["log", "index", "timeindex", "txnindex"] {
                 assert_eq!(files(&long_dir, extension), files(&short_dir, extension), "{what}");
             }
-        }
-    }
-}
-
-#[test]
-fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
-    let directory = Directory::new("truncation-crash").unwrap();
-    let whole = write_log(&directory, 1, 40);
-    let end = parse(&whole.bytes()).nth(12).unwrap().header().base_offset;
-    for disk_ops in 0.. {
-        let crashed_copy = directory.copy_as_if_crashed("truncation-crash-image").unwrap();
-        let mut log = open(&crashed_copy);
-        injection::crash_after(disk_ops);
-        let truncated = truncate(&mut log, end);
-        let has_crashed = injection::is_failing();
-        injection::clear();
-        let opened = open(&crashed_copy);
-        assert!(opened.end() >= end && whole.bytes().starts_with(&opened.bytes()), "{disk_ops}");
-        assert!(has_crashed || truncated.is_ok() && opened.end() == end);
-        if !has_crashed {
-            assert!(disk_ops > 5);
-            break;
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::config::{self, BrokerDefaults, ConfigOverrides, TopicConfig, override
 use crate::internal::is_internal;
 use crate::net::Listeners;
 use crate::random::SystemRandom;
-use crate::storage::{StoredTopic, disk};
+use crate::storage::StoredTopic;
 use crate::sync::lock;
 use crate::tasks::block_if_large;
 use crate::topics::{Node, Topic, Topics, topic_memory};
@@ -48,7 +48,7 @@ const CONFIG_OVERHEAD_BYTES: usize = 128;
 pub(crate) struct LocalController {
     /// Locked from the validation of a change until it is applied.
     state: Mutex<State>,
-    journal: Arc<Journal>,
+    pub(crate) journal: Arc<Journal>,
     pub(super) publisher: Arc<Publisher>,
     /// The partition count of a topic that is created without one.
     pub(crate) default_partitions: i32,
@@ -123,8 +123,6 @@ impl LocalController {
         let Some(store) = &self.publisher.logs.store else { return Ok(()) };
         lock(&self.state).is_closed = true;
         self.publisher.close()?;
-        // After a failed write, a successful flush does not prove that the data is durable.
-        disk::check_not_failed()?;
         store.mark_clean_shutdown(-1)
     }
 

@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::mem;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 type FsyncHook = Box<dyn FnMut(&Path)>;
 
@@ -26,8 +26,8 @@ thread_local! {
     /// Counts the mutating operations and fsyncs, and those that would hold up an async worker.
     pub(crate) static OPERATIONS: Cell<usize> = const { Cell::new(0) };
     pub(crate) static OPERATIONS_ON_WORKER: Cell<usize> = const { Cell::new(0) };
-    /// The simulated time, which the modification times of tracked files follow.
-    pub(crate) static NOW: Cell<Option<SystemTime>> = const { Cell::new(None) };
+    /// The simulated time, which the replicas and the modification times of tracked files follow.
+    pub(crate) static NOW_MS: Cell<Option<i64>> = const { Cell::new(None) };
     /// Runs after each successful fsync, except its own, as another thread could.
     pub(crate) static AFTER_FSYNC: Cell<Option<FsyncHook>> = const { Cell::new(None) };
 }
@@ -109,6 +109,10 @@ impl Machine {
     }
 }
 
+fn now() -> Option<SystemTime> {
+    NOW_MS.get().map(|ms| UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs()))
+}
+
 fn with_tree(call: impl FnOnce(&mut Tree)) {
     MACHINE.with_borrow_mut(|it| it.tree.as_mut().map(call));
 }
@@ -153,15 +157,15 @@ fn check_capacity(file: &File, bytes: &[u8]) -> io::Result<()> {
 }
 
 pub(super) fn record_open(path: &Path, file: &File) {
-    with_tree(|tree| tree.opened(path, file, NOW.get()));
+    with_tree(|tree| tree.opened(path, file, now()));
 }
 
 pub(super) fn record_write(file: &File, bytes: &[u8]) {
-    with_tree(|tree| tree.appended(file, bytes, NOW.get()));
+    with_tree(|tree| tree.appended(file, bytes, now()));
 }
 
 pub(super) fn record(mutation: Mutation<'_>) {
-    with_tree(|tree| tree.mutated(mutation, NOW.get()));
+    with_tree(|tree| tree.mutated(mutation, now()));
 }
 
 /// Stands in for an fsync, of which the tests would wait for thousands.

@@ -234,7 +234,9 @@ pub(crate) fn read_at(
     mode: ReadMode,
 ) -> io::Result<Vec<u8>> {
     #[cfg(test)]
-    injection::check_read()?;
+    if mode == ReadMode::Blocking {
+        injection::check_read()?;
+    }
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         match read_some(file, position + filled as u64, rest, mode) {

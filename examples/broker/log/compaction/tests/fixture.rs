@@ -3,35 +3,25 @@
 use crate::args::Args;
 use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
 use crate::log::compaction::{CompactionTrigger, Round, compact, reclaim};
-use crate::log::tests::leader::{marker, parse};
-use crate::log::{LastShutdown, Log, LogContext, flush};
+use crate::log::tests::leader::parse;
+use crate::log::tests::simulation::history::{Batch, History, Value};
+use crate::log::{LastShutdown, Log, LogContext};
 use crate::records::Records;
-use crate::storage::Priority;
 use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{Appended, IsolationLevel};
-use kafka_coordination::producer::{BatchHeader, Content, MarkerKind, encode_records};
-use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::{ErrorCode, Timestamp, TransactionVersion};
-use std::collections::{BTreeMap, HashSet};
+use kafka_coordination::producer::{Content, MarkerKind};
+use kafka_coordination::{ErrorCode, Timestamp};
+use std::collections::HashSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-
-/// Producer ids below this are transactional.
-pub(super) const TRANSACTIONAL_PRODUCERS: i64 = 2;
-pub(super) const PRODUCERS: i64 = 4;
-/// The producer whose epoch is bumped by each transaction (`transaction.version` 2).
-pub(super) const TRANSACTION_V2_PRODUCER: i64 = 1;
-pub(super) const NON_IDEMPOTENT_PRODUCER: i64 = PRODUCERS - 1;
 
 /// The number of distinct keys.
 pub(super) const KEY_COUNT: u8 = 12;
 
 pub(super) const DELETE_RETENTION_MS: i64 = 100;
 pub(super) const RETENTION_MS: i64 = 250;
-
-pub(super) type Value = Option<u16>;
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -43,7 +33,7 @@ pub(super) enum Step {
         producer: i64,
         commits: bool,
     },
-    /// Resends the last batch, as after a lost response.
+    /// Resends the last batches, as after a lost response.
     Retry {
         producer: i64,
     },
@@ -53,8 +43,6 @@ pub(super) enum Step {
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     EnforceRetention,
-    /// The background flush, and the checkpoints.
-    Flush,
     /// A clean shutdown and a start.
     ShutDown,
     /// Deletes the given percentage of the log's offsets, from its start.
@@ -65,18 +53,6 @@ pub(super) enum Step {
     CrashAfter(usize),
     /// `FailIo(n, m)` lets `n` file operations succeed and the next `m` fail, without a crash.
     FailIo(usize, usize),
-}
-
-/// A record that was stored.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ModelRecord {
-    producer: i64,
-    key: u8,
-    value: Value,
-    /// Whether the record is committed; `None` while its transaction is open.
-    is_committed: Option<bool>,
-    /// The offset of its transaction's marker, or its own.
-    decided_at: i64,
 }
 
 /// A batch that a producer has sent, or a marker.
@@ -92,17 +68,11 @@ pub(super) struct Fixture {
     context: LogContext,
     topic_config: TopicConfig,
     pub(super) log: Mutex<Log>,
-    /// How many times the log was opened.
-    open_count: usize,
     /// Whether an injected I/O error simulates a crash, and whether any `Step::FailIo` has run.
     crashes: bool,
     may_fail: bool,
     pub(super) now: i64,
-    stored: BTreeMap<i64, ModelRecord>,
-    end: i64,
-    /// The epoch and the next sequence of each producer, and the last batch with its offset.
-    sequences: BTreeMap<i64, (i16, i32)>,
-    last_batches: BTreeMap<i64, (Vec<u8>, i64)>,
+    history: History,
     /// The highest log start offset so far. What retention deleted may reappear after a restart.
     max_log_start: i64,
     /// Records below this offset were deleted by a client, and must not reappear.
@@ -111,7 +81,6 @@ pub(super) struct Fixture {
     flushed_until: i64,
     /// What the next restart loses. Afterwards the fixture can only be checked.
     pub(super) power_failure: Option<Loss>,
-    pub(super) has_lost_power: bool,
 }
 
 pub(super) fn config(has_delete_policy: bool) -> LogContext {
@@ -138,19 +107,14 @@ impl Fixture {
             context,
             topic_config,
             log,
-            open_count: 0,
             crashes: true,
             may_fail: false,
             now: 1_000_000,
-            stored: BTreeMap::new(),
-            end: 0,
-            sequences: BTreeMap::new(),
-            last_batches: BTreeMap::new(),
+            history: History::default(),
             max_log_start: 0,
             deleted_until: 0,
             flushed_until: 0,
             power_failure: None,
-            has_lost_power: false,
         };
         fixture.restart();
         fixture
@@ -161,13 +125,10 @@ impl Fixture {
     }
 
     pub(super) fn step(&mut self, step: Step) {
-        let has_open_txn = self.stored.values().any(|record| record.is_committed.is_none());
         match step {
             Step::Write { producer, records } => self.send(Append::Records(producer, records)),
             Step::EndTransaction { producer, commits } => {
-                if self.first_open_offset(producer).is_some() {
-                    self.send(Append::Marker(producer, commits));
-                }
+                self.send(Append::Marker(producer, commits));
             }
             Step::Retry { producer } => self.retry(producer),
             Step::Compact => {
@@ -179,27 +140,18 @@ impl Fixture {
                 assert!(reclaimed.is_ok() || self.may_have_failed(), "{reclaimed:?}");
             }
             Step::CompactConcurrently(before, after) => self.compact_concurrently(before, after),
-            Step::EnforceRetention if !has_open_txn => {
+            Step::EnforceRetention => {
                 let result = lock(&self.log).enforce_retention(self.time());
                 assert!(result.is_ok() || self.may_have_failed(), "{result:?}");
             }
-            Step::DeleteRecords(percent) if !has_open_txn => self.delete(percent),
-            Step::EnforceRetention | Step::DeleteRecords(_) => {}
+            Step::DeleteRecords(percent) => self.delete(percent),
             Step::AdvanceTime(ms) => self.now += ms,
             Step::Restart => self.restart(),
-            Step::Flush => {
-                let base = lock(&self.log).local.segments.active_base();
-                let flushed = flush(&self.log).and_then(|()| lock(&self.log).store_checkpoints());
-                assert!(flushed.is_ok() || self.may_have_failed(), "{flushed:?}");
-                if flushed.is_ok() {
-                    self.flushed_until = self.flushed_until.max(base);
-                }
-            }
             Step::ShutDown => {
                 let closed = lock(&self.log).shut_down();
                 assert!(closed.is_ok() || self.may_have_failed(), "{closed:?}");
                 if closed.is_ok() {
-                    self.flushed_until = self.end;
+                    self.flushed_until = self.end();
                 }
                 self.restart_after(if closed.is_ok() {
                     LastShutdown::Clean
@@ -230,24 +182,16 @@ impl Fixture {
     }
 
     fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
-        let open_count = self.open_count;
         let begun = Round::begin(&self.log, self.time(), CompactionTrigger::Schedule);
-        assert!(begun.is_ok() || self.may_have_failed(), "{begun:?}");
-        let Ok(Some(mut pass)) = begun else { return };
+        let Some(mut pass) = begun.unwrap() else { return };
         for step in before {
             self.step(step);
-        }
-        if self.open_count != open_count {
-            return;
         }
         let cleaned = pass.rewrite_next(&self.log);
         for step in after {
             self.step(step);
         }
-        if self.open_count == open_count {
-            let compacted = pass.finish(&self.log, cleaned, self.time());
-            assert!(compacted.is_ok() || self.may_have_failed(), "{compacted:?}");
-        }
+        pass.finish(&self.log, cleaned, self.time()).unwrap();
     }
 
     /// Reopens the log from its files, and retries if recovery hits an injected failure.
@@ -257,11 +201,10 @@ impl Fixture {
 
     fn restart_after(&mut self, mut shutdown: LastShutdown) {
         let Some(directory) = &self.directory else { return };
-        self.open_count += 1;
-        if let Some(loss) = self.power_failure.take() {
+        let loss = self.power_failure.take();
+        if let Some(loss) = loss {
             injection::clear();
             injection::power_failure(loss);
-            self.has_lost_power = true;
             // The cleaner's gaps must be accepted whatever the policy is now.
             self.context.config.topic.compact = false;
             if shutdown == LastShutdown::Unclean {
@@ -277,125 +220,51 @@ impl Fixture {
         }
         let log = opened.unwrap().0;
         assert!(log.start() <= self.max_log_start, "a failed deletion took effect");
-        if self.has_lost_power {
-            assert!(
-                (self.flushed_until..=self.end).contains(&log.end()),
-                "flushed records are lost"
-            );
-            self.end = log.end();
-            self.stored.split_off(&self.end);
-            let undecided = self.stored.values_mut().filter(|it| it.decided_at >= self.end);
-            undecided.for_each(|record| record.is_committed = None);
+        if loss.is_some() {
+            assert!(log.end() >= self.flushed_until, "flushed records are lost");
+            self.history = self.history.until(log.end());
         } else {
             assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
         }
         self.log = Mutex::new(log);
     }
 
-    fn batch(&self, producer: i64, records: &[(u8, Value)]) -> Vec<u8> {
-        let mut header = BatchHeader::new(self.time());
-        if producer != NON_IDEMPOTENT_PRODUCER {
-            header.producer_id = producer;
-            (header.producer_epoch, header.base_sequence) = self.sequence(producer);
-            header.is_transactional = producer < TRANSACTIONAL_PRODUCERS;
+    fn append(&self, batch: &Batch) -> Result<Appended, ErrorCode> {
+        let (mut log, now) = (lock(&self.log), self.time());
+        match batch.marker() {
+            Some(marker) => log.end_transaction(&marker, now),
+            None => log.produce_with(&self.topic_config.validator, &batch.encode(), now),
         }
-        let records: Vec<_> =
-            records.iter().map(|(key, value)| ([*key], value.map(u16::to_be_bytes))).collect();
-        let records =
-            records.iter().map(|(key, value)| (&key[..], value.as_ref().map(|value| &value[..])));
-        encode_records(header, records).unwrap()
     }
 
-    fn produce(&self, batch: &[u8]) -> Result<Appended, ErrorCode> {
-        lock(&self.log).produce_with(&self.topic_config.validator, batch, self.time())
-    }
-
-    fn end_transaction(&self, producer: i64, commits: bool) -> Result<Appended, ErrorCode> {
-        let (epoch, _) = self.sequence(producer);
-        let (epoch, version) = match producer {
-            TRANSACTION_V2_PRODUCER => (epoch + 1, TransactionVersion::V2),
-            _ => (epoch, TransactionVersion::V0),
-        };
-        let marker = marker(ProducerKey::new(producer, epoch), commits, version);
-        lock(&self.log).end_transaction(&marker, self.time())
-    }
-
-    fn sequence(&self, producer: i64) -> (i16, i32) {
-        self.sequences.get(&producer).copied().unwrap_or_default()
+    fn end(&self) -> i64 {
+        self.history.0.last().map_or(0, |it| it.end())
     }
 
     pub(super) fn send(&mut self, append: Append) {
-        let (appended, batch) = match &append {
-            Append::Records(producer, records) => {
-                let batch = self.batch(*producer, records);
-                (self.produce(&batch), batch)
-            }
-            Append::Marker(producer, commits) => {
-                (self.end_transaction(*producer, *commits), Vec::new())
-            }
+        let (history, log, now) = (&self.history, lock(&self.log), self.time());
+        let batch = match append {
+            Append::Records(producer, records) => history.next_batch(&log, producer, &records, now),
+            Append::Marker(producer, commits) => history.next_marker(&log, producer, commits, now),
         };
-        match appended {
-            Ok(appended) => assert_eq!(appended.offsets.start, self.end),
-            Err(_) if !self.crashes => return,
-            Err(error) if self.may_have_lost_sequence(&append, error) => return,
+        drop(log);
+        match self.append(&batch) {
+            Ok(appended) => {
+                assert_eq!(appended.offsets.start, self.end());
+                self.history.0.push(batch.into());
+            }
             Err(error) => {
                 assert!(injection::is_failing(), "{error:?}");
-                // The client has no response, so the batch may be stored or not.
                 injection::clear();
                 self.restart();
-                if lock(&self.log).end() == self.end {
-                    return;
-                }
-            }
-        }
-        self.record_stored(append, batch);
-    }
-
-    /// A failed snapshot write is ignored, so that a full disk can be emptied. After a restart the
-    /// sequence number of a producer whose records were all deleted is then unknown.
-    fn may_have_lost_sequence(&self, append: &Append, code: ErrorCode) -> bool {
-        let Append::Records(producer, _) = append else { return false };
-        let is_deleted =
-            self.last_batches.get(producer).is_some_and(|last| last.1 < self.max_log_start);
-        self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
-    }
-
-    /// Adds a stored batch to the model.
-    fn record_stored(&mut self, append: Append, batch: Vec<u8>) {
-        match append {
-            Append::Records(producer, records) => {
-                self.last_batches.insert(producer, (batch, self.end));
-                for (key, value) in records {
-                    let is_committed = (producer >= TRANSACTIONAL_PRODUCERS).then_some(true);
-                    self.stored.insert(
-                        self.end,
-                        ModelRecord { producer, key, value, is_committed, decided_at: self.end },
-                    );
-                    self.end += 1;
-                    self.sequences.entry(producer).or_default().1 += 1;
-                }
-            }
-            Append::Marker(producer, commits) => {
-                let is_open =
-                    |it: &&mut ModelRecord| it.producer == producer && it.is_committed.is_none();
-                for record in self.stored.values_mut().filter(is_open) {
-                    (record.is_committed, record.decided_at) = (Some(commits), self.end);
-                }
-                if producer == TRANSACTION_V2_PRODUCER {
-                    self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
-                    self.last_batches.remove(&producer);
-                }
-                self.end += 1;
             }
         }
     }
 
-    fn retry(&mut self, producer: i64) {
-        let Some((batch, offset)) = self.last_batches.get(&producer).cloned() else { return };
-        // The state of a producer whose records were deleted may be gone.
-        if offset >= self.max_log_start {
-            let retried = self.produce(&batch).unwrap();
-            assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
+    fn retry(&self, producer: i64) {
+        for batch in self.history.window(producer) {
+            let retried = self.append(batch).unwrap();
+            assert_eq!((retried.offsets.start, retried.is_duplicate), (batch.base(), true));
         }
     }
 
@@ -410,47 +279,11 @@ impl Fixture {
         }
     }
 
-    fn first_open_offset(&self, producer: i64) -> Option<i64> {
-        let mut records = self.stored.iter();
-        records.find(|(_, it)| it.producer == producer && it.is_committed.is_none()).map(|it| *it.0)
-    }
-
     pub(super) fn check(&self) {
-        let mut log = lock(&self.log);
-        // Until the renames of a compaction have succeeded, reads fail.
-        if log.local.readable().is_err() && log.local.catch_up(Priority::Cleanup).is_err() {
-            return assert!(self.may_have_failed());
-        }
-        assert_eq!(log.end(), self.end);
+        let log = lock(&self.log);
+        assert_eq!(log.end(), self.end());
         assert!((self.deleted_until..=self.max_log_start).contains(&log.start()));
-        let open = (0..TRANSACTIONAL_PRODUCERS)
-            .filter_map(|producer| self.first_open_offset(producer))
-            .min();
-        let (last_stable_offset, expected) = (log.last_stable_offset(), open.unwrap_or(self.end));
-        // A power failure may take the marker of a transaction whose records were deleted.
-        assert!(
-            last_stable_offset == expected || self.has_lost_power && expected < log.start(),
-            "{last_stable_offset} for {expected} in {:?}",
-            log.state.offsets()
-        );
-
-        let mut consumed = BTreeMap::new();
-        for (offset, key, value) in read(&log) {
-            let stored = &self.stored[&offset];
-            assert_eq!((stored.key, stored.value), (key, value), "offset {offset}");
-            assert_eq!(stored.is_committed, Some(true), "offset {offset}");
-            consumed.insert(key, value);
-        }
-        for key in 0..KEY_COUNT {
-            let mut records = self.stored.range(..last_stable_offset).rev();
-            let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
-            let last = last.filter(|(offset, _)| **offset >= log.start());
-            let consumed = consumed.get(&key).copied().flatten();
-            let is_deleted = last.is_none_or(|(offset, _)| *offset < self.max_log_start);
-            if consumed.is_some() || !is_deleted {
-                assert_eq!(consumed, last.and_then(|(_, record)| record.value), "key {key}");
-            }
-        }
+        self.history.check(&log, &Batch::all_of(&log), &self.history.obsolete_offsets(), false);
     }
 }
 

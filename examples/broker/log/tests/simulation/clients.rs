@@ -1,0 +1,200 @@
+//! The requests of producers and administrators.
+
+use super::history::{Batch, History};
+use super::node::Node;
+use super::replica::Replica;
+use super::steps::{POLICIES, TOPICS};
+use super::world::{Topic, World};
+use crate::config::{ConfigOverrides, TopicConfig};
+use crate::partition::Partition;
+use crate::self_test::client::{self, TestTopic};
+use kafka_coordination::broker::LogValidator;
+use kafka_coordination::{ErrorCode, Timestamp, TopicId};
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The low keys are frequent, and the high ones stay.
+const KEYS: usize = 12;
+
+pub(super) const fn configs(policy: &str) -> [(&str, &str); 5] {
+    [
+        ("cleanup.policy", policy),
+        ("delete.retention.ms", "300"),
+        ("index.interval.bytes", "60"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("retention.ms", "1500"),
+    ]
+}
+
+fn overrides(policy: &str) -> ConfigOverrides {
+    configs(policy).map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+/// The leader of a topic.
+struct Leader<'a> {
+    name: StrBytes,
+    node: &'a Node,
+    partition: Arc<Partition>,
+    replica: &'a mut Replica,
+    now: Timestamp,
+}
+
+impl Leader<'_> {
+    const fn history(&self) -> &History {
+        &self.replica.current.history
+    }
+
+    /// Sends a batch with `acks=1`, and returns its offset or the error code.
+    fn send(&self, batch: &Batch) -> Result<i64, i16> {
+        let Self { node, partition, now, .. } = self;
+        if let Some(marker) = batch.marker() {
+            let appended = node.run(|| partition.append_marker(&marker));
+            return appended.map(|_| batch.base()).map_err(ErrorCode::code);
+        }
+        // A request would wait for the transaction coordinator.
+        if batch.header.is_transactional {
+            let (validator, bytes) = (LogValidator::default(), batch.encode());
+            let appended =
+                node.run(|| partition.log().append_uncommitted(&validator, &bytes, *now));
+            partition.with_log(|_| ());
+            return appended.map(|it| it.offsets.start).map_err(|error| error.code().code());
+        }
+        let topic = TestTopic { id: partition.id.topic_id, name: self.name.clone() };
+        let response =
+            node.call(11, &client::produce(&topic, 0, batch.encode().into()).with_acks(1));
+        let response = &response.responses[0].partition_responses[0];
+        if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code) }
+    }
+
+    /// Whether the log still has this batch. Otherwise it may have forgotten its producer.
+    fn has(&self, batch: &Batch) -> bool {
+        let log = self.partition.log();
+        log.local.readable().is_ok()
+            && Batch::all_of(&log).iter().any(|it| it.base() == batch.base())
+    }
+
+    fn append(self, batch: Batch) {
+        let sent = self.send(&batch);
+        let last = self.history().window(batch.header.producer_id).next();
+        if sent == Err(ErrorCode::OutOfOrderSequenceNumber.code())
+            && last.is_some_and(|it| !self.has(it))
+        {
+            return;
+        }
+        if let Some(offset) = self.node.expect_ok(sent) {
+            assert!(offset == batch.base(), "8, a new batch is taken for a retry: offset {offset}");
+            let (mut history, end) = (self.history().clone(), batch.end());
+            history.0.push(Rc::new(batch));
+            self.replica.appended(history, end);
+        }
+    }
+}
+
+impl World {
+    fn leader(&mut self, index: usize) -> Option<Leader<'_>> {
+        let topic = self.topics[index].as_mut().filter(|it| it.orphaned.is_none())?;
+        let (node, replica) = (&self.nodes[topic.leader], &mut topic.replicas[topic.leader]);
+        let (name, now) = (TOPICS[index].into(), Timestamp::from_millis(self.now));
+        Some(Leader { name, node, partition: node.partition(index)?, replica, now })
+    }
+
+    pub(super) fn produce(&mut self, topic: usize, producer: i64) {
+        let count = self.dice.pick(&[1, 1, 2, 3]);
+        let record = |_| {
+            let key = self.dice.below(KEYS).min(self.dice.below(KEYS));
+            (key.try_into().unwrap(), self.dice.percent(75).then(|| self.unique()))
+        };
+        let records: Vec<_> = (0..count).map(record).collect();
+        let Some(leader) = self.leader(topic) else { return };
+        let batch =
+            leader.history().next_batch(&leader.partition.log(), producer, &records, leader.now);
+        leader.append(batch);
+    }
+
+    pub(super) fn end_transaction(&mut self, topic: usize, producer: i64, commits: bool) {
+        let Some(leader) = self.leader(topic) else { return };
+        let marker =
+            leader.history().next_marker(&leader.partition.log(), producer, commits, leader.now);
+        leader.append(marker);
+    }
+
+    pub(super) fn retry(&mut self, topic: usize, producer: i64) {
+        let Some(leader) = self.leader(topic) else { return };
+        if let Some(batch) = leader.history().window(producer).next().filter(|it| leader.has(it)) {
+            let sent = leader.send(batch);
+            assert!(sent == Ok(batch.base()), "8, a retry is no duplicate: {sent:?}");
+        }
+    }
+
+    pub(super) fn allocate_producer_ids(&mut self) {
+        let node = &self.nodes[0];
+        let Some(broker) = &node.broker else { return };
+        let journal = &broker.metadata_source.local().unwrap().journal;
+        if let Some(block) = node.expect_ok(node.run(|| journal.allocate_producer_ids()).ok_or(()))
+        {
+            assert!(
+                block.first() >= self.next_producer_id,
+                "8, producer ids are issued twice: {block:?}"
+            );
+            self.next_producer_id = block.end();
+        }
+    }
+
+    pub(super) fn delete_records(&mut self, topic: usize, percent: i64) {
+        let is_cluster = self.is_cluster();
+        let Some(Leader { name, node, partition, replica, .. }) = self.leader(topic) else {
+            return;
+        };
+        let (start, end) = partition.with_log(|it| (it.start_offset(), it.high_watermark()));
+        let offset = start + (end - start) * percent / 100;
+        let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
+        let topic =
+            DeleteRecordsTopic::default().with_name(name.into()).with_partitions(partitions);
+        let response = node.call(2, &DeleteRecordsRequest::default().with_topics(vec![topic]));
+        match response.topics[0].partitions[0].error_code {
+            code if !partition.log().may_delete_records() => {
+                assert_eq!(code, ErrorCode::PolicyViolation.code());
+            }
+            0 if !is_cluster => replica.deleted = offset,
+            // The request does not wait for the follower, which stores the offset later.
+            code if is_cluster && [0, ErrorCode::RequestTimedOut.code()].contains(&code) => {}
+            code => _ = node.expect_flushed(Err::<(), _>(code)),
+        }
+    }
+
+    pub(super) fn set_policy(&mut self, index: usize, policy: &str) {
+        let Some(topic) = &mut self.topics[index] else { return };
+        topic.was_compacted |= policy.contains("compact");
+        if self.is_cluster() {
+            return self.commit_policy(index, policy);
+        }
+        let node = &self.nodes[0];
+        let Some(local) = node.broker.as_ref().and_then(|it| it.metadata_source.local()) else {
+            return;
+        };
+        let config = TopicConfig::new(local.defaults(), overrides(policy)).unwrap();
+        node.expect_ok(node.run(|| local.alter_topic_config(TOPICS[index], |_| Ok(config))));
+    }
+
+    pub(super) fn recreate(&mut self, index: usize) {
+        let (id, policy) = (TopicId::from_u128(100 + u128::from(self.unique())), POLICIES[index]);
+        let topic = Topic { id, was_compacted: policy.contains("compact"), ..Topic::default() };
+        if self.is_cluster() {
+            return self.commit_topic(index, topic);
+        }
+        let (node, name) = (&self.nodes[0], TOPICS[index]);
+        let Some(local) = node.broker.as_ref().and_then(|it| it.metadata_source.local()) else {
+            return;
+        };
+        let created = node.run(|| {
+            local.topics().by_name(name).map(|old| local.delete_topic(old.id)).transpose()?;
+            local.create_topic_with_id(id, name, 1, overrides(policy))
+        });
+        self.topics[index] = node.expect_ok(created).map(|()| topic);
+    }
+}

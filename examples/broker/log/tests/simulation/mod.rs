@@ -1,0 +1,109 @@
+//! The broker that ships, stepped on one thread, on a disk that fails.
+//!
+//! A seed picks a single node, or two members with two log directories each, and their [`steps`]. The
+//! test is their controller, their transaction coordinator, their scheduler and their clients.
+//!
+//! 1. A start succeeds after any fault, with no file repaired. A refused start has changed no file.
+//! 2. A kill loses no batch. A power failure loses none below the stored recovery point, and none
+//!    after a clean shutdown.
+//! 3. A log is a prefix of what was written, less what retention and compaction may remove.
+//! 4. Once a record is appended after a truncation, no removed batch, epoch or producer returns.
+//! 5. A follower catches up, and then has the history of its leader.
+//! 6. Producers, epochs, the last stable offset and the indexes are those of that history.
+//! 7. Each key has its latest committed value, and `read_committed` gets no aborted record.
+//! 8. A retry is a duplicate. No producer id is issued twice. A refused append never appears.
+//! 9. A confirmed `DeleteRecords` holds. A recreated topic has nothing of the old one.
+//! 10. Beside `.kafka_cleanshutdown` there is nothing to repair. A failed disk never gets that file.
+//! 11. Only a fault fails an operation, and a flush leaves no temporary file.
+//!
+//! `STORAGE_SEEDS` is the number of runs. `STORAGE_SEED` replays one, and prints its trace.
+
+mod clients;
+mod cluster;
+pub(crate) mod history;
+mod node;
+mod replica;
+mod restarts;
+mod steps;
+mod world;
+
+use super::seed::{seeds, storage_seeds};
+use crate::storage::disk::injection::Fault;
+use crate::sync::lock;
+use std::collections::BTreeMap;
+use std::num::NonZero;
+use std::sync::Mutex;
+use std::{env, thread};
+use steps::{Plan, Step};
+use world::run;
+
+const STEPS: usize = 200;
+
+/// Runs one seed in `one_in` on all cores, and reports the failures by the start of their messages.
+fn run_seeds(one_in: usize, run: impl Fn(u64) -> Result<(), String> + Sync) {
+    let seeds = storage_seeds(16).step_by(one_in);
+    let (seeds, failures) = (Mutex::new(seeds), Mutex::new(BTreeMap::new()));
+    let next = || lock(&seeds).next();
+    let work = || {
+        while let Some(seed) = next() {
+            if let Err(message) = run(seed) {
+                let kind = message.split([':', '\n']).next().unwrap().to_owned();
+                lock(&failures).entry(kind).or_insert((message, Vec::new())).1.push(seed);
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
+            scope.spawn(work);
+        }
+    });
+    let describe = |(message, seeds): &(String, Vec<u64>)| {
+        format!("STORAGE_SEED in {:?} ({}): {message}", &seeds[..seeds.len().min(8)], seeds.len())
+    };
+    let report: Vec<_> = lock(&failures).values().map(describe).collect();
+    assert!(report.is_empty(), "{}", report.join("\n"));
+}
+
+/// Returns whether a process was killed by a [`Fault::Kill`].
+fn check(plan: &Plan) -> Result<bool, String> {
+    let is_replay = env::var_os("STORAGE_SEED").is_some();
+    let (trace, result) = run(plan, is_replay);
+    if is_replay && result.is_err() {
+        println!("{}", trace.join("\n"));
+    }
+    result
+}
+
+#[test]
+fn the_invariants_hold_through_random_faults() {
+    run_seeds(1, |seed| check(&Plan::new(seed, STEPS)).map(drop));
+}
+
+/// Each run is repeated for each operation of a few steps, once its logs have some segments.
+#[test]
+fn the_invariants_hold_through_a_power_failure_at_each_operation() {
+    run_seeds(999, |seed| {
+        let mut plan = Plan::new(seed, 50);
+        plan.steps.retain(|step| !matches!(step, Step::Fault { .. }));
+        plan.power_failure_percent = 100;
+        for after in 0.. {
+            let (mut plan, at) = (plan.clone(), plan.steps.len() - 6);
+            plan.steps.insert(at, Step::Fault { node: 0, fault: Fault::Kill, after, count: 1 });
+            if !check(&plan)? {
+                break;
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_twice() {
+    for seed in seeds(4) {
+        let [first, second] = [(); 2].map(|()| run(&Plan::new(seed, STEPS), true).0);
+        assert!(first.len() > STEPS && first.len() == second.len(), "seed {seed}");
+        for (first, second) in first.iter().zip(&second) {
+            assert_eq!(first, second, "seed {seed}");
+        }
+    }
+}

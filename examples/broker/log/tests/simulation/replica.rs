@@ -1,0 +1,177 @@
+//! What one replica has had in memory, and so may have on disk.
+
+use super::history::{Batch, History};
+use super::steps::Dice;
+use crate::log::Log;
+use crate::partition::Partition;
+use kafka_coordination::log::{find_offset, find_timestamp};
+use std::path::PathBuf;
+
+/// A state of a log, with the highest offsets that it has had.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Version {
+    pub(super) history: History,
+    pub(super) start: i64,
+    pub(super) high_watermark: i64,
+    pub(super) end: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Replica {
+    pub(super) current: Version,
+    /// The states before the truncations and starts since the last append. A crash may return to one.
+    earlier: Vec<Version>,
+    /// The history of the leader from which it has fetched last, whose cleaner knows later records.
+    /// It stays after an election: a power failure can take those records from this replica again.
+    source: History,
+    /// The records below these offsets must survive the next start, and any power failure.
+    pub(super) written: i64,
+    pub(super) flushed: i64,
+    /// A client was told that the records below this offset are deleted.
+    pub(super) deleted: i64,
+    /// The highest log start offset so far. One that was not stored falls in a crash.
+    max_start: i64,
+    has_lost_records: bool,
+    pub(super) folder: PathBuf,
+    /// The start offset and the generation of the segments at the last check.
+    checked: Option<(i64, u64)>,
+}
+
+impl Replica {
+    /// Follows an append, before which all truncations must be durable.
+    pub(super) fn appended(&mut self, history: History, end: i64) {
+        (self.current.history, self.current.end, self.written) = (history, end, end);
+        self.earlier.clear();
+    }
+
+    fn begin_version(&mut self, history: &History, log: &Log) {
+        let (start, high_watermark, end) = (log.start(), log.state.high_watermark(), log.end());
+        let version = Version { history: history.until(end), start, high_watermark, end };
+        self.earlier.push(std::mem::replace(&mut self.current, version));
+        self.written = self.written.min(log.local.end());
+        self.flushed = self.flushed.min(self.written);
+        self.checked = None;
+    }
+
+    /// Runs one update of a follower's log, and follows it.
+    pub(super) fn follow(
+        &mut self,
+        partition: &Partition,
+        leader: &History,
+        update: impl FnOnce(),
+    ) {
+        let generation = partition.log().local.segments.generation;
+        update();
+        let log = partition.log();
+        let has_grown = log.end() > self.current.end;
+        if log.local.segments.generation != generation {
+            let is_replaced = has_grown || log.size() == 0 && log.start() > 0;
+            let own = self.current.history.clone();
+            self.begin_version(if is_replaced { leader } else { &own }, &log);
+            // A log that is emptied loses its segments one by one.
+            if is_replaced {
+                (self.written, self.flushed) = (0, 0);
+            }
+        }
+        if has_grown && log.size() > 0 {
+            self.appended(leader.until(log.end()), log.end());
+        } else if has_grown {
+            self.begin_version(leader, &log);
+        }
+        // It has rolled after a gap, for a batch that it then failed to append.
+        let end = log.local.end();
+        if end > log.end() && self.earlier.last().is_none_or(|it| it.end != end) {
+            self.earlier.push(Version { history: leader.until(end), end, ..self.current });
+            self.source = leader.clone();
+        }
+        if has_grown {
+            (self.source, self.checked) = (leader.clone(), None);
+        }
+    }
+
+    /// Checks what a start has recovered, and goes on from there.
+    pub(super) fn recovered(&mut self, log: &Log) {
+        let (stored, start, end) = (Batch::all_of(log), log.start(), log.end());
+        let versions = || [&self.current].into_iter().chain(self.earlier.iter().rev());
+        let max_start = versions().map(|it| it.start).max().unwrap();
+        assert!(start <= max_start, "3, the start of the log is lost: {start} for {max_start}");
+        assert!(start >= self.deleted, "9, deleted records return: {start} for {}", self.deleted);
+        let is_kept = end >= self.written || self.written <= self.current.start;
+        assert!(is_kept, "2, the end of the log is lost: {end} for {}", self.written);
+        let committed = log.state.high_watermark();
+        let was_committed = versions().any(|it| committed <= it.high_watermark);
+        let version =
+            versions().find(|it| end <= it.end && it.history.find_foreign(&stored).is_none());
+        let Some(Version { history, .. }) = version.cloned() else {
+            panic!(
+                "4, removed or refused batches return: {:?}, end {end}",
+                self.current.history.find_foreign(&stored)
+            );
+        };
+        assert!(was_committed, "4, a high watermark that the log never had: {committed}");
+        self.has_lost_records |= end < self.current.end;
+        self.begin_version(&history, log);
+        self.written = end;
+    }
+
+    /// Whether this follower has a gap that the docs state: a power failure has taken a tombstone or
+    /// a marker which the leader has removed since, and without a stored time it keeps its log.
+    pub(super) fn is_overtaken(&self, log: &Log, leader: &Self, leader_log: &Log) -> bool {
+        self.has_lost_records
+            && log.state.caught_up().is_none()
+            && (leader_log.start()..leader_log.end()).contains(&log.end())
+            && leader_log.local.readable().is_ok()
+            && leader.current.history.lacks_deletion(&Batch::all_of(leader_log), log.end())
+    }
+
+    /// Notes the offsets of the log.
+    pub(super) fn observe(&mut self, log: &Log, high_watermark: i64) {
+        self.max_start = self.max_start.max(log.start());
+        let current = &mut self.current;
+        current.start = current.start.max(log.start());
+        current.high_watermark = current.high_watermark.max(high_watermark);
+        self.folder.clone_from(&log.local.files.as_ref().unwrap().folder.path);
+    }
+
+    pub(super) fn removable(&self, was_compacted: bool) -> Vec<i64> {
+        let histories = [&self.current.history, &self.source].into_iter();
+        histories.filter(|_| was_compacted).flat_map(History::obsolete_offsets).collect()
+    }
+
+    /// Checks the log, unless it has only had appends as the leader since the last check.
+    pub(super) fn check(&mut self, log: &Log, was_compacted: bool, dice: &mut Dice) {
+        assert!(log.end() == self.current.end, "8, a wrong log end offset: {}", log.end());
+        // Reads fail while a failed rename is queued.
+        let Ok(segments) = log.local.readable() else { return };
+        let state = (log.start(), segments.generation);
+        if self.checked.replace(state) == Some(state) {
+            return;
+        }
+        let stored = Batch::all_of(log);
+        let is_behind = self.source.0.last().is_some_and(|it| it.end() > log.end());
+        self.current.history.check(log, &stored, &self.removable(was_compacted), is_behind);
+        for batch in &stored {
+            let (epochs, offset) = (log.leader_epochs(), batch.base().max(log.start()));
+            let epoch = epochs.epoch_for_offset(offset);
+            // As in Kafka, records that return from below the log start offset may lack their epoch.
+            let is_right = epoch == Some(batch.header.partition_leader_epoch)
+                || epoch.is_none() && offset < self.max_start;
+            assert!(is_right, "6, a wrong leader epoch: offset {offset} in {epochs:?}");
+        }
+        // One random lookup in each index. Each batch has a timestamp of its own.
+        let Some(batch) = stored.get(dice.below(stored.len().max(1))) else { return };
+        let (reader, segments) = (&mut segments.lookup_reader(), segments.list());
+        let found = find_offset(segments, batch.end() - 1, reader).map(|it| it?.batch.base_offset);
+        assert!(
+            matches!(found, Ok(Some(it)) if it == batch.base()),
+            "6, a wrong offset index: {found:?}"
+        );
+        if batch.header.count > 0 && batch.base() >= log.start() {
+            let found =
+                find_timestamp(segments, log.start(), batch.header.max_timestamp, reader, None);
+            let is_right =
+                matches!(&found, Ok(Some(it)) if (batch.base()..batch.end()).contains(&it.offset));
+            assert!(is_right, "6, a wrong time index: {found:?} for {}", batch.base());
+        }
+    }
+}

@@ -1,0 +1,163 @@
+"""Bugs in the storage of the two programs. Edits with the same name are one bug."""
+
+from typing import NamedTuple
+
+
+class Bug(NamedTuple):
+    """Replaces `old`, which follows `after`, with `new`, in which PLANTED is a `bool`."""
+
+    name: str
+    file: str
+    old: str
+    new: str
+    after: str = ""
+
+    @property
+    def program(self) -> str:
+        return "controller" if self.name.startswith("controller") else "broker"
+
+
+def skip(name: str, file: str, statement: str, after: str = "") -> Bug:
+    return Bug(name, file, statement, f"if !PLANTED {{ {statement} }}", after)
+
+
+def swap(name: str, file: str, expression: str, wrong: str, after: str = "") -> Bug:
+    new = f"(if PLANTED {{ {wrong} }} else {{ {expression} }})"
+    return Bug(name, file, expression, new, after)
+
+
+LOG = "examples/broker/log/"
+STORAGE = "examples/broker/storage/"
+CONTROLLER = "examples/controller/storage/"
+DISK = STORAGE + "disk/mod.rs"
+CLEANER = LOG + "compaction/mod.rs"
+SYNC_EACH = ".iter().try_for_each(|path| disk::sync(path))"
+
+# Two rules have no row, since they guard against states that the simulation does not make:
+# - A .swap beside a .cleaned is discarded. This broker fsyncs all files of its one new segment before the first
+#   rename, so either choice is right. Kafka can replace a segment with several.
+# - A folder's new name is fsynced before its files are deleted. A start sets the rest of a deleted topic aside
+#   anyway. It matters if the same partition is assigned to the broker again.
+BUGS = [
+    swap(
+        "a rename before the fsync",
+        DISK,
+        "sync(&temp).and_then(|()| rename(&temp, path))",
+        "rename(&temp, path).and_then(|()| sync(path))",
+    ),
+    swap("no fsync of sealed segments", LOG + "flush.rs", "sealed" + SYNC_EACH, "Ok(())"),
+    skip("no fsync at a clean shutdown", LOG + "flush.rs", f"paths{SYNC_EACH}?;"),
+    swap("a flush ignores a truncation", LOG + "flush.rs", "local.segments.generation == generation", "true"),
+    skip(
+        "lowered checkpoints are not stored", LOG + "files.rs", "block(|| self.folder.checkpoints.store_if_lowered())?;"
+    ),
+    swap("the recovery point rises after EIO", LOG + "files.rs", "disk::has_failed()", "false"),
+    skip("snapshots above a cut stay", LOG + "follower.rs", "self.delete_snapshots(|offset| offset > end);"),
+    swap(
+        "a truncation deletes from the front",
+        LOG + "follower.rs",
+        "later",
+        "later.into_iter().rev().collect::<Vec<_>>()",
+        "self.delete_files(",
+    ),
+    skip("no fsync of the cut segment", LOG + "follower.rs", "files.queue([Operation::Sync(files.path(base, LOG))]);"),
+    skip("no fsync of the folder before a cut", LOG + "follower.rs", "files.sync_folder();", "would follow a hole."),
+    skip("no fsync of the folder after a cut", LOG + "epochs.rs", "files.sync_folder();"),
+    skip("no fsync of the folder after a cut", LOG + "follower.rs", "files.sync_folder();", "end > base);"),
+    skip("no fsync before compaction", CLEANER, f"unflushed{SYNC_EACH}?;"),
+    skip("no fsync of .cleaned", CLEANER, "extensions.iter().try_for_each(|it| disk::sync(&path(it, CLEANED)))?;"),
+    skip("no fsync of the folder with .swap", CLEANER, "commit.push_back(Operation::Sync(folder.path.clone()));"),
+    skip(
+        "compaction keeps old snapshots", CLEANER, "locked.local.delete_snapshots(|offset| offset < group.offsets.end);"
+    ),
+    swap(
+        "a log start offset is stored before its flush", LOG + "retention.rs", "files.is_flushed_until(start)", "true"
+    ),
+    swap(
+        "no fsync after removing the clean shutdown file",
+        STORAGE + "directory.rs",
+        "disk::sync(&self.path)",
+        "if self.was_clean { Ok(()) } else { disk::sync(&self.path) }",
+        "are not durable.",
+    ),
+    Bug(
+        "no fsync of a topic",
+        STORAGE + "journal.rs",
+        "self.sync().inspect_err",
+        'if PLANTED && content.contains("topic") { self.len += content.len() as u64; return Ok(()); }'
+        "self.sync().inspect_err",
+    ),
+    Bug(
+        "no fsync of producer ids",
+        STORAGE + "journal.rs",
+        ";",
+        '; if PLANTED && content.contains("producer") { self.len += content.len() as u64; return Ok(()); }',
+        "self.len, content.as_bytes())?",
+    ),
+    # Faults that the broker has had.
+    swap(
+        "a gap of the cleaner counts as a loss",
+        LOG + "recovery.rs",
+        "self.offsets.is_contiguous",
+        "!local.config.topic.compact",
+    ),
+    swap("a start needs space", LOG + "recovery.rs", "is_disk_full(&repaired)", "false"),
+    swap("a single node cuts no log", LOG + "recovery.rs", "recovery_point.is_some()", "false"),
+    skip(
+        "a failed rename of a folder is not repeated",
+        STORAGE + "removals.rs",
+        "lock(&self.unrenamed).entry(partition.clone()).or_insert(topic_id);",
+    ),
+    swap("ENOSPC from an fsync is no failure", DISK, "record_failure(path, error)", "", "|error|"),
+    swap(
+        "a start trusts what a kill has left",
+        LOG + "recovery.rs",
+        "shutdown != LastShutdown::Clean",
+        "false",
+        "is_unclean =",
+    ),
+    skip("a follower misses tombstones", LOG + "manager.rs", "log.state.restore_caught_up(caught_up);"),
+    Bug(
+        "a follower misses tombstones",
+        "examples/broker/broker.rs",
+        "let half_pool",
+        "if PLANTED { config.tombstone_hold_max_ms = 0; } let half_pool",
+    ),
+    swap(
+        "a shortened epoch checkpoint is read",
+        LOG + "epochs.rs",
+        'it.ends_with(b"\\n") && it != b"0\\n"',
+        "!it.is_empty()",
+    ),
+    swap(
+        "controller: no fsync of a replaced file",
+        CONTROLLER + "mod.rs",
+        "disk::replace_synced(path, content)",
+        "disk::replace(path, content)",
+    ),
+    skip(
+        "controller: no fsync at a flush", CONTROLLER + "log.rs", "self.sync()?;", "fn flush(&self) -> io::Result<()> {"
+    ),
+    skip("controller: no fsync of a truncation", CONTROLLER + "log.rs", "self.sync()?;", "self.size_bytes)?;"),
+    swap("controller: no fsync of the copied log", DISK, "sync(&temp)", "Ok(())", ".and_then(|()|"),
+    skip(
+        "controller: no fsync of a snapshot",
+        CONTROLLER + "snapshots.rs",
+        "disk::sync_file(file, &self.partial_path(id))?;",
+    ),
+    skip("controller: a start trusts the names of the log", CONTROLLER + "recovery.rs", "disk::sync(&directory)?;"),
+    skip("controller: a start trusts a failed fsync", CONTROLLER + "log.rs", "self.rewrite_unflushed()?;"),
+    skip("controller: no fsync of new directories", CONTROLLER + "format.rs", "sync_ancestors(root)?;"),
+    Bug(
+        "controller: a lost sector is corruption",
+        CONTROLLER + "log.rs",
+        "= is_unflushed &&",
+        "= !PLANTED && is_unflushed &&",
+    ),
+    Bug(
+        "controller: repairs before a refusal",
+        CONTROLLER + "recovery.rs",
+        "let has_snapshot",
+        "if PLANTED { snapshots.delete_partial_files()?; } let has_snapshot",
+    ),
+]
