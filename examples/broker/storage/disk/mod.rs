@@ -190,7 +190,9 @@ pub(crate) fn append_to<const N: usize>(
     len: u64,
     parts: [&[u8]; N],
 ) -> io::Result<()> {
-    write_all(file, parts).inspect_err(|_| drop(set_len(file, len)))
+    // A full disk must not hide that it has also failed.
+    write_all(file, parts)
+        .map_err(|error| set_len(file, len).err().filter(is_disk_failure).unwrap_or(error))
 }
 
 /// Appends to a file that has `len` valid bytes. After an error those bytes are intact. Any partial
