@@ -89,16 +89,38 @@ async fn the_issuer_of_a_key_in_a_trust_store_is_not_trusted() {
         (store.pkcs12(Some(AES), ITERATIONS), &PASSWORD, [true, true, false]),
         (store.pkcs12(None, ITERATIONS), "", [true, true, false]),
         (Store { trusted: &many, ..store }.jks(), "", [true, true, false]),
-        (unmarked.pkcs12(Some(AES), ITERATIONS), "", [false, true, true]),
+        (unmarked.pkcs12(Some(AES), ITERATIONS), "", [false; 3]),
         (Store::default().jks(), "", [false; 3]),
     ] {
         let args =
             mutual(&(server.key_store() + &write(directory, "truststore", &bytes, password)));
-        assert_eq!(args.warnings.concat().contains("Kafka trusts none"), !expected[0]);
+        assert_eq!(args.warnings.concat().contains("all are refused"), !expected[0]);
         for (client, expected) in clients.iter().zip(expected) {
             let client = mutual(&(client.key_store() + &server.trust_store()));
             assert_eq!(principal_of(&client, &args).await.is_ok(), expected);
         }
+    }
+}
+
+#[test]
+fn a_missing_password_is_not_an_empty_one() {
+    let (directory, root) =
+        (&Directory::new("empty-password").unwrap(), Identity::new("root", None));
+    let bytes = Store { trusted: &[&root], ..Store::default() }.pkcs12(Some(AES), ITERATIONS);
+    let keys = write(directory, "truststore", &bytes, "");
+    assert_eq!(load_error(&keys), None);
+    let error = load_error(&keys.replace("ssl.truststore.password=", "")).unwrap();
+    assert!(error.contains("ssl.truststore.password: missing"), "{error}");
+}
+
+#[test]
+fn javas_check_of_revocations_gets_a_warning() {
+    let own = Identity::new("own", None);
+    for is_on in [false, true] {
+        let option = format!("-Dcom.sun.net.ssl.checkRevocation={is_on}");
+        let args =
+            member_in(&[("KAFKA_OPTS", &option)], "SSL", &(own.key_store() + &own.trust_store()));
+        assert_eq!(args.unwrap().warnings.concat().contains("revoked"), is_on);
     }
 }
 
@@ -161,6 +183,7 @@ fn each_wrong_password_is_named() {
             (wrong, "", "ssl.keystore.password: line 2: it does not open"),
             (password, wrong, "ssl.key.password: line 5: it does not open"),
             (password, "", "ssl.key.password: missing"),
+            (password, &wrong.repeat(1_024), "ssl.key.password: line 5: it is longer than"),
         ] {
             let stores = write(directory, "keystore", &bytes, store_password)
                 + &write(directory, "truststore", &bytes, wrong);

@@ -11,13 +11,15 @@ use super::keys::{Key, KeyStore};
 use super::trust::TrustStore;
 use crate::config::file::{self, ConfigError, ListenerConfig, Setting};
 use der::asn1::ObjectIdentifier;
-use pbe::{Budget, MAX_ITERATIONS, Password};
+use pbe::{Budget, MAX_ITERATIONS, MAX_PASSWORD_BYTES, Password};
 use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use std::collections::BTreeMap;
 use thiserror::Error;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const KEY_PASSWORD: &str = "ssl.key.password";
+/// The system property with which Java uses revocation lists and OCSP.
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 const MAX_KEYS: usize = 32;
 const MAX_CERTIFICATES: usize = 10_000;
 
@@ -28,6 +30,8 @@ enum StoreError {
     Damaged,
     #[error("it does not open the store. Correct it, or restore the store if that is damaged")]
     Password,
+    #[error("it is longer than {MAX_PASSWORD_BYTES} bytes. Give the store a shorter one")]
+    LongPassword,
     #[error(
         "the algorithm {0} is not supported. Export it again with keytool's or openssl's defaults"
     )]
@@ -85,7 +89,8 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
     });
     let inline_chain = inline_chain.transpose()?;
     let key_password = config.non_empty(KEY_PASSWORD);
-    let password = Password::new(key_password.or(password).map_or("", |it| it.value));
+    let password = key_password.or(password).unwrap_or(Setting { value: "", ..source });
+    let password = Password::new(password.value).map_err(|it| password.error(it))?;
     let others = parse_all(entries.others.iter().chain(&entries.trusted));
     let (mut keys, mut refusal) = (Vec::new(), None);
     for (key, chain) in entries.keys {
@@ -119,7 +124,7 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
 
 /// The certificates that the certificate of a peer must be, or be signed with.
 pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, ConfigError> {
-    let Some(Store { source, is_pem, mut entries, .. }) =
+    let Some(Store { source, is_pem, entries, .. }) =
         Store::open(config, "ssl.truststore", "certificates")?
     else {
         let advice = "For Java's default, name the file lib/security/cacerts of the JDK";
@@ -127,12 +132,17 @@ pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, Con
     };
     if is_pem {
         entries.require_pem_certificates(source)?;
-    } else if entries.trusted.is_empty() && entries.keys.is_empty() {
+    } else if entries.trusted.is_empty() {
         // `openssl pkcs12 -export -nokeys` makes such a store.
-        let message = "no certificate is marked as trusted, so Kafka trusts none, and this broker \
-                       all that it has. Add them with keytool -importcert";
+        let message = "no certificate is marked as trusted, so all are refused, as by Kafka. Add \
+                       them with keytool -importcert";
         config.file.warn(source.key, message);
-        entries.trusted = entries.others;
+    }
+    let revocation = config.file.environment.system_property(CHECK_REVOCATION);
+    if revocation.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        let message = "this broker accepts revoked certificates. Deny their principals with ACLs, \
+                       or keep Kafka on this node";
+        config.file.warn(CHECK_REVOCATION, message);
     }
     let (mut store, certificates) = (TrustStore::default(), parse_all(&entries.trusted));
     let added = certificates.iter().filter(|it| store.add(it).is_ok()).count();
@@ -217,7 +227,8 @@ impl<'a> Store<'a> {
         } else if String::from_utf8_lossy(&bytes).contains("-----BEGIN ") {
             return wrong_type("the store is in PEM. Set the type to PEM");
         } else {
-            pfx::read(&bytes, password.map(|it| it.value), &mut budget)
+            let maybe_empty = config.get(&format!("{store}.password"));
+            pfx::read(&bytes, maybe_empty.map(|it| it.value), &mut budget)
         };
         let entries =
             entries.map_err(|it| it.blame(config, source, &format!("{store}.password")))?;
@@ -250,7 +261,7 @@ impl StoreError {
         password: &str,
     ) -> ConfigError {
         match (&self, config.non_empty(password)) {
-            (Self::Password, Some(password)) => {
+            (Self::Password | Self::LongPassword, Some(password)) => {
                 password.error(format_args!("{self} ({})", source.key))
             }
             (Self::Password, None) => config.missing(password, &format!("{} needs it", source.key)),

@@ -23,6 +23,8 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 
 /// The limit for one store, which takes seconds. `keytool` uses 10,000 for each key.
 pub(super) const MAX_ITERATIONS: u32 = 5_000_000;
+/// A password is hashed for each part of a store, and for each 20 bytes of a key in JKS.
+pub(super) const MAX_PASSWORD_BYTES: usize = 1_024;
 /// The block size of DES and RC2.
 const IV_LEN: usize = 8;
 
@@ -52,8 +54,11 @@ pub(super) fn utf16(text: &str) -> Vec<u8> {
 }
 
 impl<'a> Password<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
-        Self { text, terminated_utf16: [utf16(text), vec![0; 2]].concat() }
+    pub(super) fn new(text: &'a str) -> Result<Self, StoreError> {
+        if text.len() > MAX_PASSWORD_BYTES {
+            return Err(StoreError::LongPassword);
+        }
+        Ok(Self { text, terminated_utf16: [utf16(text), vec![0; 2]].concat() })
     }
 
     pub(super) fn verify(

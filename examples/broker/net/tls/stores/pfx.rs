@@ -24,14 +24,16 @@ pub(super) fn read(
     // Like Java, this ignores what follows the store, such as a line break.
     let pfx = Pfx::decode(&mut SliceReader::new_with_encoding_rules(bytes, EncodingRules::Ber)?)?;
     let (content, password) =
-        (octets(&pfx.auth_safe.content)?, Password::new(configured.unwrap_or("")));
-    if let Some(mac) = pfx.mac_data.filter(|_| configured.is_some()) {
+        (octets(&pfx.auth_safe.content)?, Password::new(configured.unwrap_or(""))?);
+    if let Some(mac) = pfx.mac_data.filter(|_| configured.is_some_and(|it| !it.is_empty())) {
         password.verify(&mac, &content, budget)?;
     }
     let mut bags = Vec::new();
     for ContentInfo { content_type, content } in Vec::from_ber(&content)? {
         let plain = match content_type {
             ID_DATA => octets(&content)?,
+            // Java skips this part then, so it does not trust what an empty password opens.
+            ID_ENCRYPTED_DATA if configured.is_none() => return Err(StoreError::Password),
             ID_ENCRYPTED_DATA => {
                 let info = content
                     .decode_as_encoding::<EncryptedData>(EncodingRules::Ber)?
