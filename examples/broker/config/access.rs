@@ -8,7 +8,7 @@
 use super::ConfigOverrides;
 use super::environment::Environment;
 use super::file::ConfigFile;
-use super::providers::Providers;
+use super::providers::{PROVIDERS, Providers};
 use crate::net::{Connector, Listener, Listeners, protocol_name};
 use kafka_coordination::metadata::record::Secret;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
@@ -61,7 +61,7 @@ impl Reconfigurable {
                 STORE_KEYS.contains(&key).then(|| Self::Stores(listener.to_owned()))
             }
             (None, PER_IP | PER_IP_OVERRIDES) => Some(Self::AddressLimits),
-            (None, key) => key.starts_with("config.providers").then_some(Self::Providers),
+            (None, key) => key.starts_with(PROVIDERS).then_some(Self::Providers),
         }
     }
 
@@ -124,6 +124,9 @@ impl FileValues {
         let [mut unresolved, mut file] = [ConfigFile::default(), ConfigFile::default()];
         unresolved.environment = self.environment.clone();
         self.values.0.iter().chain(dynamic).for_each(|(key, value)| unresolved.set(key, value));
+        if let Some((own, more)) = self.get(PROVIDERS).zip(dynamic.get(PROVIDERS)) {
+            unresolved.set(PROVIDERS, &format!("{own},{more}"));
+        }
         for (key, value) in dynamic {
             file.set(key, value);
         }

@@ -8,20 +8,23 @@ use super::environment::Environment;
 use super::file::{self, ConfigError, ConfigFile, MAX_FILE_BYTES, NO_PLUGINS, Setting};
 use super::properties;
 use crate::pattern::{Alphabet, Pattern};
-use kafka_coordination::metadata::record::Secret;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+pub(super) const PROVIDERS: &str = "config.providers";
+const MAX_PROVIDERS: usize = 64;
+/// The limit for all variables of a config: the files that they read, and their replacements.
+const MAX_TOTAL_BYTES: u64 = 64 << 20;
 
 /// The providers that the config file lists. The config of one matters only once it is used.
-#[derive(Clone, Debug, Default)]
 pub(crate) struct Providers {
-    by_name: Secret<Arc<BTreeMap<String, Provider>>>,
+    by_name: BTreeMap<String, Provider>,
     environment: Environment,
+    spent_bytes: Cell<u64>,
 }
 
 enum Provider {
@@ -41,12 +44,20 @@ type PropertiesFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
 
 impl Providers {
     pub(crate) fn of(file: &ConfigFile) -> Self {
-        let names = file.get("config.providers").into_iter().flat_map(Setting::items);
-        let providers = names.map(|name| (name.to_owned(), Provider::new(file, name)));
-        Self {
-            by_name: Secret(Arc::new(providers.collect())),
-            environment: file.environment.clone(),
+        let mut by_name = BTreeMap::new();
+        for name in file.get(PROVIDERS).into_iter().flat_map(Setting::items) {
+            let has_room = by_name.len() < MAX_PROVIDERS;
+            by_name.entry(name.to_owned()).or_insert_with(|| {
+                if has_room {
+                    Provider::new(file, name)
+                } else {
+                    Provider::Unusable(format!(
+                        "{PROVIDERS} has over {MAX_PROVIDERS} names. Remove some"
+                    ))
+                }
+            });
         }
+        Self { by_name, environment: file.environment.clone(), spent_bytes: Cell::new(0) }
     }
 
     /// Replaces the variables in the value of a key, but not those in their replacements. It reads
@@ -60,12 +71,13 @@ impl Providers {
             let variable = part.strip_suffix('}').and_then(|part| {
                 let (before, variable) = part.split_once("${")?;
                 let (name, reference) = variable.split_once(':')?;
-                Some((before, self.by_name.0.get(name)?, reference))
+                Some((before, self.by_name.get(name)?, reference))
             });
             match variable {
                 None => resolved.push_str(part),
                 Some((before, provider, reference)) => {
                     let found = self.look_up(provider, reference, &mut files);
+                    let found = found.and_then(|it| self.spend(it.len() as u64).map(|()| it));
                     resolved.push_str(before);
                     resolved.push_str(&found.map_err(|it| ConfigError::new(key, it))?);
                 }
@@ -79,12 +91,31 @@ impl Providers {
         Ok(resolved)
     }
 
+    fn spend(&self, bytes: u64) -> Result<(), String> {
+        self.spent_bytes.set(self.spent_bytes.get().saturating_add(bytes));
+        self.check_spent()
+    }
+
+    fn check_spent(&self) -> Result<(), String> {
+        if self.spent_bytes.get() > MAX_TOTAL_BYTES {
+            return Err("all variables and their files exceed 64 MiB. Use smaller files".to_owned());
+        }
+        Ok(())
+    }
+
+    /// A file counts also if it is then refused.
+    fn read(&self, path: &Path, shown_path: &str) -> Result<String, String> {
+        self.spend(fs::metadata(path).map_or(0, |it| it.len().min(MAX_FILE_BYTES as u64)))?;
+        file::read_text(path).map_err(|it| file::unreadable(shown_path, &it))
+    }
+
     fn look_up(
         &self,
         provider: &Provider,
         reference: &str,
         files: &mut PropertiesFiles,
     ) -> Result<String, String> {
+        self.check_spent()?;
         let (path, key) = reference.split_once(':').unwrap_or(("", reference));
         let (shown_path, shown_key) = (shown(path), shown(key));
         match provider {
@@ -104,8 +135,7 @@ impl Providers {
                 let properties = match files.entry(allowed.resolve(path)?) {
                     Entry::Occupied(entry) => entry.into_mut(),
                     Entry::Vacant(entry) => {
-                        let text = file::read_text(entry.key());
-                        let text = text.map_err(|it| file::unreadable(shown_path, &it))?;
+                        let text = self.read(entry.key(), shown_path)?;
                         let parsed = properties::parse_text(text.trim_start_matches('\u{feff}'));
                         let parsed = parsed.map_err(|it| format!("{shown_path}: {it}"))?;
                         entry.insert(parsed.into_iter().map(|it| (it.key, it.value)).collect())
@@ -117,8 +147,9 @@ impl Providers {
             Provider::Directory(_) if Path::new(key).file_name().is_none_or(|it| it != key) => {
                 Err("expected ${PROVIDER:DIRECTORY:FILE}, with a file in that directory".to_owned())
             }
-            Provider::Directory(allowed) => file::read_text(allowed.resolve(path)?.join(key))
-                .map_err(|it| file::unreadable(&format!("{shown_path}/{shown_key}"), &it)),
+            Provider::Directory(allowed) => {
+                self.read(&allowed.resolve(path)?.join(key), &format!("{shown_path}/{shown_key}"))
+            }
         }
     }
 }

@@ -112,6 +112,40 @@ fn a_variable_that_cannot_be_replaced_is_the_one_error_of_its_key() {
 }
 
 #[test]
+fn the_work_for_all_values_together_is_limited() {
+    let root = files("providers-limited");
+    File::create(root.path().join("open/huge"))
+        .unwrap()
+        .set_len(MAX_FILE_BYTES as u64 + 1)
+        .unwrap();
+    let reads = ["a", "b", "c", "d", "e"].map(|it| format!("a.{it}=${{dir:ROOT/open:huge}}\n"));
+    let names: Vec<_> = (0..64).map(|it| it.to_string()).collect();
+    for (more, expected) in [
+        (reads.concat(), "exceed 64 MiB"),
+        (format!("config.providers={},env\n", names.join(",")), "over 64 names"),
+    ] {
+        let message = load(&root, &(more + "broker.rack=${env:MY_ID}"), "").unwrap_err();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn dynamic_providers_add_to_those_of_the_file() {
+    let args = load(&files("providers-dynamic"), "", "").unwrap();
+    let dynamic = [
+        ("config.providers", "e"),
+        (
+            "config.providers.e.class",
+            "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+        ),
+        ("max.connections.per.ip", "${e:MY_ID}${env:MY_ID}"),
+    ];
+    let dynamic = dynamic.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let file = args.listeners().file_values.with_dynamic(&dynamic);
+    assert_eq!(file.get("max.connections.per.ip").unwrap().value, "77");
+}
+
+#[test]
 fn a_missing_variable_in_a_key_without_effect_is_a_warning() {
     let args = load(&files("providers-unused"), "reporter.token=${env:MY_TOKEN}", "").unwrap();
     assert!(args.warnings[0].starts_with("reporter.token: the environment variable MY_TOKEN"));
