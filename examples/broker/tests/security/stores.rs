@@ -1,6 +1,6 @@
 //! Key stores and trust stores in each format, and those that are refused.
 
-use super::certificates::{Identity, authority, der_of, extension, pem};
+use super::certificates::{Identity, authority, der_of, extension, pem, tlv};
 use super::store_formats::{ITERATIONS, Scheme, Store};
 use super::*;
 use crate::config::file::{ConfigFile, ListenerConfig};
@@ -217,6 +217,24 @@ fn a_store_cannot_ask_for_unbounded_work() {
             error.starts_with("ssl.keystore.location: ") && error.contains(expected),
             "{error}"
         );
+    }
+}
+
+#[test]
+fn a_jks_key_of_any_length_and_parameters_is_refused_without_a_panic() {
+    const PROTECTOR: &[u8] = b"\x06\x0a\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01";
+    let mut own = Identity::new("own", None);
+    for parameters in [Vec::new(), tlv(5, &[]), tlv(4, &[&[0; 200]])] {
+        for len in [0, 1, 39, 40, 41, 128, 256] {
+            let key =
+                tlv(0x30, &[&tlv(0x30, &[PROTECTOR, &parameters]), &tlv(4, &[&vec![0; len]])]);
+            own.key_pem = pem("ENCRYPTED PRIVATE KEY", &key);
+            let error = load_error(&(own.key_store() + &own.trust_store())).unwrap();
+            assert!(
+                error.contains(if len < 40 { "damaged" } else { "ssl.key.password" }),
+                "{error}"
+            );
+        }
     }
 }
 

@@ -1,13 +1,17 @@
 //! Java's own format: a list of entries, and a SHA-1 digest of them and the password.
+//!
+//! The crate `jks` only decrypts the keys. Its reader needs the store's password, and allocates
+//! whatever a length claims.
 
 use super::pbe::utf16;
 use super::{Entries, StoreError, StoredKey};
 use crate::net::crypto::are_equal;
 use bytes::{Buf, TryGetError};
-use der::Decode;
 use der::asn1::ObjectIdentifier;
+use der::{Decode, Encode};
+use jks::{KeyStoreError, keyprotector};
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use sha1::{Digest, Sha1};
-use std::iter::successors;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 pub(super) const MAGIC: &[u8] = b"\xfe\xed\xfe\xed";
@@ -59,15 +63,15 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Entries, Stor
     password.is_none_or(matches).then_some(entries).ok_or(StoreError::Password)
 }
 
-/// A protected key is a salt, the key masked with a chain of digests, and a digest of the key.
-pub(super) fn recover_key(protected: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let password = utf16(password);
-    let (salt, rest) = protected.split_first_chunk().ok_or(StoreError::Damaged)?;
-    let (masked, expected) = rest.split_last_chunk::<DIGEST_LEN>().ok_or(StoreError::Damaged)?;
-    let next = |last: &[u8; DIGEST_LEN]| Some(digest(&[&password, last]));
-    let mask = successors(next(salt), next).flatten();
-    let key: Vec<_> = masked.iter().zip(mask).map(|(byte, mask)| byte ^ mask).collect();
-    are_equal(&digest(&[&password, &key]), expected).then_some(key).ok_or(StoreError::Password)
+pub(super) fn recover_key(
+    key: &EncryptedPrivateKeyInfo,
+    password: &str,
+) -> Result<Vec<u8>, StoreError> {
+    // The crate panics on malformed DER, and its own encoding of a password is only for ASCII.
+    keyprotector::decrypt(&key.to_der()?, &utf16(password), <[u8]>::to_vec).map_err(|it| match it {
+        KeyStoreError::InvalidDigest => StoreError::Password,
+        _ => StoreError::Damaged,
+    })
 }
 
 fn digest(parts: &[&[u8]]) -> [u8; DIGEST_LEN] {

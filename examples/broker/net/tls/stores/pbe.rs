@@ -97,8 +97,10 @@ impl<'a> Password<'a> {
         key: &EncryptedPrivateKeyInfo,
         budget: &mut Budget,
     ) -> Result<PrivateKeyDer<'static>, StoreError> {
-        let plain =
-            self.decrypt(&key.encryption_algorithm, key.encrypted_data.as_bytes(), budget)?;
+        let plain = match key.encryption_algorithm.oid {
+            jks::KEY_PROTECTOR => jks::recover_key(key, self.text),
+            _ => self.decrypt(&key.encryption_algorithm, key.encrypted_data.as_bytes(), budget),
+        }?;
         Ok(PrivateKeyDer::Pkcs8(plain.into()))
     }
 
@@ -127,7 +129,6 @@ impl<'a> Password<'a> {
                 self.pkcs12::<Rc2>(&legacy()?, 16, data)
             }
             pkcs12::PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => self.pkcs12::<Rc2>(&legacy()?, 5, data),
-            jks::KEY_PROTECTOR => jks::recover_key(data, self.text),
             other => Err(StoreError::Algorithm(other)),
         }?;
         // One wrong password in 256 gives a valid padding.
