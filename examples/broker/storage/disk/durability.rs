@@ -295,25 +295,62 @@ impl Tree {
             Loss::Reordered => self.commit(|| below(random, 2) == 0),
         }
         let old = take(self);
-        for path in fs::read_dir(&old.root).unwrap().map(|entry| entry.unwrap().path()) {
-            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
-        }
-        old.restore(ROOT, &old.root, loss, random);
-        *self = Self::read(&old.root);
+        self.root.clone_from(&old.root);
+        self.restore(&old, ROOT, &old.root, &mut |node| node.bytes_after(loss, random));
     }
 
-    /// Fills the empty directory `path` with the durable entries of a node.
-    fn restore(&self, id: NodeId, path: &Path, loss: Loss, random: &mut SeededRandom) {
-        for (name, &id) in &self.nodes[id].synced_entries {
-            let (path, node) = (path.join(name), &self.nodes[id]);
-            if node.is_dir {
-                fs::create_dir(&path).unwrap();
-                self.restore(id, &path, loss, random);
+    /// Gives the directory `path` the durable entries of a node of `old`, and adds it to this tree.
+    fn restore(
+        &mut self,
+        old: &Self,
+        old_id: NodeId,
+        path: &Path,
+        bytes_of: &mut impl FnMut(&Node) -> Vec<u8>,
+    ) -> NodeId {
+        let (id, mut kept) = (self.add(&fs::metadata(path).unwrap()), old.prune(old_id, path));
+        for (name, &old_id) in &old.nodes[old_id].synced_entries {
+            let (path, node, kept) = (path.join(name), &old.nodes[old_id], kept.remove(name));
+            let child = if node.is_dir {
+                fs::create_dir_all(&path).unwrap();
+                self.restore(old, old_id, &path, bytes_of)
             } else {
-                let mut file = File::create(path).unwrap();
-                file.write_all(&node.bytes_after(loss, random)).unwrap();
-                node.modified.inspect(|time| file.set_modified(*time).unwrap());
+                let bytes = bytes_of(node);
+                let child = self.add(&kept.filter(|_| bytes == node.bytes).unwrap_or_else(|| {
+                    let mut file = File::create(path).unwrap();
+                    file.write_all(&bytes).unwrap();
+                    node.modified.inspect(|time| file.set_modified(*time).unwrap());
+                    file.metadata().unwrap()
+                }));
+                self.nodes[child].bytes = bytes;
+                self.sync_node(child);
+                child
+            };
+            self.nodes[id].entries.insert(name.clone(), child);
+        }
+        self.nodes[id].synced_entries = self.nodes[id].entries.clone();
+        id
+    }
+
+    /// Removes the entries of a directory that are not durable, or that may have changed past this
+    /// module. Returns the others.
+    fn prune(&self, id: NodeId, path: &Path) -> BTreeMap<OsString, fs::Metadata> {
+        let mut kept = BTreeMap::new();
+        for entry in fs::read_dir(path).unwrap().map(Result::unwrap) {
+            let (name, metadata) = (entry.file_name(), entry.metadata().unwrap());
+            let is_kept = self.nodes[id].synced_entries.get(&name).is_some_and(|id| {
+                let node = &self.nodes[*id];
+                let is_unchanged = metadata.len() == node.bytes.len() as u64
+                    && metadata.modified().ok() == node.modified;
+                self.by_inode.get(&inode(&metadata)) == Some(id) && (node.is_dir || is_unchanged)
+            });
+            if is_kept {
+                kept.insert(name, metadata);
+            } else if metadata.is_dir() {
+                fs::remove_dir_all(entry.path()).unwrap();
+            } else {
+                fs::remove_file(entry.path()).unwrap();
             }
         }
+        kept
     }
 }
