@@ -99,6 +99,20 @@ fn a_lost_sector_is_a_torn_write_only_in_the_last_line() {
 }
 
 #[test]
+fn an_io_error_in_the_rollback_of_an_append_to_a_full_disk_is_a_disk_failure() {
+    let directory = Directory::new("rollback").unwrap();
+    let append = || disk::append(&directory.path().join("file"), 0, b"record");
+    injection::exhaust_disk(directory.path());
+    assert!(disk::is_disk_full(&append()) && !disk::has_failed());
+
+    // The rollback is the last operation.
+    injection::schedule(injection::Fault::Io, injection::OPERATIONS.get() - 1, 1);
+    let appended = append();
+    assert!(appended.is_err() && !disk::is_disk_full(&appended), "{appended:?}");
+    assert!(disk::has_failed());
+}
+
+#[test]
 fn whitespace_edits_lose_no_record() {
     let file = TempJournal::new("edited");
     let content = String::from_utf8(two_lines(&file)).unwrap();
