@@ -160,8 +160,7 @@ impl Log {
             return Ok(None);
         };
         let prefix = self.read_at(self.size_bytes, LOG_OVERHEAD)?;
-        let length = prefix.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
-        let length = u64::try_from(length).ok().filter(|length| *length <= rest);
+        let length = batch_length(&prefix).filter(|length| *length <= rest);
         length.map(|length| self.read_at(self.size_bytes, LOG_OVERHEAD + length)).transpose()
     }
 
@@ -180,8 +179,8 @@ impl Log {
         let length = MAX_TAIL_SCAN_BYTES.min(file_length - self.size_bytes);
         let (tail, end_offset) = (self.read_at(self.size_bytes, length)?, self.end_offset());
         let is_unflushed = self.recovery_point.read()?.is_some_and(|it| it <= end_offset);
-        let is_from_power_failure = is_unflushed && has_lost_sector(&tail, self.size_bytes);
-        if !is_from_power_failure && !is_torn(&tail, end_offset) {
+        let is_partly_lost = is_unflushed && has_lost_sector(&tail, self.size_bytes, end_offset);
+        if !is_partly_lost && !is_torn(&tail, end_offset) {
             let reason = format!(
                 "damaged at byte {}, offset {end_offset}: the records from there on may be committed",
                 self.size_bytes
@@ -336,13 +335,22 @@ impl Log {
     }
 }
 
-/// Whether the bytes at this position of a file include a sector, or their part of one, that has
-/// only zeros.
-fn has_lost_sector(bytes: &[u8], position: u64) -> bool {
+/// Whether the first batch of `tail`, at this position of the file, reaches into a sector that has
+/// lost its bytes. Zeros after that batch do not explain its damage, nor do those of its base offset.
+fn has_lost_sector(tail: &[u8], position: u64, base_offset: i64) -> bool {
+    let is_zeroed = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
     let to_boundary = position.next_multiple_of(SECTOR_DIVISOR.into()) - position;
-    let (first, rest) = bytes.split_at(bytes.len().min(to_boundary.try_into().unwrap_or(0)));
-    let mut sectors = rest.chunks(SECTOR_DIVISOR.into()).chain([first]);
-    sectors.any(|sector| sector.iter().max() == Some(&0))
+    let (first, rest) = tail.split_at(tail.len().min(to_boundary.try_into().unwrap_or(0)));
+    let size = LOG_OVERHEAD + batch_length(tail).unwrap_or(0);
+    let starts = (to_boundary..size).step_by(SECTOR_DIVISOR.into());
+    is_zeroed(first) && !base_offset.to_be_bytes().starts_with(first)
+        || rest.chunks(SECTOR_DIVISOR.into()).zip(starts).any(|(sector, _)| is_zeroed(sector))
+}
+
+/// The length field of the batch with which these bytes start, unless it is cut or negative.
+fn batch_length(bytes: &[u8]) -> Option<u64> {
+    let field = bytes.get(size_of::<i64>()..)?.first_chunk()?;
+    i32::from_be_bytes(*field).try_into().ok()
 }
 
 fn open_segment(directory: &Path, start_offset: i64) -> io::Result<File> {

@@ -1,6 +1,6 @@
 //! Corruption that a crash cannot cause, and data directories that must be rejected.
 
-use super::{NOW, TempDir, append, snapshot};
+use super::{NOW, TempDir, append, batch, snapshot};
 use crate::random::SystemRandom;
 use crate::storage::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
 use kafka_coordination::kraft::format::InitialQuorum;
@@ -125,4 +125,27 @@ fn a_refused_start_repairs_nothing() {
         fs::write(dir.file(&format!("00000000000000000000{suffix}")), "torn").unwrap();
     }
     dir.assert_refused();
+}
+
+/// Kafka and earlier releases flush records, and leave the recovery point as it is.
+#[test]
+fn a_flipped_bit_above_an_outdated_recovery_point_is_no_lost_sector() {
+    let dir = TempDir::new("outdated-recovery-point");
+    let mut disk = dir.open().unwrap().disk;
+    let (log, mut ends) = (dir.file("00000000000000000000.log"), Vec::new());
+    for count in (1..4).cycle().take(64) {
+        disk.log.append(&batch(disk.log.end_offset(), 1, count)).unwrap();
+        ends.push(fs::read(&log).unwrap().len());
+    }
+    drop(disk);
+    let intact = fs::read(&log).unwrap();
+    // Neither the zeros with which each batch starts explain it, nor those after the log.
+    for zeros in [0, 1024] {
+        for end in &ends[..ends.len() - 1] {
+            let mut bytes = [&intact[..], &vec![0; zeros]].concat();
+            bytes[end - 5] ^= 1;
+            fs::write(&log, bytes).unwrap();
+            assert!(dir.open().is_err(), "the batch before byte {end}, with {zeros} zeros");
+        }
+    }
 }
