@@ -3,8 +3,8 @@
 use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
 use crate::metadata_image::{directory_ids, without_defaults};
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{from_hex, hex};
-use crate::value::{error_code, optional_string};
+use crate::transaction_records::hex;
+use crate::value::{error_code, from_hex, optional_string};
 use bytes::Bytes;
 use kafka_coordination::lifecycle::{
     AdvertisedListener, BrokerLifecycle, BrokerState, Heartbeat, HeartbeatResponse,

@@ -13,7 +13,8 @@ use crate::group_records;
 use crate::image::topic_id;
 use crate::pins::{self, check_eq};
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupConfig, GroupCoordinator,
     GroupEnv, GroupOutput, GroupResponse, GroupSettings, GroupWrite, LeaveGroup, LeavingMember,

@@ -4,7 +4,7 @@
 
 use crate::group_driver::Driver;
 use crate::pins;
-use crate::transaction_records::from_hex;
+use crate::value::from_hex;
 use kafka_coordination::group::protocol::{
     Assignment, Subscription, TopicPartitions, subscribed_topics,
 };

@@ -2,8 +2,8 @@
 //! `group_classic` and `group_moves` share.
 
 use crate::fields::Fields;
-use crate::transaction_records::{from_hex, hex};
-use crate::value::{error_code, optional_string};
+use crate::transaction_records::hex;
+use crate::value::{error_code, from_hex, optional_string};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     FetchedOffset, FetchedOffsets, OffsetsAnswer, OffsetsError,

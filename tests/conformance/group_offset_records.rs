@@ -3,7 +3,8 @@
 use crate::fields::{Fields, check_eq};
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group_record::{
     GroupRecord, GroupRecordError, OffsetCommitKey, OffsetCommitValue, Text,
 };

@@ -8,7 +8,8 @@ use crate::fields::{Fields, check_eq};
 use crate::group_views::with_view;
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch, Offsets, OffsetsConfig,
     OffsetsEffect, Producer, TransactionEnd,

@@ -2,7 +2,8 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::runner::Outcome;
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group::protocol::{
     Assignment, HIGHEST_VERSION, Subscription, TopicPartitions, subscribed_topics,
 };

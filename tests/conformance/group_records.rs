@@ -2,7 +2,8 @@
 //! same bytes.
 
 use crate::fields::check_eq;
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group_record::{GroupRecord, GroupRecordError};
 use serde_json::Value;
 

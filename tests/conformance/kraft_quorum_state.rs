@@ -2,10 +2,9 @@
 
 use crate::fields::{Fields, check_eq, integer};
 use crate::pins;
-use crate::producer_state::from_hex;
 use crate::quorum::{key, optional_key};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::optional_integer;
+use crate::value::{from_hex, optional_integer};
 use kafka_coordination::kraft::voters::KRaftVersion;
 use kafka_coordination::kraft::{ElectionState, QuorumStateError};
 use serde_json::Value;

@@ -3,9 +3,9 @@
 use crate::fields::{Fields, check_eq};
 use crate::kraft_voter_set::{record_bytes, record_value};
 use crate::pins;
-use crate::producer_state::from_hex;
 use crate::quorum::{uuid, uuid_string, voters};
 use crate::runner::{Outcome, VectorSuite};
+use crate::value::from_hex;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     BatchError, ControlBatch, ControlMessage, ControlRecordType, KRaftVersionRecord,

@@ -4,8 +4,8 @@ use crate::fields::{Fields, check_eq};
 use crate::log_values::{expected, log_config, rows};
 use crate::runner::{Outcome, VectorSuite};
 use crate::stored_log::at;
-use crate::transaction_records::{from_hex, hex};
-use crate::value::optional_integer;
+use crate::transaction_records::hex;
+use crate::value::{from_hex, optional_integer};
 use kafka_coordination::log::{
     AbortedTransaction, CleanerError, CleaningPlan, LastRecord, LogConfig, LogOffsets, OffsetMap,
     Segment,

@@ -2,8 +2,9 @@
 
 use crate::fields::{Fields, check_eq};
 use crate::pins;
-use crate::producer_state::{from_hex, parse_large_integers, producer_json};
+use crate::producer_state::{parse_large_integers, producer_json};
 use crate::runner::{Outcome, VectorSuite};
+use crate::value::from_hex;
 use kafka_coordination::producer::{
     ProducerConfig, ProducerEntry, ProducerStates, Snapshot, SnapshotEntry, encode_snapshot,
     snapshot_file_name, snapshot_offset,

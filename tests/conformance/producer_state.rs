@@ -4,7 +4,7 @@ use crate::fields::{Fields, check_eq, each_step_with_optional_expect, integer};
 use crate::producer_batches::{Batches, check_completed_transactions};
 use crate::runner::{Outcome, VectorSuite};
 use crate::snapshot_file;
-use crate::value::error_code;
+use crate::value::{error_code, from_hex};
 use kafka_coordination::producer::{
     EpochBump, Guard, Origin, ProducerConfig, ProducerEntry, ProducerStates, ProducerVerdict,
     ReloadFrom, TransactionVersion, Verification, VerificationError, Verify, decrement,
@@ -521,11 +521,4 @@ fn now(step: &Fields<'_>) -> Result<Timestamp, String> {
 
 fn optional_string<'a>(fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
     fields.find(key).map_or(Ok(None), crate::value::optional_string)
-}
-
-/// Decodes a hexadecimal string.
-pub(crate) fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
-    let pair = |at| u8::from_str_radix(hex.get(at..at + 2).unwrap_or("?"), 16);
-    let bytes = (0..hex.len()).step_by(2).map(pair);
-    bytes.collect::<Result<_, _>>().map_err(|error| format!("not hexadecimal: {error}"))
 }

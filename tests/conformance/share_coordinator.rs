@@ -5,7 +5,7 @@ use crate::image::topic_id;
 use crate::pins;
 use crate::runner::{Outcome, VectorSuite};
 use crate::share_host::{Record, ShareHost};
-use crate::value::columns;
+use crate::value::{columns, from_hex};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{
     Shard as _, ShareCoordinatorConfig, ShareState, ShareStateOperation, ShareStateRequest,
@@ -45,13 +45,6 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 fn text(error: impl Display) -> String {
     error.to_string()
-}
-
-fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
-    (0..hex.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).map_err(text))
-        .collect()
 }
 
 fn records(fields: &Fields<'_>) -> Result<Vec<Record>, String> {

@@ -3,6 +3,7 @@
 
 use crate::fields::{Fields, check_eq, integer};
 use crate::runner::Outcome;
+use crate::value::from_hex;
 use kafka_coordination::TransactionVersion;
 use kafka_coordination::transaction::{
     EntryChange, PartitionChange, TransactionEntry, TransactionRecordError, TransactionState,
@@ -99,13 +100,4 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
         write!(string, "{byte:02x}").expect("a string can be written to");
         string
     })
-}
-
-pub(crate) fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
-    let digits = hex.as_bytes().chunks(2);
-    let bytes = digits.map(|pair| {
-        let pair = std::str::from_utf8(pair).map_err(|error| error.to_string())?;
-        u8::from_str_radix(pair, 16).map_err(|error| format!("{pair}: {error}"))
-    });
-    bytes.collect()
 }

@@ -77,3 +77,10 @@ pub(crate) fn fetch_params(columns: &[Value; 8]) -> Result<FetchParams, String> 
 pub(crate) fn error_code(name: &str) -> Result<ErrorCode, String> {
     ErrorCode::from_name(name).ok_or_else(|| format!("unknown error {name}"))
 }
+
+/// Decodes a hexadecimal string.
+pub(crate) fn from_hex(hex: &str) -> Result<Vec<u8>, String> {
+    let pair = |at| u8::from_str_radix(hex.get(at..at + 2).unwrap_or("?"), 16);
+    let bytes = (0..hex.len()).step_by(2).map(pair);
+    bytes.collect::<Result<_, _>>().map_err(|error| format!("not hexadecimal: {error}"))
+}

@@ -3,7 +3,8 @@
 use crate::group_classic::apply_patch;
 use crate::group_consumer::by_topic;
 use crate::group_driver::response_value;
-use crate::transaction_records::{from_hex, hex};
+use crate::transaction_records::hex;
+use crate::value::from_hex;
 use kafka_coordination::group::protocol::{Assignment, HIGHEST_VERSION};
 use kafka_coordination::group::{
     GroupResponse, InspectedClassicGroup, InspectedClassicMember, InspectedConsumerMember,

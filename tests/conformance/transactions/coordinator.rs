@@ -9,8 +9,8 @@ use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
 use crate::runner::Outcome;
-use crate::transaction_records::{self, entry_of, from_hex, hex};
-use crate::value::error_code;
+use crate::transaction_records::{self, entry_of, hex};
+use crate::value::{error_code, from_hex};
 use kafka_coordination::transaction::{
     MarkOutcome, TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
     WriteId,
