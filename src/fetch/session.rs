@@ -404,4 +404,15 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn the_bytes_per_session_are_those_of_the_emptiest_table() {
+        let mut ids = SessionIds::default();
+        let bytes_per_session = (1..1_000).map(|id| {
+            ids.insert(id, 0);
+            size_of_val(ids.buckets.as_slice()) / ids.len
+        });
+        // The first sessions share a table of the minimum size.
+        assert_eq!(bytes_per_session.skip(2).max(), Some(SessionIds::BYTES_PER_SESSION));
+    }
 }

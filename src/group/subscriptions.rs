@@ -608,3 +608,6 @@ impl From<StoredSubscription> for GroupSubscription {
         Self { group, topics }
     }
 }
+
+#[cfg(test)]
+mod tests;

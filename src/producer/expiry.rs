@@ -178,3 +178,22 @@ impl EvictionHeap {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::entry::{BatchWindow, ProducerEntry};
+
+    #[test]
+    fn the_heap_is_rebuilt_after_about_one_push_for_each_producer() {
+        let entry = ProducerEntry::new(0, -1, Timestamp::from_millis(5), None, BatchWindow::EMPTY);
+        let mut table = ProducerTable::new(7);
+        (0..1_000).for_each(|id| assert!(table.insert(id, &entry, 5)));
+        let mut heap = EvictionHeap::from_table(&table);
+        let pushes = (0..2_000).position(|_| {
+            heap.push(0, 5, &table);
+            heap.entries.len() == table.len()
+        });
+        assert!(matches!(pushes, Some(1_000..1_100)), "{pushes:?}");
+    }
+}

@@ -264,4 +264,18 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn pages_grow_geometrically_with_an_eighth_to_spare() {
+        let mut elements = PagedVec::with_capacity(0);
+        let mut capacities = Vec::new();
+        for len in 0..3 * PAGE_LEN {
+            elements.push(len, 0_u8);
+            let capacity: usize = elements.pages.iter().map(Vec::capacity).sum();
+            assert!(capacity <= len + len / 8 + 4, "{capacity} for {len}");
+            capacities.push(capacity);
+        }
+        capacities.dedup();
+        assert!(capacities.len() < 70, "{} allocations", capacities.len());
+    }
 }

@@ -294,4 +294,19 @@ mod tests {
             table.check();
         }
     }
+
+    #[test]
+    fn removals_free_memory_in_a_few_steps() {
+        let mut table = ProducerTable::new(7);
+        (0..1_000).for_each(|id| assert!(table.insert(id, &entry(0), 5)));
+        let mut capacities = Vec::new();
+        for len in (0..1_000).rev() {
+            table.remove(0);
+            let capacity = table.timestamps.capacity();
+            assert!(capacity < 4 * (len + 1), "{capacity} for {len}");
+            capacities.push(capacity);
+        }
+        capacities.dedup();
+        assert!(capacities.len() < 10, "{capacities:?}");
+    }
 }

@@ -558,6 +558,21 @@ fn session_memory_is_bounded_by_a_multiple_of_the_request_bytes_and_matches_the_
     }
 }
 
+/// The tables that all sessions share are a large part of a small session's memory.
+#[test]
+fn the_stats_cover_the_memory_of_many_small_sessions() {
+    for tracking in TRACKING_MODES {
+        let mut host = Host::with_tracking(tracking);
+        // One more than a power of two, so that vectors that have grown are half empty.
+        let heap_bytes = heap_growth(|| (0..513).for_each(|_| _ = host.open_session(10))) as u64;
+        let estimated_bytes = host.cache.stats().bytes;
+        assert!(
+            (heap_bytes..heap_bytes * 3 / 2).contains(&estimated_bytes),
+            "{tracking:?}: {heap_bytes}, estimated {estimated_bytes}"
+        );
+    }
+}
+
 #[test]
 fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
     const UNKNOWN_PARTITIONS: i32 = 20_000;

@@ -326,3 +326,14 @@ mod draft {
         assert_ne!(draft_hash(&[&[0, 1], &[1, 2]]), hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2]]));
     }
 }
+
+#[test]
+fn a_large_topic_is_hashed_in_bounded_memory() {
+    let (image, partitions) = (ClusterImage::new(), vec![vec![1]; 100_000]);
+    // The long name alone fills the buffer.
+    for name in ["t".to_owned(), "t".repeat(1 << 15)] {
+        let topic = TopicView::new(TopicId::from_u128(1), &name, &partitions);
+        let heap = allocation_counter::measure(|| _ = TopicHasher::new().topic_hash(&image, topic));
+        assert!(heap.bytes_max < 300_000, "{} for 400,000 hashed bytes", heap.bytes_max);
+    }
+}

@@ -2,6 +2,7 @@
 
 use crate::quorum::{CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, key, key_with_directory};
 use kafka_coordination::ErrorCode;
+use kafka_coordination::kraft::ChangeError;
 
 /// Kafka's leader never resigns in this case.
 #[test]
@@ -38,6 +39,8 @@ fn a_queued_record_blocks_the_next_change_after_its_timeout() {
     assert_eq!(quorum.voter_ids(), [1, 2, 3, 4]);
     let next = quorum.remove_replica(key(3));
     assert_eq!(quorum.error_code(next), Some(ErrorCode::RequestTimedOut));
+    let result = &quorum.response_to(next).result;
+    assert!(matches!(result, Err(ChangeError::UncommittedVoters { .. })), "{result:?}");
     assert_eq!(quorum.queued_batches.len(), 1);
 
     quorum.append();

@@ -3,12 +3,13 @@
 use crate::quorum::{key, key_with_directory, listener, voter, voters};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::{
-    DirectoryId, Endpoint, Endpoints, KRaftVersion, ParseDirectoryIdError, ReplicaKey,
-    SupportedVersions, VoterChangeError, VoterNode, VoterSet,
+    DirectoryId, Endpoint, Endpoints, Host, KRaftVersion, ListenerName, ParseDirectoryIdError,
+    ReplicaKey, SupportedVersions, VoterChangeError, VoterNode, VoterSet,
 };
 use rand_pcg::Pcg64;
 use rand_pcg::rand_core::SeedableRng;
 use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
 
 /// Returns voter sets of sizes `a` and `b` that share `common` voters.
 fn overlapping_voter_sets(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
@@ -142,4 +143,19 @@ fn a_voter_set_is_cloned_without_copying_its_voters() {
     let three_voters = voters([1, 2, 3]);
     let shared = three_voters.clone();
     assert_eq!(three_voters.iter().as_slice().as_ptr(), shared.iter().as_slice().as_ptr());
+}
+
+#[test]
+fn the_hash_of_a_host_depends_on_its_letters_and_not_on_their_case() {
+    let state = RandomState::new();
+    let hash = |host: &str| state.hash_one(Host::from(host));
+    assert_eq!(hash("Node-A"), hash("node-a"));
+    assert_ne!(hash("node-a"), hash("node-b"));
+}
+
+#[test]
+fn listeners_and_hosts_are_formatted_like_strings() {
+    let (listener, host) = (ListenerName::from("INNER"), Host::from("Node"));
+    assert_eq!(format!("{listener:6}{host}"), "INNER Node");
+    assert_eq!(format!("{listener:?} {host:?}"), r#""INNER" "Node""#);
 }

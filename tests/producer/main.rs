@@ -18,6 +18,7 @@ mod entry;
 mod events;
 mod expiry;
 mod export;
+mod ids;
 mod log;
 #[cfg(feature = "std")]
 mod model;

@@ -36,11 +36,16 @@ fn a_call_that_never_returns_times_out_and_its_late_effect_is_fenced() {
     let delete = drain(&mut manager, &mut group, at_ms(11_000)).delete_calls.remove(0);
     assert!(delete.token() > late.token());
     let mut plugin = InMemoryPlugin::new(0);
+    assert!(plugin.set(&late, "first") && plugin.set(&late, "repeated"));
+    assert_eq!(plugin.get("g", late.epoch()), Some(&"repeated"));
     assert!(plugin.delete(&delete));
     manager.delete_ended(&delete, Ending::Done, &group, &mut ZeroRandom, at_ms(11_001));
     drain(&mut manager, &mut group, at_ms(11_001));
     assert!(!plugin.set(&late, "late"), "the plugin has seen a higher token");
     assert_eq!(plugin.epoch("g"), None);
+    plugin.forget("g");
+    assert!(plugin.set(&late, "late"), "the token is removed too");
+    assert_eq!(plugin.epoch("g"), Some(late.epoch()));
     manager.set_ended(&late, Ending::Done, &group, &mut ZeroRandom, at_ms(11_002));
     assert!(!manager.has_effects(), "no operation waits for the late call");
     assert_eq!(group.0.unwrap().belief, Belief::NEW);

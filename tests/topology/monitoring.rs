@@ -12,6 +12,7 @@ fn stats_count_backoff_windows_operations_and_plugin_calls() {
     manager.observe("g", group.0.as_ref());
     let idle = manager.stats();
     assert_eq!((idle.operations, idle.plugin_calls, idle.backoff_windows), (0, 0, 0));
+    assert_eq!(idle.cleanup_candidates, 0, "a live group needs no cleanup");
 
     assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at_ms(0)));
     manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));

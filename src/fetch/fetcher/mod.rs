@@ -436,8 +436,8 @@ mod tests {
 
         for index in 1..1_000 {
             fetch_once(&mut session, TopicId::from_u128(index), "recreated");
+            assert!(session.topic_id_map.len() <= 20, "{} ids", session.topic_id_map.len());
         }
-        assert!(session.topic_id_map.len() <= 20, "{} ids", session.topic_id_map.len());
     }
 
     #[test]
@@ -448,5 +448,18 @@ mod tests {
         session.generation = u32::MAX;
         assert_eq!(session.wish().build().to_forget().len(), 3);
         assert_eq!(session.generation, 2);
+    }
+
+    #[test]
+    fn only_the_last_requests_topic_ids_survive_the_wrap_around() {
+        let (old, new) = (TopicId::from_u128(7), TopicId::from_u128(8));
+        let mut session = FetcherSession::new(1);
+        fetch_once(&mut session, old, "foo");
+        fetch_once(&mut session, new, "bar");
+        let before: Vec<_> = session.topic_id_map.iter().collect();
+        assert!(matches!(before[..], [(id, _)] if id == new));
+        session.generation = u32::MAX;
+        session.next_generation();
+        assert_eq!(session.topic_id_map.iter().collect::<Vec<_>>(), before);
     }
 }
