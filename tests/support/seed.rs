@@ -21,6 +21,7 @@ pub(crate) fn seeds(count: u64) -> Range<u64> {
 }
 
 /// The seeds of a storage simulation: only `STORAGE_SEED`, or `STORAGE_SEEDS` or else `count` many.
+#[allow(clippy::expect_used, reason = "an invalid variable fails the test")]
 pub(crate) fn storage_seeds(count: u64) -> Range<u64> {
     let variable = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
     let count = variable("STORAGE_SEEDS").unwrap_or(count);
