@@ -75,7 +75,7 @@ impl ProducerStates {
 
     /// Evicts producers so that `new_producers` fit within the limit. A producer with an open
     /// transaction is never evicted. Amortised O(log n) per producer, however many transactions are
-    /// open.
+    /// open. The caller increments the revision.
     pub(super) fn evict_for(&mut self, new_producers: usize) {
         let excess = self.excess_producers(new_producers);
         if excess == 0 {
@@ -96,7 +96,6 @@ impl ProducerStates {
         }
         if count > 0 {
             debug!(count, max, "producers evicted at the producer limit");
-            self.revision += 1;
         }
     }
 

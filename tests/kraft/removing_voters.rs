@@ -18,6 +18,20 @@ fn a_leader_resigns_when_its_removal_is_committed_late() {
 }
 
 #[test]
+fn a_removal_is_not_committed_by_a_high_watermark_at_its_offset() {
+    let mut quorum = Quorum::caught_up([1, 2]);
+    quorum.append_data();
+    let offset = quorum.end_offset;
+    let request = quorum.remove_replica(key(1));
+    quorum.fetch(key(2), offset);
+    assert_eq!((quorum.leader.high_watermark(), quorum.error_code(request)), (Some(offset), None));
+    assert!(!quorum.leader.is_resignation_requested());
+    quorum.catch_up(key(2));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
+    assert!(quorum.leader.is_resignation_requested());
+}
+
+#[test]
 fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.remove_replica(key(3));

@@ -120,3 +120,19 @@ fn an_entry_round_trips_and_malformed_bytes_are_rejected() {
         assert_eq!(ProducerEntry::from_bytes(bytes), Err(error));
     }
 }
+
+/// A host that stores only changed entries relies on this, and so do the tests that compare states.
+#[test]
+fn entries_are_equal_only_with_the_same_last_five_batches() {
+    let entry = |sequences: core::ops::Range<i32>| {
+        let mut entry = ProducerEntry::UNKNOWN;
+        for sequence in sequences {
+            let batch = data_batch(1, 0, sequence, sequence, sequence.into());
+            assert_eq!(entry.apply(&batch), TransactionChange::Unchanged);
+        }
+        entry
+    };
+    assert_eq!(entry(0..7), entry(2..7));
+    assert_ne!(entry(0..7), entry(3..7));
+    assert_ne!(entry(0..7).window(), entry(0..6).window());
+}
