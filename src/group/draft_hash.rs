@@ -79,6 +79,9 @@ fn murmur3(mut bytes: &[u8]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::ClusterImage;
+    use crate::topic::TopicId;
+    use alloc::vec::Vec;
 
     #[test]
     fn murmur3_is_the_lower_half_of_murmur3_x64_128() {
@@ -93,5 +96,17 @@ mod tests {
         assert_eq!(java_hash_code(0x8f3c_5a1e_7b2d_4906_badc_0ffe_e0dd_f00d), -1_374_622_485);
         assert_eq!(java_hash_code(u128::MAX << 64), 0);
         assert_eq!(java_hash_code(1 << 127), i32::MIN);
+    }
+
+    #[test]
+    fn partitions_add_the_terms_of_the_formula() {
+        let hash = |partitions: usize| {
+            let partitions = alloc::vec![Vec::<i32>::new(); partitions];
+            let topic = TopicView::new(TopicId::from_u128(1), "foo", &partitions);
+            Wrapping(DraftTopicHash::of(&ClusterImage::new(), topic).as_i64())
+        };
+        let k = |value| Wrapping(hash_i32(value));
+        let (count, partitions) = (k(2) - k(0), k(0) + k(1));
+        assert_eq!(hash(2) - hash(0), Wrapping(63) * (count + partitions));
     }
 }

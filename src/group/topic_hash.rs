@@ -392,3 +392,15 @@ fn put_string(bytes: &mut Vec<u8>, string: &str) {
 fn java_length(units: usize) -> i32 {
     i32::try_from(units).unwrap_or(i32::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_combination_of_up_to_four_racks_has_its_own_key() {
+        let cached: [&[usize]; 6] = [&[], &[0], &[65_534], &[0, 0], &[0, 1], &[65_534; 4]];
+        assert!(cached.map(|racks| combination_key(racks).unwrap()).is_sorted_by(|a, b| a < b));
+        assert_eq!((combination_key(&[0; 5]), combination_key(&[65_535])), (None, None));
+    }
+}

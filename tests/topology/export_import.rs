@@ -1,13 +1,16 @@
 //! Export and import of a manager's state.
 
 use crate::driver::broker_with_groups;
+use crate::fixtures::{
+    PUSH_REQUEST, SingleGroup, UniformGroups, ZeroRandom, at_ms, drain, manager,
+};
 use crate::streams_broker::{Behaviour, Group};
 use kafka_coordination::Monotonic;
 #[cfg(feature = "serde")]
 use kafka_coordination::topology::Operation;
 use kafka_coordination::topology::{
-    BackoffWindow, Belief, CallState, Token, TopologyEpoch, TopologyManager, TopologyState,
-    TopologyStateError,
+    BackoffWindow, Belief, CallState, Ending, Fencing, Life, Token, TopologyEffect, TopologyEpoch,
+    TopologyManager, TopologyState, TopologyStateError,
 };
 
 fn group(stored_epoch: i32, members: &[&str]) -> Group {
@@ -39,6 +42,32 @@ fn a_state_with_every_field_in_use_round_trips() {
     assert_eq!((state.operations.len(), state.calls.len(), state.push_windows.len()), (2, 3, 1));
     let imported = TopologyManager::import(manager.config().clone(), &state).unwrap();
     assert_eq!(imported.export(), Some(state));
+}
+
+/// Otherwise the deletion's last record would mark the new description as absent.
+#[test]
+fn a_push_after_an_import_supersedes_a_deletion_that_waits_for_another_group() {
+    let (mut original, now) = (manager(Fencing::Tokens, None), at_ms(0));
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
+    let deletion = original.delete_groups(["g", "slow"], &groups, now);
+    while let Some(effect) = original.poll_effect() {
+        match effect {
+            TopologyEffect::Delete(call) if &**call.group_id() == "slow" => {}
+            TopologyEffect::Delete(call) => {
+                original.delete_ended(&call, Ending::Done, &groups, &mut ZeroRandom, now);
+            }
+            _ => original.written(deletion, Ok(()), &groups, &mut ZeroRandom, now),
+        }
+    }
+    assert_eq!((original.is_busy("g"), original.is_busy("slow")), (false, true));
+    let imported = TopologyManager::import(original.config().clone(), &original.export().unwrap());
+    let [original, imported] = [original, imported.unwrap()].map(|mut manager| {
+        let mut group = SingleGroup::new(-2, Life::Live);
+        manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, now);
+        assert_eq!(drain(&mut manager, &mut group, now).set_calls.len(), 1);
+        manager.export().unwrap()
+    });
+    assert_eq!(imported, original);
 }
 
 #[test]
