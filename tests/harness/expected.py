@@ -172,6 +172,8 @@ MOVED_SHARE_PARTITIONS = [
     r"kafka\.server\.share\.(?s:.*)\.(NotLeaderOrFollower|FencedLeaderEpoch|LeaderNotAvailable)Exception",
     # This line has no cause, which the one above states.
     r"Unable to perform (read|write) state RPC for key",
+    # A share coordinator of Kafka's logs that it fences a former leader, of either kind, once the new one has read.
+    After(Cause.NEW_LEADER, r"ShareCoordinatorShard .* request leader epoch is smaller than last recorded"),
     # A new leader names no end offset until its high watermark has reached its own epoch.
     r"Partition end offset fetch failed for topicPartition (jobs|numbers)-",
     # Kafka's periodic deletion of old records also runs on a share coordinator that has just moved.
