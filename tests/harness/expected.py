@@ -18,6 +18,8 @@ LOST_IN_RUST = (
 RETRIED = r"^WARN org\.apache\.kafka\.clients\..*\n\S+\."
 # How Kafka Streams reports the end of a transaction that it repeats, followed by the class of the cause.
 IN_STREAMS = r"org\.apache\.kafka\.streams\.(?s:.*)\n(Caused by: )?org\.apache\.kafka\.\S+\."
+# The rest of a controller's entry for a request that it cannot serve. Some handlers wrap the exception.
+NOT_CONTROLLER = r".*\n.*\.NotControllerException"
 
 KAFKA_NODES = [
     # Every controller logs its election as a warning.
@@ -27,7 +29,7 @@ KAFKA_NODES = [
     # The nodes start together, so a controller may not listen yet.
     r"\[(RaftManager|NodeToControllerChannelManager) .* could not be established",
     # A controller registers with the leader that it knows, which has just been replaced.
-    r"apiKey=CONTROLLER_REGISTRATION.*\n.*\.NotControllerException",
+    r"apiKey=CONTROLLER_REGISTRATION" + NOT_CONTROLLER,
     # A JVM that competes for two cores is slow.
     r"EventPerformanceMonitor .* Exceptionally slow controller event",
     # The example broker gives it 2 s for a fetch or a handshake, and then tries again.
@@ -119,7 +121,7 @@ STOPPED_CONTROLLERS = [
     r"controller event queue overloaded",
     r"RegistrationResponseHandler: channel manager timed out",
     # A request reaches a controller that is elected but not active yet, or that is just being replaced.
-    r"ControllerApis .* Unexpected error handling request .*\n\S+\.NotControllerException",
+    r"ControllerApis .* Unexpected error handling request " + NOT_CONTROLLER,
     # A leader that was suspended or removed learns of its successor, unless one of its writes has failed before.
     r"Renouncing the leadership due to a metadata log event",
     # A former leader truncates what was not committed.
