@@ -33,11 +33,11 @@ DISK = STORAGE + "disk/mod.rs"
 CLEANER = LOG + "compaction/mod.rs"
 SYNC_EACH = ".iter().try_for_each(|path| disk::sync(path))"
 
-# Two rules have no row, since they guard against states that the simulation does not make:
+# Two rules are redundant in the states that the simulation makes, and have fixed tests in place of a row:
 # - A .swap beside a .cleaned is discarded. This broker fsyncs all files of its one new segment before the first
-#   rename, so either choice is right. Kafka can replace a segment with several.
+#   rename, so either choice is right. Kafka can replace a segment with several: see log/tests/gaps.rs.
 # - A folder's new name is fsynced before its files are deleted. A start sets the rest of a deleted topic aside
-#   anyway. It matters if the same partition is assigned to the broker again.
+#   anyway. It matters if the same partition is assigned to the broker again: see storage/removals.rs.
 BUGS = [
     swap(
         "a rename before the fsync",
@@ -93,6 +93,13 @@ BUGS = [
         ";",
         '; if PLANTED && content.contains("producer") { self.len += content.len() as u64; return Ok(()); }',
         "self.len, content.as_bytes())?",
+    ),
+    swap(
+        "retention deletes too early",
+        LOG + "retention.rs",
+        "now",
+        "Timestamp::from_millis(now.as_millis() + 500)",
+        "self.state.offsets(), config,",
     ),
     # Faults that the broker has had.
     swap(

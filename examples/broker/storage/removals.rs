@@ -108,3 +108,32 @@ impl Removals {
         result
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::disk::injection::{self, Loss, Machine};
+    use crate::tests::crash::Directory;
+    use std::fs;
+
+    /// The partition may be assigned to this broker again, which would then open the folder.
+    #[test]
+    fn a_power_failure_leaves_no_part_of_a_log_under_its_name() {
+        let (partition, names) = (TopicPartition::new("orders", 0), ["a", "b", "c"]);
+        for (operations, seed) in (0..7).flat_map(|it| (0..16).map(move |seed| (it, seed))) {
+            let directory = Directory::in_memory("removal").unwrap();
+            let (root, folder) = (directory.path(), folder_of(directory.path(), &partition));
+            fs::create_dir(&folder).unwrap();
+            names.iter().try_for_each(|it| fs::write(folder.join(it), it)).unwrap();
+            let reserve = DiskReserve::open(root.join("reserve")).unwrap();
+            let removals = Removals::new(root, Arc::new(reserve));
+            Machine::new(root, seed).swap();
+            removals.set_aside(&folder, &partition, Suffix::Delete).unwrap();
+            injection::crash_after(operations);
+            let has_finished = removals.delete_folders(|| true).is_ok();
+            injection::clear();
+            injection::power_failure(Loss::Random);
+            assert!(!folder.exists() || !has_finished && disk::names(&folder).unwrap() == names);
+        }
+    }
+}

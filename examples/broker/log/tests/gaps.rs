@@ -259,3 +259,22 @@ fn a_transaction_whose_marker_was_cleaned_below_the_log_start_is_not_open() {
         write(&mut opened, 1, 1);
     }
 }
+
+/// Kafka can replace a segment with several, and renames them to `.swap` from the last to the first.
+#[test]
+fn a_replacement_is_discarded_while_one_of_its_segments_is_named_cleaned() {
+    for (context, shutdown) in modes() {
+        let directory = Directory::new("half-swapped").unwrap();
+        drop(write_log(&context, &directory, 10));
+        let segments = directory.files("log").unwrap();
+        for (base, extension) in [(0, "log.cleaned"), (2, "log.swap")] {
+            let path = file(&directory, base, extension);
+            fs::copy(file(&directory, 0, "log"), &path).unwrap();
+            keep_batches(&path, |offset| (base..base + 2).contains(&offset));
+        }
+        let (opened, _) = Log::open_after(shutdown, &context, directory.path(), NOW).unwrap();
+        assert_eq!(offsets(&opened), (0..10).collect::<Vec<_>>());
+        let files = ["log", "cleaned", "swap"].map(|it| directory.files(it).unwrap());
+        assert_eq!(files, [segments, Vec::new(), Vec::new()]);
+    }
+}

@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// The low keys are frequent, and the high ones stay.
 const KEYS: usize = 12;
+/// The `retention.ms` of [`configs`].
+pub(super) const RETENTION_MS: i64 = 1_500;
 
 pub(super) const fn configs(policy: &str) -> [(&str, &str); 5] {
     [
@@ -80,6 +82,10 @@ impl Leader<'_> {
 
     fn append(self, batch: Batch) {
         let sent = self.send(&batch);
+        self.note_response(batch, sent);
+    }
+
+    fn note_response(self, batch: Batch, sent: Result<i64, i16>) {
         let last = self.history().window(batch.header.producer_id).next();
         if sent == Err(ErrorCode::OutOfOrderSequenceNumber.code())
             && last.is_some_and(|it| !self.has(it))
@@ -125,9 +131,12 @@ impl World {
 
     pub(super) fn retry(&mut self, topic: usize, producer: i64) {
         let Some(leader) = self.leader(topic) else { return };
-        if let Some(batch) = leader.history().window(producer).next().filter(|it| leader.has(it)) {
-            let sent = leader.send(batch);
-            assert!(sent == Ok(batch.base()), "8, a retry is no duplicate: {sent:?}");
+        let Some(last) = leader.history().window(producer).next().cloned() else { return };
+        let retry = leader.history().next_retry(&leader.partition.log(), &last, leader.now);
+        let (had_last, sent) = (leader.has(&last), leader.send(&retry));
+        if sent != Ok(last.base()) {
+            assert!(!had_last, "8, a retry is no duplicate: {sent:?}");
+            leader.note_response(retry, sent);
         }
     }
 
@@ -156,6 +165,7 @@ impl World {
         let topic =
             DeleteRecordsTopic::default().with_name(name.into()).with_partitions(partitions);
         let response = node.call(2, &DeleteRecordsRequest::default().with_topics(vec![topic]));
+        replica.deletion_requested = replica.deletion_requested.max(offset);
         match response.topics[0].partitions[0].error_code {
             code if !partition.log().may_delete_records() => {
                 assert_eq!(code, ErrorCode::PolicyViolation.code());

@@ -156,6 +156,14 @@ impl History {
         Batch { header, records: (log.end()..).zip(records).map(record).collect(), commits: None }
     }
 
+    /// The batch that a leader's log gets if it takes a retry of `sent` for a new one.
+    pub(crate) fn next_retry(&self, log: &Log, sent: &Batch, now: Timestamp) -> Batch {
+        let records: Vec<_> = sent.records.iter().map(|it| (it.key, it.value)).collect();
+        let mut batch = self.next_batch(log, sent.header.producer_id, &records, now);
+        batch.header.base_sequence = sent.header.base_sequence;
+        batch
+    }
+
     pub(crate) fn next_marker(
         &self,
         log: &Log,
@@ -201,6 +209,13 @@ impl History {
             }
         }
         offsets
+    }
+
+    /// The first offset that is neither older than `expired_before` nor `removable`.
+    pub(crate) fn first_retained(&self, expired_before: i64, removable: &[i64]) -> i64 {
+        let live = self.0.iter().filter(|it| it.header.max_timestamp.as_millis() >= expired_before);
+        let first = live.flat_map(|it| it.base()..it.end()).find(|it| !removable.contains(it));
+        first.unwrap_or_else(|| self.0.last().map_or(0, |it| it.end()))
     }
 
     /// Whether these batches lack a tombstone or a marker at or above `offset`.

@@ -6,7 +6,8 @@
 //! 1. A start succeeds after any fault, with no file repaired. A refused start has changed no file.
 //! 2. A kill loses no batch. A power failure loses none below the stored recovery point, and none
 //!    after a clean shutdown.
-//! 3. A log is a prefix of what was written, less what retention and compaction may remove.
+//! 3. A log is a prefix of what was written, less what retention and compaction may remove. A
+//!    replica in the ISR has all committed records.
 //! 4. Once a record is appended after a truncation, no removed batch, epoch or producer returns.
 //! 5. A follower catches up, and then has the history of its leader.
 //! 6. Producers, epochs, the last stable offset and the indexes are those of that history.

@@ -1,5 +1,6 @@
 //! What one replica has had in memory, and so may have on disk.
 
+use super::clients::RETENTION_MS;
 use super::history::{Batch, History};
 use super::steps::Dice;
 use crate::log::Log;
@@ -29,6 +30,8 @@ pub(super) struct Replica {
     pub(super) flushed: i64,
     /// A client was told that the records below this offset are deleted.
     pub(super) deleted: i64,
+    /// A client has asked this replica to delete the records below this offset.
+    pub(super) deletion_requested: i64,
     /// The highest log start offset so far. One that was not stored falls in a crash.
     max_start: i64,
     has_lost_records: bool,
@@ -136,6 +139,13 @@ impl Replica {
     pub(super) fn removable(&self, was_compacted: bool) -> Vec<i64> {
         let histories = [&self.current.history, &self.source].into_iter();
         histories.filter(|_| was_compacted).flat_map(History::obsolete_offsets).collect()
+    }
+
+    /// The offset up to which retention and `DeleteRecords` may have deleted.
+    pub(super) fn deletable(&self, was_compacted: bool, now: i64) -> i64 {
+        let removable = self.removable(was_compacted);
+        let retained = self.current.history.first_retained(now - RETENTION_MS, &removable);
+        retained.max(self.deletion_requested)
     }
 
     /// Checks the log, unless it has only had appends as the leader since the last check.

@@ -49,7 +49,7 @@ pub(super) enum Step {
     AdvanceTime {
         ms: i64,
     },
-    /// The steps run `meanwhile`, at an fsync that holds no lock.
+    /// The steps run `meanwhile`, at an fsync that holds no lock, or else afterwards.
     Background {
         node: usize,
         task: Task,

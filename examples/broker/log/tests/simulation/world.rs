@@ -4,6 +4,7 @@ use super::history::{History, NON_IDEMPOTENT_PRODUCER};
 use super::node::{Node, swapped};
 use super::replica::Replica;
 use super::steps::{Dice, Plan, Space, Step, TOPICS, Task};
+use crate::log::Log;
 use crate::random::SEEDED;
 use crate::storage::disk::injection::{
     self, AFTER_FSYNC, Machine, NOW_MS, OPERATIONS, PAGE_CACHE, PageCache,
@@ -11,7 +12,6 @@ use crate::storage::disk::injection::{
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::{SeededRandom, TopicId};
 use std::cell::RefCell;
-use std::mem::take;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::rc::Rc;
@@ -28,6 +28,32 @@ pub(super) struct Topic {
     pub(super) orphaned: Option<History>,
     pub(super) is_follower_in_isr: bool,
     pub(super) committed: i64,
+    /// The highest log start offset that any replica has been allowed to have.
+    pub(super) deletable: i64,
+}
+
+impl Topic {
+    /// Checks what a running broker has removed from either end of its log. A single node commits
+    /// records before they are flushed, so invariant 2 covers its end.
+    fn check_removals(&mut self, id: usize, log: &Log, now: i64, is_cluster: bool) {
+        let (start, end) = (log.start(), log.end());
+        if start > self.deletable {
+            let allowed = self.replicas.iter().map(|it| it.deletable(self.was_compacted, now));
+            self.deletable = allowed.fold(self.deletable, i64::max);
+            assert!(
+                start <= self.deletable,
+                "3, too much is deleted: {start} for {}",
+                self.deletable
+            );
+        }
+        let is_in_isr = self.is_follower_in_isr || id == self.leader && self.orphaned.is_none();
+        let has_committed = !(is_cluster && is_in_isr) || end >= self.committed;
+        assert!(
+            has_committed,
+            "3, a replica in the ISR lacks records: {end} for {}",
+            self.committed
+        );
+    }
 }
 
 #[derive(Debug)]
@@ -98,13 +124,14 @@ fn run_task(shared: &Rc<RefCell<World>>, id: usize, task: Task, meanwhile: &[Ste
     let Some(broker) = world.nodes[id].broker.clone() else { return };
     let (machine, mut skipped) = (Rc::clone(&world.nodes[id].machine), world.dice.below(12));
     drop(world);
-    let (world, own, mut steps) = (Rc::clone(shared), Rc::clone(&machine), meanwhile.to_vec());
+    let pending = Rc::new(RefCell::new(meanwhile.to_vec()));
+    let (world, own, steps) = (Rc::clone(shared), Rc::clone(&machine), Rc::clone(&pending));
     let hook = move |path: &Path| {
         swapped(&own, || {
             let mut world = world.borrow_mut();
-            if !steps.is_empty() && world.holds_no_lock(id, path) {
+            if !steps.borrow().is_empty() && world.holds_no_lock(id, path) {
                 if skipped == 0 {
-                    for step in take(&mut steps) {
+                    for step in steps.take() {
                         world.step(&step);
                     }
                 }
@@ -121,6 +148,9 @@ fn run_task(shared: &Rc<RefCell<World>>, id: usize, task: Task, meanwhile: &[Ste
         node.check_no_leftovers(task);
     }
     world.check();
+    for step in pending.take() {
+        world.step(&step);
+    }
 }
 
 impl World {
@@ -207,6 +237,7 @@ impl World {
                 }
                 if !is_ending {
                     replica.check(&log, topic.was_compacted, &mut self.dice);
+                    topic.check_removals(id, &log, self.now, self.plan.nodes > 1);
                 }
             }
         }
