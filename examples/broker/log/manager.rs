@@ -116,11 +116,11 @@ impl LogManager {
                 self.verify(replica, directory, &log.path, &log.replacements, shutdown, now)
                     .map(drop)
             })?;
-            before_changes()?;
-            startup.commit()?;
             if self.user_topic_resources.is_replicated {
                 self.caught_up.read(store)?;
             }
+            before_changes()?;
+            startup.commit()?;
             verified.extend(in_parallel(converted, verify)?);
             recovered.extend(in_parallel(verified, |(id, log)| {
                 self.recover(id, *log, now).map(|recovered| (id, Box::new(recovered)))

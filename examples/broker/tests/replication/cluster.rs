@@ -4,7 +4,7 @@ use crate::args::Args;
 use crate::broker::Broker;
 use crate::metadata::{MetadataSource, Quorum};
 use crate::partition::Partition;
-use crate::self_test::client::{Client, TestTopic};
+use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::tests::crash::Directory;
 use clap::Parser;
 use kafka_coordination::TopicId;
@@ -112,12 +112,21 @@ impl Cluster {
         files: &Directory,
         changes: &[MetadataRecord<'_>],
     ) -> (Arc<Broker>, Directory) {
-        let node = &self.nodes[id];
         let directory = files.copy_as_if_crashed(&directory_name()).unwrap();
-        let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
+        (self.open(id, &directory, changes).unwrap(), directory)
+    }
+
+    /// Starts a broker on this directory, with the metadata of node `id` plus `changes`.
+    pub(super) fn open(
+        &self,
+        id: usize,
+        directory: &Directory,
+        changes: &[MetadataRecord<'_>],
+    ) -> Result<Arc<Broker>, Failure> {
+        let (broker, mut loader) = (self.broker(id, directory, &[]), self.nodes[id].loader.clone());
         assert!(loader.load_records(0, changes.iter().copied()).is_empty());
-        broker.publisher.open(&loader.publish().unwrap().from_empty()).unwrap();
-        (broker, directory)
+        broker.publisher.open(&loader.publish().unwrap().from_empty())?;
+        Ok(broker)
     }
 
     /// Applies these records on every broker, as if the metadata log had committed them.

@@ -125,6 +125,20 @@ async fn a_directory_without_a_valid_time_keeps_its_log() {
 }
 
 #[tokio::test]
+async fn a_start_that_cannot_read_the_times_changes_no_file() {
+    let Absence { cluster, files, .. } = Absence::new("unreadable-caught-up-time").await;
+    let (stopped, directory) = cluster.reopen_from(1, &files, &[]);
+    stopped.publisher.close().unwrap();
+    stopped.logs.store.as_ref().unwrap().mark_clean_shutdown(0).unwrap();
+    let files = directory.copy_as_if_crashed("unreadable-caught-up-time-copy").unwrap();
+    fs::remove_file(files.path().join(FILE)).unwrap();
+    fs::create_dir(files.path().join(FILE)).unwrap();
+    let before = files.contents();
+    let error = cluster.open(1, &files, &[]).unwrap_err().to_string();
+    assert!(error.contains(FILE) && files.contents() == before, "{error}");
+}
+
+#[tokio::test]
 async fn the_static_cleanup_policy_applies_to_replication() {
     let mut cluster = Cluster::start(&[&["--config", "log.cleanup.policy=compact"], &[]]).await;
     cluster.create(BOTH_REPLICAS, &[]);
