@@ -12,7 +12,7 @@ use crate::config::static_config::{self, StaticConfig};
 use crate::coordinator::StallPoint;
 use crate::net::Listeners;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser};
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgGroup, CommandFactory, FromArgMatches, Parser, value_parser};
 use environment::environment_warning;
 use kafka_coordination::access::AuthorizerConfig;
@@ -277,7 +277,7 @@ impl Args {
         // With a file, a value of `--config` may have variables, and is validated with the file.
         let deferred =
             Self::command().mut_arg("config", |it| it.value_parser(static_config::split));
-        let mut matches = deferred.try_get_matches_from(&arguments)?;
+        let mut matches = deferred.try_get_matches_from(&arguments).map_err(hide_secret)?;
         if !matches.contains_id("file") && !matches.contains_id("config_file") {
             matches = Self::command().try_get_matches_from(&arguments)?;
         }
@@ -431,6 +431,20 @@ impl Default for Args {
 pub(crate) struct Endpoint {
     pub(crate) host: String,
     pub(crate) port: u16,
+}
+
+/// After a `--config` without its `=`, that argument or the next may have a password.
+fn hide_secret(mut error: clap::Error) -> clap::Error {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let quoted = match error.kind() {
+        ErrorKind::ValueValidation if argument.starts_with("--config <") => {
+            ContextKind::InvalidValue
+        }
+        ErrorKind::UnknownArgument if !argument.starts_with('-') => ContextKind::InvalidArg,
+        _ => return error,
+    };
+    error.insert(quoted, ContextValue::String("(not shown)".to_owned()));
+    error
 }
 
 /// Makes a negative number a value, so that the option's parser accepts it or names what it expects.

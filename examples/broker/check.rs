@@ -46,14 +46,13 @@ fn problems(args: &Args) -> Vec<String> {
 /// What a start finds only when it has bound the listeners.
 fn address_problems(args: &Args) -> Vec<String> {
     let (listeners, mut problems) = (args.listeners(), Vec::new());
-    for (count, it) in listeners.all.iter().enumerate().filter(|it| !it.1.address.ends_with(":0")) {
-        if let Some(other) =
-            listeners.all.iter().take(count).find(|other| other.address == it.address)
-        {
-            problems.push(format!(
-                "{}: {} has the address of {}. Choose another port",
-                it.source, it.name, other.name
-            ));
+    let sockets = listeners.all.iter().map(|it| (it.source, &*it.name, &*it.address));
+    let metrics = args.metrics.as_deref().map(|address| ("--metrics", "it", address));
+    let sockets: Vec<_> = sockets.chain(metrics).collect();
+    for (count, (source, name, address)) in sockets.iter().enumerate() {
+        if let Some((_, other, _)) = sockets.iter().take(count).find(|it| overlap(it.2, address)) {
+            problems
+                .push(format!("{source}: {name} has the address of {other}. Choose another port"));
         }
     }
     if args.is_clustered() {
@@ -64,4 +63,18 @@ fn address_problems(args: &Args) -> Vec<String> {
         problems.extend(listeners.advertised(&bound).err());
     }
     problems
+}
+
+/// Whether two addresses cannot both be bound. No host name is looked up.
+fn overlap(one: &str, other: &str) -> bool {
+    let (Some((one, port)), Some((other, other_port))) =
+        (one.rsplit_once(':'), other.rsplit_once(':'))
+    else {
+        return false;
+    };
+    let [one, other] = [one, other].map(|it| if it == "localhost" { "127.0.0.1" } else { it });
+    let covers = |wildcard: &str, host: &str| {
+        wildcard.is_empty() || wildcard == "0.0.0.0" && host.parse::<Ipv4Addr>().is_ok()
+    };
+    port == other_port && port != "0" && (one == other || covers(one, other) || covers(other, one))
 }

@@ -37,8 +37,13 @@ impl Environment {
 
     /// The value of the option `-DNAME=VALUE`.
     pub(crate) fn system_property(&self, name: &str) -> Option<&str> {
-        let variables = JVM_OPTIONS.iter().filter_map(|it| self.get(it));
-        let mut options = variables.flat_map(str::split_ascii_whitespace).rev();
-        options.find_map(|it| it.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))
+        JVM_OPTIONS.iter().rev().find_map(|variable| {
+            // Java removes quotes from the variables that it reads, and Kafka's scripts do not.
+            let quotes: &[char] = if variable.contains("JAVA") { &['"', '\''] } else { &[] };
+            self.get(variable)?.split_ascii_whitespace().rev().find_map(|option| {
+                let rest = option.trim_matches(quotes).strip_prefix("-D")?.strip_prefix(name)?;
+                Some(rest.strip_prefix('=')?.trim_matches(quotes))
+            })
+        })
     }
 }

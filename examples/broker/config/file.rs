@@ -41,6 +41,7 @@ struct Entry {
     follows_empty_secret: bool,
     /// Why the variables in the value are not replaced.
     unresolved: Option<ConfigError>,
+    has_unlisted_provider: bool,
 }
 
 impl Entry {
@@ -112,13 +113,21 @@ impl ConfigFile {
 
     fn insert(&mut self, key: &str, value: &str, line: Option<usize>, follows_empty_secret: bool) {
         let (value, is_read) = (trim(value), Cell::new(false));
-        let entry = Entry { value, line, is_read, follows_empty_secret, unresolved: None };
+        let entry = Entry {
+            value,
+            line,
+            is_read,
+            follows_empty_secret,
+            unresolved: None,
+            has_unlisted_provider: false,
+        };
         self.entries.insert(key.to_owned(), entry);
     }
 
     /// Replaces the variables in all values. [`Self::check_variables`] reports the failures.
     pub(crate) fn resolve_variables(&mut self, providers: &Providers) {
         for (key, entry) in &mut self.entries {
+            entry.has_unlisted_provider = providers.lacks_one_for(&entry.value);
             match providers.resolve(key, &entry.value) {
                 Ok(value) => entry.value = trim(&value),
                 Err(error) => entry.unresolved = Some(error),
@@ -134,6 +143,11 @@ impl ConfigFile {
                 Some(error) if is_config_name(key) => {
                     self.warnings.borrow_mut().extend(error.lines());
                 }
+                None if entry.has_unlisted_provider && entry.is_read.get() => self.warn(
+                    key,
+                    "the text of a variable is taken as the value, as by Kafka. Add its provider \
+                     to config.providers",
+                ),
                 _ => {}
             }
         }

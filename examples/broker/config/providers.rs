@@ -68,9 +68,7 @@ impl Providers {
             if resolved.len() > MAX_FILE_BYTES {
                 return Ok(());
             }
-            let variable = part.strip_suffix('}').and_then(|part| {
-                let (before, variable) = part.split_once("${")?;
-                let (name, reference) = variable.split_once(':')?;
+            let variable = split_variable(part).and_then(|(before, name, reference)| {
                 Some((before, self.by_name.get(name)?, reference))
             });
             match variable {
@@ -89,6 +87,12 @@ impl Providers {
             return Err(ConfigError::new(key, "its variables amount to more than 16 MiB"));
         }
         Ok(resolved)
+    }
+
+    /// Whether a variable names a provider that is not listed, and so stays as it is.
+    pub(crate) fn lacks_one_for(&self, value: &str) -> bool {
+        let mut variables = value.split_inclusive('}').filter_map(split_variable);
+        variables.any(|(_, name, _)| !self.by_name.contains_key(name))
     }
 
     fn spend(&self, bytes: u64) -> Result<(), String> {
@@ -201,6 +205,13 @@ impl AllowedPaths {
         }
         Ok(real)
     }
+}
+
+/// Splits `BEFORE${NAME:REFERENCE}`.
+fn split_variable(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, variable) = text.strip_suffix('}')?.split_once("${")?;
+    let (name, reference) = variable.split_once(':')?;
+    Some((before, name, reference))
 }
 
 /// A part of a variable, for a message. One that lacks its brace may run into a password.

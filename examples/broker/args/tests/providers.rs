@@ -72,6 +72,25 @@ fn variables_are_replaced_once_anywhere_in_a_value() {
 }
 
 #[test]
+fn a_variable_of_an_unlisted_provider_gets_a_warning() {
+    let root = files("providers-unlisted");
+    for (value, is_unlisted) in [("${other:hunter2}", true), ("${env:MY_NESTED}${1}", false)] {
+        let warnings = load(&root, &format!("broker.rack={value}"), "").unwrap().warnings.concat();
+        assert_eq!(warnings.contains("broker.rack: the text of a variable"), is_unlisted);
+        assert!(!warnings.contains("hunter2"));
+    }
+}
+
+#[test]
+fn an_override_without_its_equals_sign_is_not_quoted() {
+    for words in [&["ssl.key.password", "hunter2"][..], &["ssl.key.passwordhunter2"]] {
+        let arguments = ["broker", "server.properties", "--override"].iter().chain(words);
+        let error = Args::load(arguments).unwrap_err().to_string();
+        assert!(error.contains("(not shown)") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
 fn a_variable_that_cannot_be_replaced_is_the_one_error_of_its_key() {
     let root = files("providers-refused");
     for (name, size) in [("open/huge", MAX_FILE_BYTES + 1), ("open/large", MAX_FILE_BYTES)] {

@@ -1,7 +1,7 @@
 //! The fields of a certificate, and what among them Java supports and `webpki` does not.
 
 use super::subject;
-use super::trust::TrustError;
+use super::trust::{TrustError, TrustStore};
 use der::asn1::{AnyRef, ObjectIdentifier, UintRef};
 use der::oid::AssociatedOid;
 use der::oid::db::{rfc5912, rfc8410};
@@ -9,6 +9,8 @@ use der::{Decode, Encode};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
 use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 const SIGNATURE_ALGORITHMS: [ObjectIdentifier; 7] = [
     rfc5912::ECDSA_WITH_SHA_256,
@@ -80,6 +82,22 @@ impl Certificate {
             self.is_self_issued() || SIGNATURE_ALGORITHMS.contains(&self.fields().signature().oid);
         let signature = "has an unsupported signature, such as SHA-1, or ECDSA with SHA-512";
         self.unsupported().or_else(|| (!is_verifiable).then_some(signature))
+    }
+
+    /// Why a server is refused for this certificate, beyond [`Self::unsupported`].
+    pub(super) fn unsupported_for_server(
+        &self,
+        store: &TrustStore,
+        checks_name: bool,
+    ) -> Option<&'static str> {
+        let names = self.get::<SubjectAltName>().ok().flatten().unwrap_or_default().0;
+        let is_host = |it: &_| matches!(it, GeneralName::DnsName(_) | GeneralName::IpAddress(_));
+        if checks_name && !names.iter().any(is_host) {
+            Some("has no host among its subject alternative names, and the common name is not used")
+        } else {
+            let is_ca = self.is_ca().is_ok_and(|it| it) && !store.contains(&self.der);
+            is_ca.then_some("has CA:TRUE, and is not itself in the trust store")
+        }
     }
 
     fn has_supported_key(&self) -> bool {

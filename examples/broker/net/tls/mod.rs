@@ -34,7 +34,7 @@ const UNSUPPORTED_ALGORITHMS: &str =
     "P-521, Ed448, DSA, RSA below 2,048 bits, SHA-1, and ECDSA with SHA-512 are not supported";
 
 /// What the errors of `rustls` mean, for certificates that Java accepts or that are mixed up.
-const EXPLANATIONS: [(&str, &str); 12] = [
+const EXPLANATIONS: [(&str, &str); 13] = [
     (
         "UnsupportedCertVersion",
         "It is an X.509 version 1 certificate. Issue it again with extensions",
@@ -62,6 +62,7 @@ const EXPLANATIONS: [(&str, &str); 12] = [
     ("NoKxGroupsInCommon", "The key exchange must be ECDHE with X25519, P-256 or P-384"),
     ("BadSignature", "Its key is not that of the certificate, or is RSA below 2,048 bits"),
     ("InvalidSignatureForPublicKey", "Its CA is another of that name, or has RSA below 2,048 bits"),
+    ("SignatureAlgorithmsExtensionRequired", "TLS 1.0 and 1.1 are not supported"),
     ("InvalidContentType", "The peer does not use TLS"),
 ];
 
@@ -145,6 +146,7 @@ impl TlsClient {
             ConfigError::both(stores::key_store(config), stores::trust_store(config)),
             ConfigError::both(suites::provider(config), checks_name),
         )?;
+        stores::warn_of_peers(config, &keys, &store, checks_name);
         let (keys, algorithms) = (Arc::new(keys), provider.signature_verification_algorithms);
         let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
         let client = ClientConfig::builder_with_provider(provider)

@@ -16,10 +16,7 @@ pub(super) fn allowed_changes(config: &ListenerConfig<'_>) -> [bool; 2] {
 }
 
 fn key_store_error(config: &ListenerConfig<'_>, message: &str) -> ConfigError {
-    config
-        .non_empty("ssl.keystore.key")
-        .unwrap_or_else(|| config.get_or("ssl.keystore.location", ""))
-        .error(message)
+    stores::key_store_source(config).error(message)
 }
 
 fn trust_store_key<'a>(config: &ListenerConfig<'a>) -> Option<&'a str> {

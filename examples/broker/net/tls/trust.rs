@@ -76,6 +76,10 @@ impl TrustStore {
         Ok(())
     }
 
+    pub(super) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.certificates.contains(certificate)
+    }
+
     /// The subjects by which a client chooses its certificate. None if they are too many to send.
     pub(super) fn hints(&self) -> &[DistinguishedName] {
         let bytes: usize =
@@ -91,7 +95,7 @@ impl TrustStore {
         algorithms: &[&dyn SignatureVerificationAlgorithm],
         now: UnixTime,
     ) -> Result<(), TrustError> {
-        if self.certificates.contains(der) {
+        if self.contains(der) {
             let is_valid = Certificate::parse(der)?.is_valid_at(now);
             return require(is_valid, "it has expired, or is not valid yet");
         }
@@ -148,7 +152,7 @@ impl Certificate {
 
     /// Reads only the first field of the basic constraints, since `x509_cert` refuses a path length
     /// above 255.
-    fn is_ca(&self) -> Result<bool, TrustError> {
+    pub(super) fn is_ca(&self) -> Result<bool, TrustError> {
         const TRUE: &[u8] = b"\x01\x01\xff";
         let Some(found) = self.find(rfc5280::ID_CE_BASIC_CONSTRAINTS) else { return Ok(false) };
         let fields =

@@ -92,3 +92,20 @@ fn addresses_topics_and_the_journal_are_checked() {
     let expected = ["--topic a/b", "B has the address of A", "line 1 is damaged"];
     assert_problems(&load(&root, more, "--topic a/b"), &expected);
 }
+
+#[test]
+fn a_port_is_taken_under_any_name_of_its_host() {
+    let root = formatted("check-ports");
+    for (one, other, options, expected) in [
+        ("localhost:1", "127.0.0.1:1", "", &["B has the address of A"][..]),
+        ("127.0.0.1:1", "0.0.0.0:1", "", &["B has the address of A"]),
+        ("127.0.0.1:1", "[::1]:1", "", &[]),
+        (":1", ":2", "--metrics 2", &["--metrics: it has the address of B"]),
+    ] {
+        let more = format!(
+            "controller.quorum.voters=\nlog.dirs=ROOT/single\nlisteners=A://{one},B://{other}\n\
+             listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT"
+        );
+        assert_problems(&load(&root, &more, options), expected);
+    }
+}

@@ -116,10 +116,15 @@ fn a_missing_password_is_not_an_empty_one() {
 #[test]
 fn javas_check_of_revocations_gets_a_warning() {
     let own = Identity::new("own", None);
-    for is_on in [false, true] {
-        let option = format!("-Dcom.sun.net.ssl.checkRevocation={is_on}");
+    for (variable, value, is_on) in [
+        ("KAFKA_OPTS", "false", false),
+        ("KAFKA_OPTS", "true", true),
+        ("KAFKA_OPTS", "'true'", false),
+        ("JAVA_TOOL_OPTIONS", "'true'", true),
+    ] {
+        let option = format!("-Dcom.sun.net.ssl.checkRevocation={value}");
         let args =
-            member_in(&[("KAFKA_OPTS", &option)], "SSL", &(own.key_store() + &own.trust_store()));
+            member_in(&[(variable, &option)], "SSL", &(own.key_store() + &own.trust_store()));
         assert_eq!(args.unwrap().warnings.concat().contains("revoked"), is_on);
     }
 }
@@ -165,6 +170,44 @@ async fn an_unsupported_certificate_gets_a_warning_and_its_handshake_names_the_c
         );
         let error = principal_of(&args, &args).await.unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_is_refused_from_a_server_gets_a_warning() {
+    let root = Identity::new("root", None);
+    let only_mail = extension(17, false, &tlv(0x30, &[&tlv(0x81, &[b"a@example"])]));
+    let [nameless, ca] =
+        [only_mail, authority()].map(|it| Identity::with("own", Some(&root), &[it]));
+    for (own, trusted, more, cause) in [
+        (&nameless, &root, "", Some("alternative name")),
+        (&nameless, &root, "ssl.endpoint.identification.algorithm=", None),
+        (&ca, &root, "", Some("CA:TRUE")),
+        (&ca, &ca, "", None),
+    ] {
+        let args = member("SSL", &(own.key_store() + &trusted.trust_store() + more)).unwrap();
+        let warning = args.warnings.iter().find(|it| it.starts_with("ssl.keystore.key: "));
+        assert_eq!(warning.is_some(), principal_of(&args, &args).await.is_err());
+        assert_eq!(warning.map(|it| it.contains(cause.unwrap())), cause.map(|_| true));
+    }
+}
+
+/// Java's own store has the public CAs, which the property has kept from issuing client certificates.
+#[test]
+fn the_advice_for_a_missing_trust_store_follows_javas_property() {
+    let keys = Identity::new("own", None).key_store();
+    for (options, file) in [("", "cacerts"), ("-Djavax.net.ssl.trustStore=own", "javax.net.ssl")] {
+        let error = member_in(&[("KAFKA_OPTS", options)], "SSL", &keys).unwrap_err().to_string();
+        assert!(error.contains(file) && error.contains("cacerts") == options.is_empty(), "{error}");
+    }
+}
+
+#[test]
+fn a_binary_store_of_the_type_pem_is_told_its_type() {
+    let (directory, root) = (&Directory::new("not-pem").unwrap(), Identity::new("root", None));
+    for bytes in both_formats(Store { trusted: &[&root], ..Store::default() }) {
+        let keys = write(directory, "truststore", &bytes, "") + "ssl.truststore.type=PEM";
+        assert!(load_error(&keys).unwrap().contains("Set the type to JKS or PKCS12"));
     }
 }
 

@@ -20,6 +20,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 const KEY_PASSWORD: &str = "ssl.key.password";
 /// The system property with which Java uses revocation lists and OCSP.
 const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+const DEFAULT_TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const MAX_KEYS: usize = 32;
 const MAX_CERTIFICATES: usize = 10_000;
 
@@ -122,13 +123,37 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
     Ok(KeyStore(keys))
 }
 
+/// The config that has the key store, or names its file.
+pub(super) fn key_store_source<'a>(config: &ListenerConfig<'a>) -> Setting<'a> {
+    let location = || config.get_or("ssl.keystore.location", "");
+    config.non_empty("ssl.keystore.key").unwrap_or_else(location)
+}
+
+/// The certificates of a broker's peers are usually made like its own. If it refuses them, a start
+/// fails only after Kafka has been stopped.
+pub(super) fn warn_of_peers(
+    config: &ListenerConfig<'_>,
+    keys: &KeyStore,
+    store: &TrustStore,
+    checks_name: bool,
+) {
+    let own = keys.certificates();
+    let refused = own.filter_map(|it| Some((it, it.unsupported_for_server(store, checks_name)?)));
+    let effect = "This broker refuses brokers and controllers that have such a certificate";
+    warn_of(config, key_store_source(config), refused, effect);
+}
+
 /// The certificates that the certificate of a peer must be, or be signed with.
 pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, ConfigError> {
     let Some(Store { source, is_pem, entries, .. }) =
         Store::open(config, "ssl.truststore", "certificates")?
     else {
-        let advice = "For Java's default, name the file lib/security/cacerts of the JDK";
-        return Err(config.missing("ssl.truststore.location", advice));
+        let file = match config.file.environment.system_property(DEFAULT_TRUST_STORE) {
+            Some(_) => format!("of -D{DEFAULT_TRUST_STORE}"),
+            None => "lib/security/cacerts of the JDK".to_owned(),
+        };
+        let advice = format!("For Java's default, name the file {file}");
+        return Err(config.missing("ssl.truststore.location", &advice));
     };
     if is_pem {
         entries.require_pem_certificates(source)?;
@@ -158,6 +183,11 @@ pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, Con
     let refused = certificates.iter().filter_map(|it| Some((it, it.unsupported()?)));
     warn_of(config, source, refused, "Peers that depend on it may be refused");
     Ok(store)
+}
+
+/// Whether the bytes begin with a long `SEQUENCE`, as no text does.
+fn is_der(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x30, 0x80..=0x84, ..])
 }
 
 fn parse_all<'a>(all: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Vec<Certificate> {
@@ -220,7 +250,9 @@ impl<'a> Store<'a> {
         };
         let (password, mut budget) = (if is_pem { None } else { get("password") }, Budget::new());
         // As in Java, the content decides between JKS and PKCS12.
-        let entries = if is_pem {
+        let entries = if is_pem && (bytes.starts_with(jks::MAGIC) || is_der(&bytes)) {
+            return wrong_type("the store is not in PEM. Set the type to JKS or PKCS12");
+        } else if is_pem {
             pem::read(&bytes)
         } else if bytes.starts_with(jks::MAGIC) {
             jks::read(&bytes, password.map(|it| it.value))
