@@ -5,7 +5,9 @@
 //!
 //! - The fetched batches lack offsets. Only committed records are compacted, so the follower lacks
 //!   a committed record: it is in no ISR, ELR or proposed ISR, and the leader has all that it drops.
-//!   This makes the decision safe, whatever its metadata or its clock say.
+//!   This makes the decision safe, whatever its metadata or its clock say. A hole that a power
+//!   failure has left in the leader's log looks the same, and the follower then loses those records
+//!   too, as it does when a leader has lost its tail.
 //! - It was last caught up too long ago. This only saves refetches that are not needed.
 
 use super::fetcher::complete_batches;
