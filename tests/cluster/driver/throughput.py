@@ -1,12 +1,10 @@
 """Measures three example brokers, three of Kafka's and a bare relay, with acks=all and replication factor 3."""
 
 import argparse
-import itertools
-import json
+import math
 import os
 import re
 import shutil
-import socket
 import struct
 import subprocess
 import sys
@@ -20,15 +18,15 @@ import java
 from cluster import Cluster, new_uuid, small_internal_topics
 from nodes import Configs, Site, wait
 from process import Process, kill_all
-from programs import ROOT, build, limit
+from programs import build, limit
+from relay import MODES, Relays, build_relay
 from security import ADMIN, SecuredCluster
+from steps import measure_steps, print_steps
 
 IDS = (11, 12, 13)
 TOPIC = "measured"
 RECORD_BYTES = 100
 LOW_RATE = 1_000
-# The default of the producer's `max.in.flight.requests.per.connection`.
-IN_FLIGHT = 5
 # Where a batch has its number of records.
 RECORD_COUNT_POSITION = 57
 # Longer than the broker session timeout, so that the next registration is not a duplicate.
@@ -140,37 +138,13 @@ def newer_batches(cluster: Cluster) -> list[bytes]:
     return batches[len(batches) // 2 :]
 
 
-def build_relay() -> str:
-    command = "cargo", "build", "--locked", "--release", "--package", "relay", "--message-format=json"
-    messages = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
-    return next(it["executable"] for it in map(json.loads, messages) if it.get("executable"))
-
-
-def measure_relay(program: str, batches: list[bytes], records: int) -> Figures:
+def measure_relay(program: Path, mode: str, batches: list[bytes], records: int) -> Figures:
     """Sends these batches, repeated until they have that many records, to a relay with two followers."""
-    relays: list[Process] = []
-
-    def start(*followers: str) -> str:
-        path = DIRECTORY / f"relay-{len(relays)}"
-        relays.append(Process(path.name, [program, str(path), *followers], path.with_suffix(".log")))
-        return relays[-1].until(time.monotonic() + 60)
-
-    def send() -> None:
-        sent, in_flight = 0, 0
-        for batch in itertools.cycle(batches):
-            while in_flight > (IN_FLIGHT - 1 if sent < records else 0):
-                if not leader.recv(1):
-                    raise ConnectionResetError(relays[-1].last_output())
-                in_flight -= 1
-            if sent >= records:
-                return
-            leader.sendall(batch)
-            sent, in_flight = sent + struct.unpack_from(">i", batch, RECORD_COUNT_POSITION)[0], in_flight + 1
-
-    with socket.create_connection(("127.0.0.1", int(start(start(), start()))), 60) as leader:
-        leader.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _, seconds = with_processor_seconds(relays, send)
-    return {"cost": seconds / records * 1e6, "batch": mean_bytes(batches)}
+    relays = Relays(program, mode, DIRECTORY)
+    counted = sum(struct.unpack_from(">i", batch, RECORD_COUNT_POSITION)[0] for batch in batches)
+    rounds = math.ceil(records / counted)
+    _, seconds = with_processor_seconds(relays.processes, lambda: relays.send(batches * rounds))
+    return {"cost": seconds / (rounds * counted) * 1e6, "batch": mean_bytes(batches)}
 
 
 def mean_bytes(batches: list[bytes]) -> float:
@@ -220,14 +194,14 @@ def measure(options: argparse.Namespace, kind: str, kafka_rate: float | None = N
     return figures, batches
 
 
-def print_table(kafka: Figures, ours: Figures, relay: Figures, partitions: int) -> None:
-    print("| `acks=all`, replication factor 3 | Kafka | example broker | example broker / Kafka | relay |")
-    print("| --- | --- | --- | --- | --- |")
+def print_table(kafka: Figures, ours: Figures, relays: list[Figures], partitions: int) -> None:
+    print("| `acks=all`, replication factor 3 | Kafka | example broker | ratio | pushing relay | pulling relay |")
+    print("| --- " * 6 + "|")
     for row, (label, digits) in ROWS.items():
         if row in ours:
-            theirs, own, bare = (f"{it[row]:,.{digits}f}" if row in it else "" for it in (kafka, ours, relay))
+            theirs, own, *bare = (f"{it[row]:,.{digits}f}" if row in it else "" for it in (kafka, ours, *relays))
             ratio = f"{ours[row] / kafka[row]:.2f}×" if kafka.get(row) else ""
-            print(f"| {label.format(partitions=partitions)} | {theirs} | {own} | {ratio} | {bare} |")
+            print(f"| {label.format(partitions=partitions)} | {theirs} | {own} | {ratio} | {' | '.join(bare)} |")
 
 
 def main() -> None:
@@ -237,16 +211,24 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=8, metavar="N", help="of each timed phase (8)")
     parser.add_argument("--partitions", type=int, default=1_000, metavar="N", help="of the idle cluster (1,000)")
     parser.add_argument("--only-produce", action="store_true", help="only the first rows, and without Kafka's brokers")
+    parser.add_argument("--only-steps", action="store_true", help="only the table of the steps of one batch")
     options = parser.parse_args()
     limit(3600)
     java.install()
     options.program, relay_program = options.program or build("broker"), build_relay()
-    kafka = {} if options.only_produce else measure(options, "kafka")[0]
-    ours, batches = measure(options, "ours", kafka.get("rate"))
+    if not options.only_steps:
+        kafka = {} if options.only_produce else measure(options, "kafka")[0]
+        ours, batches = measure(options, "ours", kafka.get("rate"))
+        clear()
+        relays = [measure_relay(relay_program, mode, batches, options.records) for mode in MODES]
+        print_table(kafka, ours, relays, options.partitions)
+        print()
     clear()
-    relay = measure_relay(relay_program, batches, options.records)
+    if shutil.which("perf"):
+        print_steps(measure_steps(options.program.resolve(), relay_program, DIRECTORY, CONFIGS))
+    else:
+        print("The steps of a batch are not counted: perf is not installed.")
     clear()
-    print_table(kafka, ours, relay, options.partitions)
 
 
 main()

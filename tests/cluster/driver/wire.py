@@ -41,15 +41,27 @@ def request(api_key: int, version: int, body: bytes) -> bytes:
     return struct.pack(">hhih", api_key, version, 0, -1) + body
 
 
+def framed(content: bytes) -> bytes:
+    return struct.pack(">i", len(content)) + content
+
+
+def receive(connection: socket.socket, length: int) -> bytes:
+    received = b""
+    while len(received) < length:
+        if not (more := connection.recv(min(length - len(received), 1 << 16))):
+            raise ConnectionResetError("the response is incomplete")
+        received += more
+    return received
+
+
+def receive_frame(connection: socket.socket) -> bytes:
+    return receive(connection, int.from_bytes(receive(connection, 4), "big"))
+
+
 def exchange(connection: socket.socket, content: bytes) -> bytes:
     """Sends a request with its header, and returns the response with its header."""
-    connection.sendall(struct.pack(">i", len(content)) + content)
-    with connection.makefile("rb") as stream:
-        length = int.from_bytes(stream.read(4), "big")
-        response = stream.read(length)
-    if length == 0 or len(response) < length:
-        raise ConnectionResetError("the response is incomplete")
-    return response
+    connection.sendall(framed(content))
+    return receive_frame(connection)
 
 
 def call(to: int | socket.socket, api_key: int, version: int, body: bytes, seconds: float = 10) -> bytes:

@@ -1,47 +1,84 @@
 //! The least that a replica does for a record batch: it receives it, verifies its checksum, appends
-//! it to a file, forwards it to its followers, and acknowledges it with one byte once they have.
+//! it to a file, and acknowledges it with the file's length once its followers have.
 //!
-//! `relay FILE [FOLLOWER_PORT]...` prints its port, and serves one connection until that closes.
+//! `relay push|pull FILE [FOLLOWER_PORT]...` prints its port, and serves one connection until that
+//! closes. With `push` it forwards the batch that it has received. With `pull` a follower's
+//! acknowledgement is also its fetch, as in Kafka, and gets the file's bytes from that position on.
 
 use core::error::Error;
 use core::net::Ipv4Addr;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 
+const USAGE: &str = "usage: relay push|pull FILE [FOLLOWER_PORT]...";
 /// The base offset and the length of a batch.
 const PREFIX_BYTES: usize = 12;
 /// The position of the checksum, which covers all that follows it.
 const CRC_POSITION: usize = 17;
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
+struct Follower {
+    stream: TcpStream,
+    /// The length of its file.
+    position: u64,
+}
+
+impl Follower {
+    fn await_position(&mut self) -> io::Result<()> {
+        let mut position = [0; 8];
+        self.stream.read_exact(&mut position)?;
+        self.position = u64::from_be_bytes(position);
+        Ok(())
+    }
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let mut log = File::create(arguments.next().ok_or("usage: relay FILE [FOLLOWER_PORT]...")?)?;
+    let is_pulled = match arguments.next().as_deref() {
+        Some("push") => false,
+        Some("pull") => true,
+        _ => return Err(USAGE.into()),
+    };
+    let mut log = File::create_new(arguments.next().ok_or(USAGE)?)?;
     let mut followers = Vec::new();
     for port in arguments {
-        let follower = TcpStream::connect((Ipv4Addr::LOCALHOST, port.parse()?))?;
-        follower.set_nodelay(true)?;
-        followers.push(follower);
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port.parse()?))?;
+        stream.set_nodelay(true)?;
+        followers.push(Follower { stream, position: 0 });
     }
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     println!("{}", listener.local_addr()?.port());
     let (sender, _) = listener.accept()?;
     sender.set_nodelay(true)?;
 
-    let (mut input, mut buffer) = (BufReader::new(&sender), vec![0; MAX_BATCH_BYTES]);
+    let mut input = BufReader::new(&sender);
+    let (mut buffer, mut end) = (vec![0; MAX_BATCH_BYTES], 0);
     while !input.fill_buf()?.is_empty() {
         let batch = receive(&mut input, &mut buffer)?;
         log.write_all(batch)?;
-        followers.iter_mut().try_for_each(|follower| follower.write_all(batch))?;
-        followers.iter_mut().try_for_each(|follower| follower.read_exact(&mut [0]))?;
-        (&sender).write_all(&[0])?;
+        end += batch.len() as u64;
+        for follower in &mut followers {
+            if is_pulled {
+                log.read_exact_at(batch, follower.position)?;
+            }
+            follower.stream.write_all(batch)?;
+        }
+        followers.iter_mut().try_for_each(Follower::await_position)?;
+        if followers.iter().any(|follower| follower.position != end) {
+            return Err("a follower has other batches".into());
+        }
+        (&sender).write_all(&end.to_be_bytes())?;
     }
     Ok(())
 }
 
 /// Reads the next batch, and verifies its checksum.
-fn receive<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> Result<&'a [u8], Box<dyn Error>> {
+fn receive<'a>(
+    input: &mut impl Read,
+    buffer: &'a mut [u8],
+) -> Result<&'a mut [u8], Box<dyn Error>> {
     let mut prefix = [0; PREFIX_BYTES];
     input.read_exact(&mut prefix)?;
     let [.., a, b, c, d] = prefix;
