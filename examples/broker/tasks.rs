@@ -15,6 +15,7 @@ use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{JoinError, JoinSet, block_in_place};
+use tracing::warn;
 
 /// Work on this many bytes takes a millisecond or more.
 const LARGE_WORK_BYTES: usize = 256 << 10;
@@ -98,6 +99,25 @@ pub(crate) fn spawn_thread<T: Send + 'static, F: AsyncFnOnce() -> T + Send + 'st
     Ok(async { receiver.await.map_err(io::Error::other)? })
 }
 
+/// Runs a task that blocks at most of its steps. On a thread of its own, [`block`] wakes no other
+/// thread. The task stays in the runtime if no thread can be started, or if that has only one.
+pub(crate) async fn run_on_own_thread<F: Future<Output = ()>>(
+    name: &str,
+    task: impl Fn() -> F + Clone + Send + 'static,
+) {
+    if is_multi_threaded() {
+        let own = task.clone();
+        let ended = async { spawn_thread(name, async move || own().await)?.await };
+        let Err(error) = ended.await else { return };
+        warn!("the task {name} has no thread of its own: {error}");
+    }
+    task().await;
+}
+
+fn is_multi_threaded() -> bool {
+    Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
 /// Runs `work`, which processes `bytes` bytes. From `LARGE_WORK_BYTES` on it runs in
 /// `block_in_place`, so that the other tasks of this worker thread move to another thread.
 pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
@@ -109,12 +129,7 @@ pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
         IS_BLOCKING.set(was_blocking);
         result
     };
-    let is_multi_threaded = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
-    if bytes >= LARGE_WORK_BYTES && Handle::try_current().is_ok_and(is_multi_threaded) {
-        block_in_place(work)
-    } else {
-        work()
-    }
+    if bytes >= LARGE_WORK_BYTES && is_multi_threaded() { block_in_place(work) } else { work() }
 }
 
 /// Runs `work`, which may wait for the disk, without holding up the other tasks of this thread.

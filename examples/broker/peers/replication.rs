@@ -2,13 +2,13 @@
 //! `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
 //!
 //! Each leader gets two tasks, each with its own connection, so that a fetch that waits for records
-//! does not block `ListOffsets`. The `Replication` state machine decides which request to send
-//! when, and backs off after errors.
+//! does not block `ListOffsets`. The task that fetches and appends has its own thread. The
+//! `Replication` state machine decides which request to send when, and backs off after errors.
 
 use super::{Controller, PeerConnection};
 use crate::console::RateLimitedWarning;
 use crate::partition::Replicas;
-use crate::tasks::{block_if_large, propagate_panic};
+use crate::tasks::{block_if_large, propagate_panic, run_on_own_thread};
 use crate::topics::MetadataCache;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -38,7 +38,7 @@ const PARTITION_COST: usize = 8 << 10;
 static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Sends the requests of the broker's replicas.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Replicator {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) cache: Arc<MetadataCache>,
@@ -124,26 +124,27 @@ async fn alter_partition(
 }
 
 impl LeaderTasks {
-    fn spawn(
-        Replicator { replicas, cache, socket_timeout, .. }: &Replicator,
-        id: i32,
-        tasks: &mut JoinSet<()>,
-    ) -> Self {
-        let new_connection = || LeaderConnection {
-            replicas: Arc::clone(replicas),
-            cache: Arc::clone(cache),
-            id,
-            connection: PeerConnection::to_brokers(&cache.node, "fetcher-0"),
-            timeout: *socket_timeout,
-        };
+    fn spawn(replicator: &Replicator, id: i32, tasks: &mut JoinSet<()>) -> Self {
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
-        tasks.spawn(new_connection().fetch(Arc::clone(&can_fetch)));
-        tasks.spawn(new_connection().list_offsets(requests));
+        tasks.spawn(LeaderConnection::new(replicator, id).list_offsets(requests));
+        let (replicator, notified) = (replicator.clone(), Arc::clone(&can_fetch));
+        let fetch = move || LeaderConnection::new(&replicator, id).fetch(Arc::clone(&notified));
+        tasks.spawn(run_on_own_thread("replica-fetcher", fetch));
         Self { can_fetch, list_offsets }
     }
 }
 
 impl LeaderConnection {
+    fn new(Replicator { replicas, cache, socket_timeout, .. }: &Replicator, id: i32) -> Self {
+        Self {
+            replicas: Arc::clone(replicas),
+            cache: Arc::clone(cache),
+            id,
+            connection: PeerConnection::to_brokers(&cache.node, "fetcher-0"),
+            timeout: *socket_timeout,
+        }
+    }
+
     /// The leader's address, which may have changed since the last request.
     fn address(&self) -> io::Result<(String, u16)> {
         let (topics, listener) = (self.cache.topics(), &self.cache.node.listener);
