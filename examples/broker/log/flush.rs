@@ -2,8 +2,7 @@
 
 use super::files::{INDEXES, LOG, SNAPSHOT};
 use super::{LocalLog, Log};
-use crate::storage::Priority;
-use crate::storage::disk::{self, with_path};
+use crate::storage::{Priority, disk};
 use crate::sync::lock;
 use crate::tasks::block;
 use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
@@ -115,10 +114,8 @@ impl Log {
         local.prune_snapshots(state);
         local.write_epochs(Priority::Cleanup)?;
         let paths = local.unflushed_through(i64::MAX, i64::MAX);
+        local.segments.cut_partial_write()?;
         let Some(files) = &mut local.files else { return Ok(()) };
-        // This cuts what a failed append has left.
-        let path = files.path(active.base_offset, LOG);
-        disk::open_at_end(&path, active.size_bytes).map_err(with_path(&path))?;
         paths.iter().try_for_each(|path| disk::sync(path))?;
         files.raise_recovery_point(active.base_offset);
         files.catch_up(Priority::Cleanup)?;

@@ -185,7 +185,10 @@ impl LocalLog {
         now: Timestamp,
     ) -> io::Result<()> {
         let cost = self.files.as_ref().map_or(0, |_| usize::MAX);
-        block_if_large(cost, || self.complete_indexes(state, priority))?;
+        block_if_large(cost, || {
+            self.complete_indexes(state, priority)?;
+            self.segments.cut_partial_write()
+        })?;
         // Without it, recovery replays more of the log.
         let _ = self.take_snapshot(base, state, priority);
         self.begin_segment(base, now);

@@ -252,6 +252,14 @@ impl Segments {
         Ok(())
     }
 
+    /// Removes what an append has left in the active `.log` file if its rollback has failed too. The
+    /// next [write](Self::write) to that file would do the same.
+    pub(super) fn cut_partial_write(&self) -> io::Result<()> {
+        let path = self.path(self.active_base(), SegmentFile::Log);
+        let Some((active, path)) = self.active().zip(path) else { return Ok(()) };
+        disk::open_at_end(&path, active.size_bytes).map(drop).map_err(with_path(&path))
+    }
+
     /// Adds the batch that was just written to the active segment and its indexes.
     pub(super) fn index(&mut self, batch: &BatchSummary, config: &LogConfig, now: Timestamp) {
         let Some(active) = self.list.last_mut() else { return };

@@ -278,3 +278,22 @@ fn a_replacement_is_discarded_while_one_of_its_segments_is_named_cleaned() {
         assert_eq!(files, [segments, Vec::new(), Vec::new()]);
     }
 }
+
+/// Kafka trusts a flushed segment, and a start after a kill would cut the log at these bytes.
+#[test]
+fn a_roll_cuts_what_an_append_has_left_whose_rollback_failed() {
+    for (context, shutdown) in modes() {
+        let directory = Directory::new("failed-rollback").unwrap();
+        let mut log = write_log(&context, &directory, 3);
+        let (path, large) = (file(&directory, 0, "log"), [(&[3][..], Some(&[0; 100][..]))]);
+        let sealed = fs::read(&path).unwrap();
+        injection::crash_after(0);
+        log.produce(&record(3, 3), NOW).unwrap_err();
+        injection::clear();
+        assert!(fs::read(&path).unwrap().len() > sealed.len());
+        log.produce(&encode_records(BatchHeader::new(NOW), large).unwrap(), NOW).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), sealed);
+        let (opened, _) = Log::open_after(shutdown, &context, directory.path(), NOW).unwrap();
+        assert_eq!(offsets(&opened), [0, 1, 2, 3]);
+    }
+}
