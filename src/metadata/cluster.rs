@@ -5,12 +5,13 @@ use super::image::{MetadataImage, Partitions, TopicView};
 #[cfg(not(feature = "cluster"))]
 use super::minimal_registration::{BrokerRegistration, PartitionRegistration};
 use super::names::TopicNames;
+use super::partition_list::PartitionList;
 #[cfg(feature = "cluster")]
 use super::{BrokerRegistration, PartitionRegistration, cluster_state::ClusterState};
 use crate::topic::{TopicId, TopicName};
 use alloc::collections::BTreeSet;
 use core::fmt;
-use rpds::{RedBlackTreeMapSync, VectorSync};
+use rpds::RedBlackTreeMapSync;
 
 /// The cluster's metadata in memory, changed by [`ImageDelta`]s.
 ///
@@ -37,7 +38,7 @@ pub struct ClusterImage {
 pub(super) struct Topic {
     pub(super) name: TopicName,
     /// By partition index. Invariant: there are at most `i32::MAX` partitions.
-    pub(super) partitions: VectorSync<PartitionRegistration>,
+    pub(super) partitions: PartitionList<PartitionRegistration>,
 }
 
 impl ClusterImage {
@@ -147,8 +148,7 @@ impl ClusterImage {
             });
         }
         self.ids_by_name.insert_mut(name.clone(), id);
-        self.topics
-            .insert_mut(id, Topic { name: name.clone(), partitions: VectorSync::new_sync() });
+        self.topics.insert_mut(id, Topic { name: name.clone(), partitions: PartitionList::new() });
         Ok(())
     }
 
@@ -180,7 +180,7 @@ impl Topic {
             return Err(ImageError::NotNextPartition { id, partition, next });
         }
         check_replicas(id, partition, registration.replicas())?;
-        self.partitions.push_back_mut(registration);
+        self.partitions.push(registration);
         Ok(())
     }
 

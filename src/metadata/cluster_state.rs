@@ -39,7 +39,7 @@ impl ClusterImage {
         &self,
         topic: TopicId,
     ) -> impl Iterator<Item = (i32, &PartitionRegistration)> {
-        (0..).zip(self.topics.get(&topic).into_iter().flat_map(|topic| &topic.partitions))
+        (0..).zip(self.topics.get(&topic).into_iter().flat_map(|topic| topic.partitions.iter()))
     }
 
     /// The topic names in ascending order, starting at `first`.

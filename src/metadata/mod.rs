@@ -47,6 +47,7 @@ mod image;
 #[cfg(not(feature = "cluster"))]
 mod minimal_registration;
 mod names;
+mod partition_list;
 
 pub use cluster::ClusterImage;
 pub use delta::{ChangedTopic, ImageChanges, ImageDelta, ImageError};

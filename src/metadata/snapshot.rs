@@ -136,7 +136,7 @@ impl ClusterImage {
         let controllers = self.controllers().map(|(id, it)| encode_controller(id, it));
         let topics = self.topics.iter().flat_map(move |(&topic_id, topic)| {
             let record = encode(TopicRecord { name: topic.name.as_str().into(), topic_id }, 0);
-            let partitions = (0..).zip(&topic.partitions);
+            let partitions = (0..).zip(topic.partitions.iter());
             iter::once(record).chain(
                 partitions
                     .map(move |(index, it)| encode_partition(topic_id, index, it, level, has_elr)),
