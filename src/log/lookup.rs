@@ -76,12 +76,12 @@ pub fn find_timestamp<R: SegmentReader>(
     for segment in segments.iter().filter(|segment| segment.max_timestamp >= timestamp) {
         let mut files = Files { segment, reader };
         let entry = files.time_entries_while(|entry| entry.timestamp <= timestamp)?.last;
-        let offset = entry.map_or(log_start_offset, |entry| entry.offset.max(log_start_offset));
-        let entry = files.offset_entries_through(offset)?.last;
-        let may_match = |batch: &BatchSummary| {
-            stop_if(batch.max_timestamp >= timestamp && batch.last_offset >= offset)
-        };
-        let mut next = files.walk_from_entry(entry, may_match)?;
+        // The batch of an entry with a lower timestamp need not be read. Zeros may be padding.
+        let is_lower = |entry: Timestamp| entry.as_millis() > 0 && entry < timestamp;
+        let offset = entry.map(|it| it.offset.saturating_add(is_lower(it.timestamp).into()));
+        let offset = offset.map_or(log_start_offset, |offset| offset.max(log_start_offset));
+        let may_match = |batch: &BatchSummary| batch.max_timestamp >= timestamp;
+        let mut next = files.find_matching(offset, may_match)?;
         while let Some(batch) = next {
             let mut found = None;
             files.scan(batch, codec, |record| {
@@ -93,7 +93,7 @@ pub fn find_timestamp<R: SegmentReader>(
             if found.is_some() {
                 return Ok(found);
             }
-            next = files.walk(position_after(batch), may_match)?;
+            next = files.walk(position_after(batch), |it| stop_if(may_match(it)))?;
         }
     }
     Ok(None)

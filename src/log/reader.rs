@@ -113,6 +113,15 @@ impl<R: SegmentReader> Files<'_, R> {
 
     /// Returns the first batch whose last offset is at or above `offset`.
     pub(super) fn find(&mut self, offset: i64) -> Result<Option<Located>, SegmentError<R::Error>> {
+        self.find_matching(offset, |_| true)
+    }
+
+    /// Like [`find`](Self::find), among the batches that match.
+    pub(super) fn find_matching(
+        &mut self,
+        offset: i64,
+        matches: impl Fn(&BatchSummary) -> bool,
+    ) -> Result<Option<Located>, SegmentError<R::Error>> {
         let Prefix { last, next, .. } = self.offset_entries_through(offset)?;
         // Large batches each have an entry, and then the next entry saves a read.
         let start = last.map_or(0, |entry| entry.position);
@@ -120,10 +129,11 @@ impl<R: SegmentReader> Files<'_, R> {
             && last.is_none_or(|last| last.offset < offset)
             && let Some((position, batch)) = self.walk(next.position, |_| ControlFlow::Break(()))?
             && batch.base_offset.is_some_and(|base| (base..=batch.last_offset).contains(&offset))
+            && matches(&batch)
         {
             return Ok(Some((position, batch)));
         }
-        self.walk_from_entry(last, |batch| stop_if(batch.last_offset >= offset))
+        self.walk_from_entry(last, |batch| stop_if(batch.last_offset >= offset && matches(batch)))
     }
 
     /// Like [`walk`](Self::walk), from an entry of the offset index, or from the segment's start.

@@ -220,6 +220,42 @@ fn a_large_batch_among_large_ones_is_found_with_one_header() {
 }
 
 #[test]
+fn a_timestamp_among_large_batches_is_found_without_reading_another_batch() {
+    let mut log = StoredLog::new(0, LogConfig::default(), at(0));
+    for offset in 0..6 {
+        let records = [OwnedRecord { value: Some(vec![0; 9_000]), ..record(offset, 2 * offset) }];
+        log.append(&encode(&header_for(&records), &records), at(0));
+    }
+    let mut reader = ExactReader(&log.files, Vec::new());
+    for timestamp in 3..=10 {
+        reader.1.clear();
+        let found = find_timestamp(&log.segments, 0, at(timestamp), &mut reader, None).unwrap();
+        assert_eq!(found.map(|it| it.offset), Some((timestamp + 1) / 2));
+        let reads = reader.1.iter().filter(|it| it.0 == SegmentFile::Log);
+        let positions: Vec<_> = reads.map(|it| it.1.start).collect();
+        assert_eq!(positions, [positions[0]; 2], "its header, and then all of it");
+    }
+}
+
+#[test]
+fn a_search_among_large_batches_skips_no_record_of_a_damaged_segment() {
+    let mut log = StoredLog::new(0, LogConfig::default(), at(0));
+    for (offset, timestamp) in (0..).zip([10, 20, 15, 30, 40, 50]) {
+        let records = [OwnedRecord { value: Some(vec![0; 9_000]), ..record(offset, timestamp) }];
+        log.append(&encode(&header_for(&records), &records), at(0));
+    }
+    // No CRC covers a base offset.
+    let position = log.files.0[0].log.len() / 2;
+    log.files.0[0].log[position + 7] = 1;
+    let found = find_timestamp(&log.segments, 0, at(25), &mut &log.files, None);
+    assert!(matches!(found, Err(SegmentError::Corrupt { .. })), "{found:?}");
+
+    log.files.0[0].time_index.fill(0);
+    let found = find_timestamp(&log.segments, 0, at(5), &mut &log.files, None);
+    assert_eq!(found.unwrap().map(|it| it.offset), Some(0));
+}
+
+#[test]
 fn a_search_streams_compressed_records_of_any_size() {
     let codec = Codecs { chunk_bytes: 1_000, record_bytes_max: 0 };
     for compression in COMPRESSIONS {
