@@ -192,7 +192,7 @@ impl<T: Copy> PagedVec<T> {
     }
 
     /// Appends an element. `len` is the current number of elements.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, len: usize, element: T) {
         let page = len / PAGE_LEN;
         if page == self.pages.len() {

@@ -106,7 +106,7 @@ impl ProducerTable {
     }
 
     /// Adds a producer. Returns `false` if the table already contains its id.
-    #[inline]
+    #[inline(always)]
     pub(super) fn insert(
         &mut self,
         producer_id: i64,
