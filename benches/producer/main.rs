@@ -14,6 +14,7 @@
 )]
 
 mod append;
+mod cache_miss;
 mod expiry;
 mod snapshot;
 #[path = "../support/timing.rs"]
@@ -22,6 +23,7 @@ mod timing;
 fn main() {
     let mut criterion = timing::criterion();
     append::bench(&mut criterion);
+    cache_miss::bench(&mut criterion);
     expiry::bench(&mut criterion);
     snapshot::bench(&mut criterion);
     criterion.final_summary();

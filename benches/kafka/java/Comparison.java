@@ -32,6 +32,8 @@ public final class Comparison {
     }
 
     private static final List<Operation> OPERATIONS = List.of(
+        new Operation("for scale: one dependent cache miss in # MiB",
+            "CacheMisses.load", "producer", "memory/dependent cache miss/#", 160),
         new Operation("fetch, nothing new in # partitions",
             "FetchSessions.idle", "fetch", "cache/visited 0%/#", 10, 1_000, 10_000),
         new Operation("fetch, records in one of # partitions",
