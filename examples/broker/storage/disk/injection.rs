@@ -18,6 +18,7 @@ type FsyncHook = Box<dyn FnMut(&Path)>;
 thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::default();
     pub(crate) static PAGE_CACHE: Cell<PageCache> = const { Cell::new(PageCache::Real) };
+    pub(crate) static READS: Cell<usize> = const { Cell::new(0) };
     pub(crate) static BYTES_READ: Cell<usize> = const { Cell::new(0) };
     /// Stands in for `FIRST_DISK_FAILURE`, which all tests share.
     pub(crate) static HAS_DISK_FAILED: Cell<bool> = const { Cell::new(false) };

@@ -241,6 +241,8 @@ pub(crate) fn read_at(
     }
     let (mut bytes, mut filled) = (vec![0; len], 0);
     while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+        #[cfg(test)]
+        injection::READS.set(injection::READS.get() + 1);
         match read_some(file, position + filled as u64, rest, mode) {
             Ok(0) => break,
             Ok(read) => filled += read,

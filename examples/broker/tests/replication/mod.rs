@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod compaction;
 mod coordinators;
+mod costs;
 mod fetches;
 mod share_fetch;
 mod slow_disk;
