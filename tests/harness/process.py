@@ -1,13 +1,11 @@
 """Child processes that are driven line by line, and never outlive the driver."""
 
 import atexit
-import os
 import queue
 import signal
 import subprocess
 import threading
 import time
-from pathlib import Path
 
 from causes import Cause, causing
 from logs import mark_shutdown, watch
@@ -83,9 +81,8 @@ class Process:
 
     def processor_seconds(self):
         """The user and system CPU time of the process so far."""
-        # The second field is the program's name, in parentheses, with any characters.
-        fields = Path(f"/proc/{self._child.pid}/stat").read_text().rpartition(")")[2].split()
-        return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
+        # The id that `clock_getcpuclockid` returns on Linux. `/proc` counts only whole ticks of 10 ms.
+        return time.clock_gettime(~self._child.pid << 3 | 2)
 
     def running(self):
         return self._child.poll() is None

@@ -9,21 +9,18 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import java
-from cluster import Cluster, new_uuid, small_internal_topics
-from nodes import Configs, Site, wait
-from process import Process, kill_all
+from cluster import Cluster, new_uuid
+from measurement import CONFIGS, DIRECTORY, IDS, brokers, clear, new_cluster, with_processor_seconds
+from nodes import wait
 from programs import build, limit
-from relay import MODES, Relays, build_relay
+from relay import MODES, Relays, build_baseline
 from security import ADMIN, SecuredCluster
 from steps import measure_steps, print_steps
 
-IDS = (11, 12, 13)
 TOPIC = "measured"
 RECORD_BYTES = 100
 LOW_RATE = 1_000
@@ -31,12 +28,6 @@ LOW_RATE = 1_000
 RECORD_COUNT_POSITION = 57
 # Longer than the broker session timeout, so that the next registration is not a duplicate.
 SESSION_SECONDS = 11
-DIRECTORY = java.WORK / "throughput"
-CONFIGS: Configs = small_internal_topics(3) | {
-    "min.insync.replicas": 2,
-    "log.segment.bytes": 64 << 20,
-    "group.initial.rebalance.delay.ms": 0,
-}
 
 # The label of each row, and its decimal places.
 ROWS = {
@@ -47,6 +38,8 @@ ROWS = {
     "tls_cost": ("produce with SASL over TLS: processor seconds for 1,000,000 records", 2),
     "read_rate": ("consume from a cold page cache: records a second", 0),
     "read_cost": ("consume from a cold page cache: processor seconds for 1,000,000 records", 2),
+    "disk_rate": ("plain reads of the segments from a cold page cache: records a second", 0),
+    "warm_rate": ("consume from a warm page cache: records a second", 0),
     "half_p99": ("at half of Kafka's peak rate: 99th percentile of latency, ms", 0),
     "low_p50": (f"at {LOW_RATE:,} records a second: median latency, ms", 0),
     "low_p99": (f"at {LOW_RATE:,} records a second: 99th percentile of latency, ms", 0),
@@ -54,16 +47,6 @@ ROWS = {
     "start": ("seconds from process start to unfenced", 2),
 }
 Figures = dict[str, float]
-T = TypeVar("T")
-
-
-def with_processor_seconds(processes: list[Process], work: Callable[[], T]) -> tuple[T, float]:
-    before = sum(process.processor_seconds() for process in processes)
-    return work(), sum(process.processor_seconds() for process in processes) - before
-
-
-def brokers(cluster: Cluster) -> list[Process]:
-    return [broker.process for broker in cluster.brokers]
 
 
 def performance_tool(cluster: Cluster, name: str, records: int, *arguments: object) -> str:
@@ -96,19 +79,41 @@ def latency(cluster: Cluster, rate: int, seconds: int) -> tuple[float, float]:
     return float(found[1]), float(found[2])
 
 
-def read_old_records(cluster: Cluster, records: int) -> tuple[float, float]:
-    """Like `peak`, for a consumer of the oldest records. No segment is in the page cache when a run begins."""
-    for _ in range(2):
-        for path in DIRECTORY.glob(f"*/{TOPIC}-*/*.log"):
-            with path.open("rb") as file:
-                os.fsync(file)
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        arguments = "ConsumerPerformance", records, "--group", new_uuid(), "--timeout", 60_000
-        output, seconds = with_processor_seconds(brokers(cluster), partial(performance_tool, cluster, *arguments))
+def consume(cluster: Cluster, records: int) -> tuple[float, float]:
+    """Returns the records per second, and the processor seconds for a million, for a consumer of the oldest records."""
+    arguments = "ConsumerPerformance", records, "--group", new_uuid(), "--timeout", 60_000
+    output, seconds = with_processor_seconds(brokers(cluster), partial(performance_tool, cluster, *arguments))
     # A consumer that has timed out prints a warning first.
     header, values = output.splitlines()
     row = dict(zip(header.split(", "), values.split(", "), strict=True))
     return float(row["fetch.nMsg.sec"]), seconds / int(row["data.consumed.in.nMsg"]) * 1e6
+
+
+def drop_page_cache() -> None:
+    for path in DIRECTORY.glob(f"*/{TOPIC}-*/*.log"):
+        with path.open("rb") as file:
+            os.fsync(file)
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def disk_rate(cluster: Cluster, batches: list[bytes]) -> float:
+    """The records per second of reading one broker's segments, 1 MiB at a time, if they hold batches like these."""
+    paths = [it for index in range(len(IDS)) for it in cluster.brokers[0].log_directory(TOPIC, index).glob("*.log")]
+    drop_page_cache()
+    buffer, total, began = bytearray(1 << 20), 0, time.monotonic()
+    for path in paths:
+        with path.open("rb", buffering=0) as file:
+            total += sum(iter(partial(file.readinto, buffer), 0))
+    return total / (time.monotonic() - began) * record_count(batches) / sum(map(len, batches))
+
+
+def read_old_records(cluster: Cluster, records: int) -> Figures:
+    """Consumes twice from a cold page cache, and then from what the second run has left in it."""
+    for _ in range(2):
+        drop_page_cache()
+        rate, cost = consume(cluster, records)
+    warm_rate, _ = consume(cluster, records)
+    return {"read_rate": rate, "read_cost": cost, "warm_rate": warm_rate}
 
 
 def idle_percent(cluster: Cluster, partitions: int, seconds: int) -> float:
@@ -141,21 +146,18 @@ def newer_batches(cluster: Cluster) -> list[bytes]:
 def measure_relay(program: Path, mode: str, batches: list[bytes], records: int) -> Figures:
     """Sends these batches, repeated until they have that many records, to a relay with two followers."""
     relays = Relays(program, mode, DIRECTORY)
-    counted = sum(struct.unpack_from(">i", batch, RECORD_COUNT_POSITION)[0] for batch in batches)
+    counted = record_count(batches)
     rounds = math.ceil(records / counted)
     _, seconds = with_processor_seconds(relays.processes, lambda: relays.send(batches * rounds))
     return {"cost": seconds / (rounds * counted) * 1e6, "batch": mean_bytes(batches)}
 
 
+def record_count(batches: list[bytes]) -> int:
+    return sum(struct.unpack_from(">i", batch, RECORD_COUNT_POSITION)[0] for batch in batches)
+
+
 def mean_bytes(batches: list[bytes]) -> float:
     return sum(map(len, batches)) / len(batches)
-
-
-def clear() -> None:
-    """Ends the last cluster, and deletes its files."""
-    kill_all()
-    shutil.rmtree(DIRECTORY, ignore_errors=True)
-    DIRECTORY.mkdir()
 
 
 def measure(options: argparse.Namespace, kind: str, kafka_rate: float | None = None) -> tuple[Figures, list[bytes]]:
@@ -168,9 +170,7 @@ def measure(options: argparse.Namespace, kind: str, kafka_rate: float | None = N
         listed = ", ".join(f"{name} {value:,.2f}" for name, value in new.items())
         print(f"{kind}, after {time.monotonic() - began:.0f} s: {listed}", file=sys.stderr)
 
-    clear()
-    cluster = Cluster(Site(new_uuid(), DIRECTORY, CONFIGS, jvm=java.SERVER), options.program, 1, CONFIGS)
-    cluster.add(**{kind: IDS})
+    cluster = new_cluster(options.program, kind)
     if not options.only_produce:
         note(start=start_seconds(cluster))
     rate, cost = peak(cluster, options.records)
@@ -181,8 +181,7 @@ def measure(options: argparse.Namespace, kind: str, kafka_rate: float | None = N
     note(half_p99=latency(cluster, int((kafka_rate or rate) / 2), options.seconds)[1])
     p50, p99 = latency(cluster, LOW_RATE, options.seconds)
     note(low_p50=p50, low_p99=p99)
-    rate, cost = read_old_records(cluster, 2 * options.records)
-    note(read_rate=rate, read_cost=cost)
+    note(**read_old_records(cluster, 2 * options.records), disk_rate=disk_rate(cluster, batches))
     note(idle=idle_percent(cluster, options.partitions, options.seconds))
 
     clear()
@@ -215,7 +214,7 @@ def main() -> None:
     options = parser.parse_args()
     limit(3600)
     java.install()
-    options.program, relay_program = options.program or build("broker"), build_relay()
+    options.program, relay_program = options.program or build("broker"), build_baseline("relay")
     if not options.only_steps:
         kafka = {} if options.only_produce else measure(options, "kafka")[0]
         ours, batches = measure(options, "ours", kafka.get("rate"))
