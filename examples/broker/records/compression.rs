@@ -4,6 +4,7 @@
 //! decode would permanently block every Java consumer of its partition.
 
 use crate::memory::codec::UNRESERVED_BYTES;
+use crate::sync::lock;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use kafka_coordination::producer::Compression;
@@ -11,13 +12,18 @@ use lz4_flex::block::DecompressError;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
+use std::sync::Mutex;
 use twox_hash::XxHash32;
-use zstd::zstd_safe::{self, DCtx, InBuffer, OutBuffer};
+use zstd::zstd_safe::{self, CCtx, DCtx, InBuffer, OutBuffer};
 
 /// The maximum decompressed size of a batch's records, which bounds the CPU time per batch.
 const MAX_DECOMPRESSED_BYTES: u64 = 1 << 31;
 /// How many bytes a decoder produces at a time, where the format leaves a choice.
 const CHUNK_BYTES: usize = 32 << 10;
+
+/// At level 6, Kafka's default, zlib-rs writes 1 to 2 % more than Java's zlib, so a batch that Kafka
+/// accepts could exceed `max.message.bytes`.
+const GZIP_LEVEL: flate2::Compression = flate2::Compression::new(7);
 
 /// The header of snappy-java's stream format: magic bytes, version, and minimum compatible version.
 const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
@@ -41,6 +47,13 @@ const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 /// The largest window that Kafka's Java reader accepts.
 const ZSTD_MAX_WINDOW_BYTES: u64 = 128 << 20;
 
+/// The context of an encoder that has finished its frame. Clearing the tables of a new one takes as
+/// long as compressing 16 kB.
+///
+/// No decoder is reused: one with a larger window from an earlier batch would accept offsets that a
+/// consumer's rejects.
+static SPARE_ZSTD_ENCODER: Mutex<Option<CCtx<'static>>> = Mutex::new(None);
+
 /// Appends the next bytes of a stream, possibly none. Returns `false` at the end of the stream.
 pub(crate) trait FillChunk: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
 impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> FillChunk for F {}
@@ -60,18 +73,29 @@ impl<F: FillChunk> ChunkReader<F> {
     const fn new(fill: F) -> Self {
         Self { fill, chunk: Vec::new(), consumed: 0, total_bytes: 0, has_ended: false }
     }
+
+    #[cold]
+    fn next_chunk(&mut self) -> io::Result<()> {
+        self.chunk.clear();
+        self.consumed = 0;
+        self.has_ended = !(self.fill)(&mut self.chunk)?;
+        self.total_bytes += self.chunk.len() as u64;
+        check_decompressed_size(self.total_bytes)
+    }
+}
+
+fn check_decompressed_size(bytes: u64) -> io::Result<()> {
+    if bytes > MAX_DECOMPRESSED_BYTES {
+        return Err(invalid("the records decompress to more than 2 GiB"));
+    }
+    Ok(())
 }
 
 impl<F: FillChunk> BufRead for ChunkReader<F> {
+    #[inline]
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.consumed == self.chunk.len() && !self.has_ended {
-            self.chunk.clear();
-            self.consumed = 0;
-            self.has_ended = !(self.fill)(&mut self.chunk)?;
-            self.total_bytes += self.chunk.len() as u64;
-            if self.total_bytes > MAX_DECOMPRESSED_BYTES {
-                return Err(invalid("the records decompress to more than 2 GiB"));
-            }
+            self.next_chunk()?;
         }
         Ok(self.chunk.split_at(self.consumed).1)
     }
@@ -325,7 +349,7 @@ pub(crate) const fn encoder_bytes(compression: Compression) -> usize {
     }
 }
 
-/// Compresses what `fill` produces, at the codec's default level, and appends it to `batch_header`.
+/// Compresses what `fill` produces, about as well as Kafka's default level, and appends it to `batch_header`.
 /// Fails once the output exceeds `max_bytes`.
 pub(crate) fn compress(
     batch_header: Vec<u8>,
@@ -337,7 +361,7 @@ pub(crate) fn compress(
     match compression {
         Compression::None => for_each_block(fill, |block| sink.write_all(block))?,
         Compression::Gzip => {
-            let mut encoder = GzEncoder::new(&mut sink, flate2::Compression::default());
+            let mut encoder = GzEncoder::new(&mut sink, GZIP_LEVEL);
             for_each_block(fill, |block| encoder.write_all(block))?;
             encoder.finish()?;
         }
@@ -358,9 +382,12 @@ pub(crate) fn compress(
             encoder.finish()?;
         }
         Compression::Zstd => {
-            let mut encoder = zstd::Encoder::new(&mut sink, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+            let spare = lock(&SPARE_ZSTD_ENCODER).take();
+            let mut context = spare.unwrap_or_default();
+            let mut encoder = zstd::Encoder::with_context(&mut sink, &mut context);
             for_each_block(fill, |block| encoder.write_all(block))?;
             encoder.finish()?;
+            *lock(&SPARE_ZSTD_ENCODER) = Some(context);
         }
         _ => return Err(io::ErrorKind::Unsupported.into()),
     }
@@ -369,13 +396,16 @@ pub(crate) fn compress(
 
 /// Passes what `fill` produces to `write`, in blocks of [`CHUNK_BYTES`] and a shorter last one.
 fn for_each_block(
-    fill: impl FillChunk,
+    mut fill: impl FillChunk,
     mut write: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut source, mut block) = (ChunkReader::new(fill), Vec::new());
-    while (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut block)? > 0 {
-        write(&block)?;
-        block.clear();
+    let (mut pending, mut written, mut has_more) = (Vec::with_capacity(CHUNK_BYTES), 0, true);
+    while has_more {
+        has_more = fill(&mut pending)?;
+        let len = pending.len() - if has_more { pending.len() % CHUNK_BYTES } else { 0 };
+        written += len as u64;
+        check_decompressed_size(written)?;
+        pending.drain(..len).as_slice().chunks(CHUNK_BYTES).try_for_each(&mut write)?;
     }
     Ok(())
 }
@@ -407,5 +437,21 @@ pub(crate) const fn attribute_bits(compression: Compression) -> i16 {
         Compression::Lz4 => 3,
         Compression::Zstd => 4,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rewriting can lengthen records, and the decoder would then refuse the stored batch.
+    #[test]
+    fn an_encoder_gets_no_more_than_a_decoder_produces() {
+        let chunk = vec![0; 1 << 20];
+        for (extra_bytes, is_valid) in [(0, true), (1, false)] {
+            let mut chunks = std::iter::repeat_n(&chunk[..], 2_048).chain([&chunk[..extra_bytes]]);
+            let fill = |out: &mut Vec<u8>| Ok(chunks.next().map(|it| out.write_all(it)).is_some());
+            assert_eq!(for_each_block(fill, |_| Ok(())).is_ok(), is_valid);
+        }
     }
 }

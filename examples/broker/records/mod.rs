@@ -18,7 +18,7 @@ use kafka_coordination::producer::{
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io::{self, BufRead, Read};
-use varint::{put_signed, read_signed};
+use varint::{put_signed, read_signed, signed_len};
 
 /// The `RecordCodec` for `LogValidator`. The field is the memory limit in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -251,19 +251,21 @@ impl CompressedRecords<'_> {
 
     fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         let Some(size) = self.begin_record()? else { return Ok(None) };
-        let record = &mut (&mut self.decoder).take(size.into());
-        record.read_exact(&mut [0])?; // The attributes.
-        let timestamp_delta = read_signed(record, i64::BITS)?;
-        let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
-        let has_key = skip_field(record)?;
-        skip_field(record)?;
-        for _ in 0..read_length(record)?.ok_or_else(negative_length)? {
-            skip_field(record)?.then_some(()).ok_or_else(negative_length)?;
-            skip_field(record)?;
-        }
-        if record.limit() > 0 {
+        let size_bytes = size as usize;
+        // Most records lie within one chunk, and a slice is much quicker to read than a stream.
+        let (fields, is_read) = if let Some(mut record) = self.decoder.fill_buf()?.get(..size_bytes)
+        {
+            let read = (skip_record(&mut record)?, record.is_empty());
+            self.decoder.consume(size_bytes);
+            read
+        } else {
+            let mut record = (&mut self.decoder).take(size.into());
+            (skip_record(&mut record)?, record.limit() == 0)
+        };
+        if !is_read {
             return Err(invalid("a record is shorter than its length"));
         }
+        let (timestamp_delta, offset_delta, has_key) = fields;
         let timestamp = match self.header.timestamp_type {
             TimestampType::LogAppendTime => Some(self.header.max_timestamp.as_millis()),
             TimestampType::CreateTime => {
@@ -271,13 +273,29 @@ impl CompressedRecords<'_> {
             }
         };
         let timestamp = timestamp.ok_or_else(|| invalid("a timestamp overflows"))?;
-        let (timestamp, size_bytes) = (Timestamp::from_millis(timestamp), size as usize);
+        let timestamp = Timestamp::from_millis(timestamp);
         Ok(Some(RecordSummary { offset_delta, timestamp, has_key, size_bytes }))
     }
 }
 
+/// Reads what follows the length of a record. Returns its timestamp delta, its offset delta, and
+/// whether it has a key.
+fn skip_record(record: &mut impl BufRead) -> io::Result<(i64, i32, bool)> {
+    record.read_exact(&mut [0])?; // The attributes.
+    let timestamp_delta = read_signed(record, i64::BITS)?;
+    let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
+    let has_key = skip_field(record)?;
+    skip_field(record)?;
+    for _ in 0..read_length(record)?.ok_or_else(negative_length)? {
+        skip_field(record)?.then_some(()).ok_or_else(negative_length)?;
+        skip_field(record)?;
+    }
+    Ok((timestamp_delta, offset_delta, has_key))
+}
+
 /// Reads a length; `None` for null.
-fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
+#[inline]
+fn read_length(source: &mut impl BufRead) -> io::Result<Option<u32>> {
     match read_signed(source, i32::BITS)? {
         -1 => Ok(None),
         length => u32::try_from(length).map(Some).map_err(|_| negative_length()),
@@ -285,6 +303,7 @@ fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
 }
 
 /// Skips a length-prefixed field. Returns `false` for null.
+#[inline]
 fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
     let Some(length) = read_length(source)? else { return Ok(false) };
     let mut remaining = length as usize;
@@ -311,14 +330,17 @@ pub(crate) fn put_record(
     offset_delta: i32,
 ) {
     let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();
-    let mut prefix = attributes.to_vec();
-    for delta in [timestamp_delta, offset_delta.into()] {
+    let deltas = [timestamp_delta, offset_delta.into()];
+    for _ in deltas {
         // The record has been read, so both of its deltas are there.
         let _ = read_signed(&mut rest, i64::BITS);
-        put_signed(&mut prefix, delta);
     }
-    put_signed(out, i64::try_from(prefix.len() + rest.len()).unwrap_or(i64::MAX));
-    out.extend_from_slice(&prefix);
+    let len = attributes.len() + deltas.map(signed_len).iter().sum::<usize>() + rest.len();
+    put_signed(out, i64::try_from(len).unwrap_or(i64::MAX));
+    out.extend_from_slice(attributes);
+    for delta in deltas {
+        put_signed(out, delta);
+    }
     out.extend_from_slice(rest);
 }
 

@@ -7,7 +7,7 @@ use crate::memory::Limits;
 use crate::memory::codec::CodecMemory;
 use crate::records::batch_fields;
 use crate::records::compression::{attribute_bits, compress};
-use crate::records::varint::put_signed;
+use crate::records::varint::{put_signed, signed_len};
 use crate::records::{Codec, Records, ReservingCodec};
 use allocation_counter::measure;
 use kafka_coordination::broker::{LogValidator, PartitionLog, RecordCodec};
@@ -368,6 +368,20 @@ fn small_zstd_blocks_count_with_their_size() {
 }
 
 #[test]
+fn a_zstd_frame_does_not_depend_on_earlier_or_failed_frames() {
+    let document = barely_compressible();
+    let mut fresh = zstd::Encoder::new(Vec::new(), zstd::DEFAULT_COMPRESSION_LEVEL).unwrap();
+    fresh.write_all(&document).unwrap();
+    let expected = fresh.finish().unwrap();
+    for _ in 0..3 {
+        let endless = |out: &mut Vec<u8>| out.write_all(&document).map(|()| true);
+        assert!(compress(Vec::new(), Zstd, 1_000, endless).is_err());
+        assert!(compressed(Zstd, &document) == expected);
+        assert!(compressed(Zstd, &document) == expected);
+    }
+}
+
+#[test]
 fn a_batch_reserves_the_memory_that_it_needs() {
     let memory = CodecMemory::new(usize::MAX);
     let reserved_by = |sent: &[u8]| {
@@ -404,6 +418,7 @@ proptest! {
     #[test]
     fn compressed_records_are_validated_like_uncompressed_records(
         changes in prop::collection::vec((any::<prop::sample::Index>(), 0_u8..12), 0..3),
+        chunk_end: prop::sample::Index,
     ) {
         // The second record has a key, no value, and a header.
         let mut records = [&record(0), &b"\x14\0\x02\x02\x02k\x01\x02\x02h\x01"[..]].concat();
@@ -411,10 +426,18 @@ proptest! {
             *at.get_mut(&mut records) = byte;
         }
         let [uncompressed, streamed] = [Compression::None, Snappy].map(|codec| {
-            let batch = batch(codec, 2, &compressed(codec, &records));
+            let chunks = <[_; 2]>::from(records.split_at(chunk_end.index(records.len())));
+            let batch = batch(codec, 2, &chunks.map(|it| compressed(codec, it)).concat());
             let mut records = Records::of(&RecordBatch::read(&batch).unwrap(), MIB);
             std::iter::from_fn(|| records.next_summary().transpose()).collect::<Result<Vec<_>, _>>().ok()
         });
         prop_assert_eq!(uncompressed, streamed);
+    }
+
+    #[test]
+    fn signed_len_is_what_put_signed_writes(value: i64, shift in 0..64) {
+        let mut bytes = Vec::new();
+        put_signed(&mut bytes, value >> shift);
+        prop_assert_eq!(signed_len(value >> shift), bytes.len());
     }
 }
