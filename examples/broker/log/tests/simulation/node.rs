@@ -159,7 +159,10 @@ impl Node {
     /// Checks that a task has left none of the files that it deletes.
     pub(super) fn check_no_leftovers(&self, task: Task) {
         let topics = self.broker().topics();
-        let folder = |it: &Arc<Partition>| Some(it.log().local.files.as_ref()?.folder.path.clone());
+        // Until a log has a folder, its path may be that of a removed log whose rename has failed.
+        let folder = |it: &Arc<Partition>| {
+            Some(it.log().local.files.as_ref().filter(|it| it.exists)?.folder.path.clone())
+        };
         let (folders, suffixes): (Vec<PathBuf>, &[_]) = match task {
             Task::Flush => (
                 topics.replicas().filter_map(folder).collect(),
