@@ -30,6 +30,7 @@ impl LocalLog {
         state: &PartitionLog,
         sync_until: i64,
     ) -> io::Result<()> {
+        self.check_open()?;
         let Self { files: Some(files), segments, .. } = self else { return Ok(()) };
         files.catch_up(Priority::Cleanup)?;
         while let Some(&base) = segments.rebuilt.first() {

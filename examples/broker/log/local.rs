@@ -68,6 +68,13 @@ impl LocalLog {
         self.segments.size_bytes().try_into().unwrap_or(usize::MAX)
     }
 
+    pub(super) fn check_open(&self) -> io::Result<()> {
+        if self.is_closed {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, "the log is closed"));
+        }
+        Ok(())
+    }
+
     /// Runs the queued file operations.
     pub(super) fn catch_up(&mut self, priority: Priority) -> io::Result<()> {
         self.files.as_mut().map_or(Ok(()), |files| files.catch_up(priority))

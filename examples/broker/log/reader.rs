@@ -280,9 +280,7 @@ impl Segments {
 impl LocalLog {
     /// The segments, unless their files have other names because a rename has failed.
     pub(super) fn readable(&self) -> io::Result<&Segments> {
-        if self.is_closed {
-            return Err(io::Error::new(io::ErrorKind::NotConnected, "the log is closed"));
-        }
+        self.check_open()?;
         if self.files.as_ref().is_some_and(|files| files.is_swapping) {
             return Err(io::Error::other("a compacted segment is not in place yet"));
         }

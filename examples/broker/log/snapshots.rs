@@ -28,6 +28,7 @@ impl LocalLog {
         state: &PartitionLog,
         priority: Priority,
     ) -> io::Result<()> {
+        self.check_open()?;
         self.snapshots.bytes_since_last = 0;
         let is_due = offset > 0 && !self.snapshots.offsets.contains(&offset);
         let Some(files) = self.files.as_mut().filter(|_| is_due) else { return Ok(()) };

@@ -5,6 +5,7 @@ mod cluster;
 mod compaction;
 mod coordinators;
 mod costs;
+mod failed_truncation;
 mod fetches;
 mod share_fetch;
 mod slow_disk;
