@@ -325,6 +325,8 @@ impl Replication {
     ///
     /// # Errors
     /// The log could not be recovered after a truncation. The partition is [removed](Self::remove).
+    /// `log` then no longer matches its storage: store no checkpoint from it, and recover a new one
+    /// before the partition is opened again.
     pub fn log_updated(
         &mut self,
         updated: UpdatedLog,
