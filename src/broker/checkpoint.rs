@@ -302,12 +302,13 @@ impl PartitionLog {
     ///
     /// Store it only once the batches below its offset are stored: if one is lost and its offset is
     /// used again, the batch's retry counts as a duplicate. [`begin_checkpoint`](Self::begin_checkpoint)
-    /// ensures that. While a [`WriteQueue`](super::WriteQueue) has batches of the log, this call
-    /// logs an error and returns the empty checkpoint at offset 0.
+    /// ensures that. While a [`WriteQueue`](super::WriteQueue) has batches of the log, and
+    /// after a failed truncation, this call logs an error and returns the empty checkpoint at
+    /// offset 0.
     pub fn checkpoint(&self) -> Checkpoint {
         if self.is_queued() && self.high_watermark < self.end_offset {
             let partition = self.partition();
-            error!(%partition, "a checkpoint would have queued batches: use begin_checkpoint");
+            error!(%partition, "a checkpoint may have batches that are not stored: use begin_checkpoint");
             return Checkpoint {
                 offset: 0,
                 producers: Vec::new(),

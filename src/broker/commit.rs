@@ -62,9 +62,9 @@ pub(super) enum Writes {
 
 impl PartitionLog {
     /// Whether a write has [failed](super::WriteQueue::failed), or [was
-    /// dropped](super::PendingWrite), so that the storage may differ from this log. The log then
-    /// refuses all appends. Replace it with one that is recovered from the storage, and load a new
-    /// shard. O(1).
+    /// dropped](super::PendingWrite), or a follower's truncation has failed halfway, so that the
+    /// storage may differ from this log. The log then refuses all appends. Replace it with one that
+    /// is recovered from the storage, and load a new shard. O(1).
     pub fn needs_recovery(&self) -> bool {
         match &self.writes {
             Writes::Direct | Writes::Queued => false,

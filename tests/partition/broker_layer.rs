@@ -1,6 +1,7 @@
 //! Replication in the `broker` layer. `tests/cluster_simulation` runs whole clusters on it.
 
 mod compaction;
+mod failed_truncation;
 
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;
@@ -87,6 +88,7 @@ struct Storage {
     batches: Vec<Vec<u8>>,
     /// The maximum number of batches.
     capacity: usize,
+    is_readable: bool,
 }
 
 impl LogStorage for Storage {
@@ -116,6 +118,9 @@ impl LogStorage for Storage {
         _: i64,
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
+        if !self.is_readable {
+            return Err(ErrorCode::KafkaStorageError);
+        }
         for bytes in &self.batches {
             each(&RecordBatch::read(bytes).unwrap());
         }
@@ -130,17 +135,20 @@ struct Follower {
     now: Monotonic,
     time: Timestamp,
     leader_start_offset: i64,
+    /// What `Replication::log_updated` must return.
+    expected: Result<(), ErrorCode>,
 }
 
 impl Follower {
     fn new(capacity: usize) -> Self {
-        let storage = Storage { batches: Vec::new(), capacity };
+        let storage = Storage { batches: Vec::new(), capacity, is_readable: true };
         Self {
             broker: Broker::new("orders", 1, 2),
             storage,
             now: NOW,
             time: TIME,
             leader_start_offset: 0,
+            expected: Ok(()),
         }
     }
 
@@ -168,7 +176,7 @@ impl Follower {
         let records = FetchedRecords::new(partition, records);
         if let Some(update) = replication.handle_fetched(&fetch, log, &records, self.now) {
             let updated = log.update(update, &mut self.storage, self.time);
-            replication.log_updated(updated, log, self.now).unwrap();
+            assert_eq!(replication.log_updated(updated, log, self.now), self.expected);
         }
         replication.finish_fetch(fetch, self.now);
         Some(is_full)

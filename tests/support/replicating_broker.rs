@@ -81,14 +81,19 @@ impl Broker {
         broker
     }
 
-    /// Applies these metadata records as one update. Returns the steps that do not open, update or
-    /// remove a partition.
-    pub(crate) fn apply(&mut self, values: &[Vec<u8>]) -> Vec<MetadataStep> {
+    /// Applies these metadata records as one update, and executes none of its steps.
+    pub(crate) fn steps(&mut self, values: &[Vec<u8>]) -> Vec<MetadataStep> {
         let batch = metadata_log::batch(self.loader.next_offset(), 1, values);
         assert_eq!(self.loader.load_batches(&batch), Ok(Vec::new()));
         let update = self.loader.publish().expect("there are records");
+        self.replication.apply(&update, NOW)
+    }
+
+    /// Applies these metadata records as one update. Returns the steps that do not open, update or
+    /// remove a partition.
+    pub(crate) fn apply(&mut self, values: &[Vec<u8>]) -> Vec<MetadataStep> {
         let mut other_steps = Vec::new();
-        for step in self.replication.apply(&update, NOW) {
+        for step in self.steps(values) {
             match step {
                 MetadataStep::Open(change) => {
                     let partition = TopicPartition::new(change.topic.clone(), change.id.partition);

@@ -50,6 +50,9 @@ impl Log {
         };
         let apply = || state.update(update, &mut LocalLogStorage::new(local, now), now);
         let updated = if is_fast { apply() } else { block(apply) };
+        // Nothing is served or stored from a state that no longer matches the files. The next leader
+        // epoch recovers the log; a shutdown before that is not clean.
+        local.is_closed |= state.needs_recovery();
         self.update_usage();
         updated
     }

@@ -130,12 +130,6 @@ impl Log {
         self.update_usage();
     }
 
-    /// Takes a log offline whose state no longer matches its files. Nothing is served or stored from
-    /// that state. The next leader epoch recovers the log; a shutdown before that is not clean.
-    pub(crate) const fn fail(&mut self) {
-        self.local.is_closed = true;
-    }
-
     /// Closes the log without flushing it. Its files are no longer used.
     pub(crate) fn close(&mut self) {
         self.local.is_closed = true;

@@ -27,7 +27,6 @@ impl Partition {
         let updated = log.update(update, self.replicas.timestamp());
         let result = self.replicas.update(|it, now| it.log_updated(updated, &mut log.state, now));
         if let Err(code) = result {
-            log.fail();
             let (topic, partition) = (&self.topic, self.id.partition);
             error!(%topic, partition, "the replica is offline until its next leader epoch: {code}");
         }

@@ -102,6 +102,9 @@ pub enum ReplicaError {
     /// The log belongs to another partition.
     #[error("the log belongs to another partition")]
     WrongLog,
+    /// The log [may differ from its storage](PartitionLog::needs_recovery).
+    #[error("the log must be recovered before it is opened")]
+    NeedsRecovery,
     /// The partition cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -161,6 +164,9 @@ impl Replication {
         let partition = log.partition();
         if partition.topic != change.topic || partition.partition != change.id.partition {
             return Err(ReplicaError::WrongLog);
+        }
+        if log.needs_recovery() {
+            return Err(ReplicaError::NeedsRecovery);
         }
         let high_watermark = Some(log.high_watermark());
         let state = LogState::recovered(

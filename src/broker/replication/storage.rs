@@ -4,6 +4,7 @@ use super::Replication;
 use super::fetcher::complete_batches;
 use crate::broker::batch::LogError;
 use crate::broker::checkpoint::Checkpoint;
+use crate::broker::commit::Writes;
 use crate::broker::log::PartitionLog;
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
@@ -263,10 +264,14 @@ impl PartitionLog {
         if end_offset < self.end_offset() {
             storage.truncate(end_offset).map_err(|_| UpdateOutcome::Refused)?;
             let mut aborted = mem::take(&mut self.aborted);
+            self.high_watermark = self.high_watermark.min(end_offset);
+            if let Err(error) = self.recover(storage, self.start_offset(), self.high_watermark, now)
+            {
+                // The high watermark now stays below the log end, so no checkpoint is released.
+                (self.aborted, self.writes) = (aborted, Writes::Unknown);
+                return Err(UpdateOutcome::Failed(error.code()));
+            }
             aborted.truncate(aborted.partition_point(|it| it.last_offset < end_offset));
-            let high_watermark = self.high_watermark().min(end_offset);
-            self.recover(storage, self.start_offset(), high_watermark, now)
-                .map_err(|error| UpdateOutcome::Failed(error.code()))?;
             // The last batch may end below `end_offset`, as in a compacted log.
             (self.aborted, self.end_offset) = (aborted, end_offset);
             self.check_invariants();
@@ -324,9 +329,10 @@ impl Replication {
     /// Reports the result of [`PartitionLog::update`]. O(log brokers).
     ///
     /// # Errors
-    /// The log could not be recovered after a truncation. The partition is [removed](Self::remove).
-    /// `log` then no longer matches its storage: store no checkpoint from it, and recover a new one
-    /// before the partition is opened again.
+    /// The log could not be recovered after a truncation. The partition is [removed](Self::remove),
+    /// and `log` [needs recovery](PartitionLog::needs_recovery). Until then it releases no
+    /// checkpoint, and cannot be opened. Its [producers](PartitionLog::producers) still have the
+    /// removed batches, so store no snapshot of them.
     pub fn log_updated(
         &mut self,
         updated: UpdatedLog,

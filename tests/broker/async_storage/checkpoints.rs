@@ -36,7 +36,7 @@ fn a_checkpoint_with_a_lost_batch_is_never_released() {
     host.produce(-1, record(1, 0));
     let checkpoint = host.log(ORDERS).begin_checkpoint().unwrap();
     assert_eq!((checkpoint.offset(), checkpoint.poll(host.log(ORDERS))), (1, None));
-    assert_logs(&["ERROR a checkpoint would have queued batches"], || {
+    assert_logs(&["ERROR a checkpoint may have batches that are not stored"], || {
         let empty = host.log(ORDERS).checkpoint();
         assert_eq!((empty.offset, empty.producers.len()), (0, 0));
     });
