@@ -10,8 +10,7 @@ from pathlib import Path
 
 import java
 from cluster import Cluster
-from measurement import DIRECTORY, brokers, clear, new_cluster, with_processor_seconds
-from nodes import wait
+from measurement import DIRECTORY, brokers, clear, create_partitions, new_cluster, with_processor_seconds
 from process import Died, Process
 from programs import build, limit
 from relay import build_baseline
@@ -67,8 +66,7 @@ def codec_rows(cluster: Cluster, clients: Clients, megabytes: int, baseline: Pat
 def client_rows(cluster: Cluster, clients: Clients, seconds: int) -> Iterator[Row]:
     for partitions in PARTITIONS:
         topic = f"many-{partitions}"
-        cluster.tool("topics", "--create", "--topic", topic, "--partitions", partitions, "--replication-factor", 3)
-        wait("the partitions are in sync", lambda topic=topic: cluster.await_in_sync().of(topic))
+        create_partitions(cluster, topic, partitions)
         if clients("connect", topic, PRODUCERS, CONSUMERS) != partitions:
             raise Died(f"the producers do not see all partitions of {topic}")
         send = partial(clients, "trickle", RATE, seconds)

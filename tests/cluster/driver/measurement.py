@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import java
 from cluster import Cluster, new_uuid, small_internal_topics
-from nodes import Configs, Site
+from nodes import Configs, Site, wait
 from process import Process, kill_all
 
 IDS = (11, 12, 13)
@@ -42,3 +42,9 @@ def new_cluster(program: Path, kind: str) -> Cluster:
     cluster = Cluster(Site(new_uuid(), DIRECTORY, CONFIGS, jvm=java.SERVER), program, 1, CONFIGS)
     cluster.add(**{kind: IDS})
     return cluster
+
+
+def create_partitions(cluster: Cluster, topic: str, partitions: int) -> None:
+    """Creates a topic with a replica of each partition on every broker, and waits until all are in sync."""
+    cluster.tool("topics", "--create", "--topic", topic, "--partitions", partitions, "--replication-factor", len(IDS))
+    wait("the partitions are in sync", lambda: cluster.await_in_sync().of(topic))

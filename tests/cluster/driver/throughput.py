@@ -14,8 +14,7 @@ from pathlib import Path
 
 import java
 from cluster import Cluster, new_uuid
-from measurement import CONFIGS, DIRECTORY, IDS, brokers, clear, new_cluster, with_processor_seconds
-from nodes import wait
+from measurement import CONFIGS, DIRECTORY, IDS, brokers, clear, create_partitions, new_cluster, with_processor_seconds
 from programs import build, limit
 from relay import MODES, Relays, build_baseline
 from security import ADMIN, SecuredCluster
@@ -117,8 +116,7 @@ def read_old_records(cluster: Cluster, records: int) -> Figures:
 
 
 def idle_percent(cluster: Cluster, partitions: int, seconds: int) -> float:
-    cluster.tool("topics", "--create", "--topic", "idle", "--partitions", partitions, "--replication-factor", 3)
-    wait("the partitions are in sync", lambda: cluster.await_in_sync().of("idle"))
+    create_partitions(cluster, "idle", partitions)
     time.sleep(seconds)
     return with_processor_seconds(brokers(cluster), lambda: time.sleep(seconds))[1] / seconds * 100
 
