@@ -49,6 +49,50 @@ impl LiveRecord {
     }
 }
 
+/// What a batch changes in the [`LiveRecords`]. It is read before the batch is stored, since
+/// nothing may fail afterwards.
+#[derive(Debug)]
+pub(super) enum LiveBatch {
+    Marker {
+        producer_id: i64,
+        kind: MarkerKind,
+    },
+    /// The records, with their offsets.
+    Records(Vec<(i64, LiveRecord)>),
+}
+
+impl LiveBatch {
+    pub(super) fn read(batch: &RecordBatch<'_>) -> Result<Self, LogError> {
+        let header = batch.header();
+        if header.is_control {
+            let Content::Marker(marker) = batch.producer_batch()?.content else {
+                return Ok(Self::Records(Vec::new()));
+            };
+            return Ok(Self::Marker { producer_id: header.producer_id, kind: marker.kind });
+        }
+        if header.compression != Compression::None {
+            return Err(LogError::invalid("a checkpoint cannot have compressed records"));
+        }
+        let producer_id = header.is_transactional.then_some(header.producer_id);
+        if producer_id.is_some_and(|id| id < 0) {
+            // No marker can commit these records.
+            return Ok(Self::Records(Vec::new()));
+        }
+        let records = batch.records()?.collect::<Result<Vec<_>, _>>()?;
+        let deltas = records.iter().map(|it| i64::from(it.offset_delta));
+        let end = i64::from(header.last_offset_delta) + 1;
+        if ![-1].into_iter().chain(deltas).chain([end]).is_sorted_by(|a, b| a < b) {
+            return Err(LogError::invalid("the offsets of the records are out of order"));
+        }
+        let records = records.into_iter().map(|record| {
+            let (key, value) = (record.key.unwrap_or_default().into(), record.value.map(Box::from));
+            let offset = header.base_offset.saturating_add(record.offset_delta.into());
+            (offset, LiveRecord { key, value, producer_id })
+        });
+        Ok(Self::Records(records.collect()))
+    }
+}
+
 impl LiveRecords {
     pub(super) fn new(keeps_all: bool) -> Self {
         Self { keeps_all, ..Self::default() }
@@ -59,35 +103,16 @@ impl LiveRecords {
         self.records.iter().map(|(offset, record)| (*offset, record))
     }
 
-    /// Adds the next batch of the log. After an error nothing has changed. O(log n) for each record.
-    pub(super) fn add_batch(&mut self, batch: &RecordBatch<'_>) -> Result<(), LogError> {
-        let header = batch.header();
-        if header.is_control {
-            if let Content::Marker(marker) = batch.producer_batch()?.content {
-                self.end_transaction(header.producer_id, marker.kind);
+    /// Adds the next batch of the log. O(log n) for each record.
+    pub(super) fn add_batch(&mut self, batch: LiveBatch) {
+        match batch {
+            LiveBatch::Marker { producer_id, kind } => self.end_transaction(producer_id, kind),
+            LiveBatch::Records(records) => {
+                for (offset, record) in records {
+                    self.add(offset, record);
+                }
             }
-            return Ok(());
         }
-        if header.compression != Compression::None {
-            return Err(LogError::invalid("a checkpoint cannot have compressed records"));
-        }
-        let producer_id = header.is_transactional.then_some(header.producer_id);
-        if producer_id.is_some_and(|id| id < 0) {
-            // No marker can commit these records.
-            return Ok(());
-        }
-        let records = batch.records()?.collect::<Result<Vec<_>, _>>()?;
-        let deltas = records.iter().map(|it| i64::from(it.offset_delta));
-        let end = i64::from(header.last_offset_delta) + 1;
-        if ![-1].into_iter().chain(deltas).chain([end]).is_sorted_by(|a, b| a < b) {
-            return Err(LogError::invalid("the offsets of the records are out of order"));
-        }
-        for record in records {
-            let (key, value) = (record.key.unwrap_or_default().into(), record.value.map(Box::from));
-            let offset = header.base_offset.saturating_add(record.offset_delta.into());
-            self.add(offset, LiveRecord { key, value, producer_id });
-        }
-        Ok(())
     }
 
     /// Adds the next record of the log, whose offset is above all earlier ones.

@@ -10,7 +10,7 @@ use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
 use super::commit::{Appended, Writes};
 use super::identity::LogId;
-use super::live_records::LiveRecords;
+use super::live_records::{LiveBatch, LiveRecords};
 use super::read::ReadLimits;
 use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _, TransactionShard};
@@ -555,17 +555,18 @@ impl PartitionLog {
             log: self,
         };
         let offsets = batch.offsets();
+        let read = |_| LiveBatch::read(&RecordBatch::read(&batch.parts().concat())?);
+        let live_batch = self.live_records.as_ref().map(read).transpose()?;
         store(&batch).map_err(|code| LogError::Storage { code })?;
-        if let Some(bytes) = self.live_records.is_some().then(|| batch.parts().concat()) {
-            let kept = RecordBatch::read(&bytes).map(|batch| self.keep_live_records(&batch));
-            debug_assert_eq!(kept, Ok(Ok(())), "a shard has encoded the batch");
-        }
+        self.keep_live_records(live_batch);
         self.apply_append(append, header, now);
         Ok(self.appended(offsets, header.max_timestamp, false))
     }
 
-    fn keep_live_records(&mut self, batch: &RecordBatch<'_>) -> Result<(), LogError> {
-        self.live_records.as_mut().map_or(Ok(()), |records| records.add_batch(batch))
+    fn keep_live_records(&mut self, batch: Option<LiveBatch>) {
+        if let Some((records, batch)) = self.live_records.as_mut().zip(batch) {
+            records.add_batch(batch);
+        }
     }
 
     /// Updates the log's state with a batch that the host stores unchanged: a batch that a follower
@@ -594,8 +595,9 @@ impl PartitionLog {
         let mut append = self.producers.begin(Origin::Replication);
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
+        let live_batch = self.live_records.as_ref().map(|_| LiveBatch::read(batch)).transpose()?;
         store(self).map_err(|code| LogError::Storage { code })?;
-        self.keep_live_records(batch)?;
+        self.keep_live_records(live_batch);
         self.apply_append(append, batch.header(), now);
         self.replayed_end_offset = self.end_offset;
         Ok(())

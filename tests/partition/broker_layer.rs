@@ -1,7 +1,7 @@
 //! Replication in the `broker` layer. `tests/cluster_simulation` runs whole clusters on it.
 
 mod compaction;
-mod failed_truncation;
+mod failed_updates;
 
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;

@@ -1,13 +1,14 @@
-//! A truncation that has cut the storage, and then cannot read it to rebuild the log.
+//! Updates of a follower that fail halfway, so that its log could differ from its storage.
 
 use super::{Follower, TIME, batch, partition_change};
-use crate::replicating_broker::NOW;
-use kafka_coordination::broker::{MetadataStep, ReplicaError};
-use kafka_coordination::producer::{EndMarker, MarkerKind, encode_marker};
+use crate::replicating_broker::{Broker, NOW};
+use kafka_coordination::broker::{MetadataStep, PartitionLog, ReplicaError};
+use kafka_coordination::partition::RemovalReason;
+use kafka_coordination::producer::{EndMarker, MarkerKind, ProducerConfig, encode_marker};
 use kafka_coordination::{ErrorCode, LeaderEpochs};
 
-/// Has an aborted transaction at the offsets 0 and 1. The storage has lost the batch at offset 2,
-/// which is committed after an unclean election if the high watermark is 3.
+/// A follower that has cut the batch at offset 2 from its storage, and then cannot read it. The
+/// offsets below have an aborted transaction. A high watermark of 3 takes an unclean election.
 fn failed_follower(high_watermark: i64) -> Follower {
     let mut follower = Follower::new(9);
     let abort = EndMarker { kind: MarkerKind::Abort, coordinator_epoch: 0, timestamp: TIME };
@@ -48,4 +49,25 @@ fn the_log_is_not_opened_until_it_is_recovered() {
     log.recover(&mut storage, 0, 2, TIME).unwrap();
     assert_eq!(replication.open(change.clone(), log, LeaderEpochs::new(), NOW), Ok(()));
     assert_eq!((log.leader_epoch(), log.checkpoint().offset), (Some(1), 2));
+}
+
+/// The follower fetches a refused batch again, and would store it each time.
+#[test]
+fn a_batch_that_no_checkpoint_can_have_is_not_stored() {
+    let mut broker = Broker::new("__consumer_offsets", 1, 2);
+    broker.replication.remove(&mut broker.logs[0], RemovalReason::StorageFailure);
+    let steps = broker.steps(&[partition_change(Some(2), &[1, 2])]);
+    let Some(MetadataStep::Open(change)) = steps.first() else { panic!("{steps:?}") };
+    let (replication, log) = (&mut broker.replication, &mut broker.logs[0]);
+    let partition = log.partition().clone();
+    *log = PartitionLog::from_checkpoint(partition, ProducerConfig::default(), None).unwrap();
+    replication.open(change.clone(), log, LeaderEpochs::new(), NOW).unwrap();
+
+    let mut gzip = batch(1, false);
+    gzip[22] |= 1;
+    let checksum = crc32c::crc32c(&gzip[21..]);
+    gzip[17..21].copy_from_slice(&checksum.to_be_bytes());
+    let mut follower = Follower { broker, ..Follower::new(9) };
+    follower.fetch(2, None, &[batch(0, false), gzip].concat());
+    assert_eq!((follower.offsets(), follower.storage.batches.len()), ((1, 1), 1));
 }
