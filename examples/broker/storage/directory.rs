@@ -155,6 +155,8 @@ impl LogDir {
     pub(super) fn write_durably(&self, name: &str, content: &str) -> io::Result<()> {
         let path = self.path.join(name);
         self.reserve.write(Priority::Cleanup, content.len(), || {
+            // After a failed write, a successful flush does not prove that the data is durable.
+            disk::check_not_failed()?;
             disk::replace_synced(&path, content.as_bytes())
         })?;
         disk::sync(&self.path)

@@ -208,8 +208,6 @@ impl Store {
 
     /// Records a clean shutdown. All logs and this store must have been closed without an error.
     pub(crate) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
-        // After a failed write, a successful flush does not prove that the data is durable.
-        disk::check_not_failed()?;
         self.directories().try_for_each(|directory| directory.mark_clean_shutdown(broker_epoch))
     }
 

@@ -9,7 +9,7 @@ use super::producers::new_producer;
 use super::retention::delete;
 use crate::scheduler;
 use crate::storage::disk;
-use crate::storage::disk::injection::{self, Loss};
+use crate::storage::disk::injection::{self, Fault, Loss};
 use std::fs;
 
 #[tokio::test]
@@ -26,6 +26,25 @@ async fn any_error_of_an_fsync_stops_the_recovery_point_and_makes_the_shutdown_u
     injection::clear();
     let stored = fs::read_to_string(directory.path().join("recovery-point-offset-checkpoint"));
     assert!(!stored.unwrap().contains("t 0 1") && closed.is_err());
+}
+
+/// A write that finds no space is repeated with the reserve, but an fsync that finds none has failed.
+#[tokio::test]
+async fn no_shutdown_is_clean_if_one_of_its_fsyncs_fails() {
+    for fsyncs in 0.. {
+        let directory = Directory::new("failed-shutdown").unwrap();
+        let (test_broker, mut client) = start(&directory).await;
+        let topic = client.create("t", 1).await.unwrap();
+        client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap();
+        injection::schedule(Fault::FsyncNoSpace, fsyncs, 1);
+        let closed = test_broker.broker.metadata_source.local().unwrap().close();
+        let has_failed = !injection::has_pending_failures();
+        injection::clear();
+        assert_eq!(closed.is_err(), has_failed, "after {fsyncs} fsyncs");
+        if !has_failed {
+            break;
+        }
+    }
 }
 
 #[tokio::test]
