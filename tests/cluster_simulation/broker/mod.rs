@@ -395,6 +395,10 @@ impl Broker {
         log.recover(storage, start_offset, high_watermark, cx.time()).unwrap();
         if let Some(caught_up) = storage.caught_up {
             log.restore_caught_up(caught_up);
+            // A restart repeats a copy that began long ago, so it may then miss nothing.
+            let age_ms = cx.time().as_millis() - caught_up.time.as_millis();
+            storage.is_copy_unfinished &=
+                cx.scenario.compaction.is_none_or(|it| age_ms < it.delete_retention_ms / 2);
         }
         self.replication.open(change, &mut log, storage.recovered_epochs(), cx.now).unwrap();
         self.logs.insert(id, log);
