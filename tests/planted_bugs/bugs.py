@@ -33,7 +33,8 @@ DISK = STORAGE + "disk/mod.rs"
 CLEANER = LOG + "compaction/mod.rs"
 SYNC_EACH = ".iter().try_for_each(|path| disk::sync(path))"
 
-# Two rules are redundant in the states that the simulation makes, and have fixed tests in place of a row:
+# A truncation fsyncs the folder twice, for its segments and for its epochs. Either may cover the other, so one row
+# removes both. Two rules have no effect in the states that the simulation makes, and have fixed tests in place of a row:
 # - A .swap beside a .cleaned is discarded. This broker fsyncs all files of its one new segment before the first
 #   rename, so either choice is right. Kafka can replace a segment with several: see log/tests/gaps.rs.
 # - A folder's new name is fsynced before its files are deleted. A start sets the rest of a deleted topic aside
@@ -123,7 +124,10 @@ BUGS = [
         "false",
         "is_unclean =",
     ),
-    skip("a follower misses tombstones", LOG + "manager.rs", "log.state.restore_caught_up(caught_up);"),
+    skip("a clean shutdown of a failed disk", STORAGE + "directory.rs", "disk::check_not_failed()?;", "is durable."),
+    swap("compaction keeps one batch for retries", "src/broker/cleaning.rs", "WINDOW", "1", "{ 1 } else {"),
+    skip("a start forgets when it was caught up", LOG + "manager.rs", "log.state.restore_caught_up(caught_up);"),
+    skip("a follower misses tombstones", LOG + "manager.rs", "self.caught_up.read(store)?;"),
     Bug(
         "a follower misses tombstones",
         "examples/broker/broker.rs",

@@ -251,7 +251,7 @@ impl Fixture {
         match self.append(&batch) {
             Ok(appended) => {
                 assert_eq!(appended.offsets.start, self.end());
-                self.history.0.push(batch.into());
+                self.history.push(batch);
             }
             Err(error) => {
                 assert!(injection::is_failing(), "{error:?}");
@@ -283,7 +283,12 @@ impl Fixture {
         let log = lock(&self.log);
         assert_eq!(log.end(), self.end());
         assert!((self.deleted_until..=self.max_log_start).contains(&log.start()));
-        self.history.check(&log, &Batch::all_of(&log), &self.history.obsolete_offsets(), false);
+        self.history.check(
+            &log,
+            &Batch::all_of(&log),
+            &self.history.obsolete_offsets(),
+            &self.history,
+        );
     }
 }
 

@@ -15,7 +15,6 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::rc::Rc;
 use std::sync::Arc;
 
 /// The low keys are frequent, and the high ones stay.
@@ -43,6 +42,7 @@ struct Leader<'a> {
     node: &'a Node,
     partition: Arc<Partition>,
     replica: &'a mut Replica,
+    deletable: i64,
     now: Timestamp,
 }
 
@@ -73,11 +73,13 @@ impl Leader<'_> {
         if response.error_code == 0 { Ok(response.base_offset) } else { Err(response.error_code) }
     }
 
-    /// Whether the log still has this batch. Otherwise it may have forgotten its producer.
+    /// Whether the log has to have this batch, or still has it. Otherwise it may have forgotten its
+    /// producer.
     fn has(&self, batch: &Batch) -> bool {
         let log = self.partition.log();
-        log.local.readable().is_ok()
-            && Batch::all_of(&log).iter().any(|it| it.base() == batch.base())
+        !batch.may_be_forgotten(self.deletable)
+            || log.local.readable().is_ok()
+                && Batch::all_of(&log).iter().any(|it| it.base() == batch.base())
     }
 
     fn append(self, batch: Batch) {
@@ -95,7 +97,7 @@ impl Leader<'_> {
         if let Some(offset) = self.node.expect_ok(sent) {
             assert!(offset == batch.base(), "8, a new batch is taken for a retry: offset {offset}");
             let (mut history, end) = (self.history().clone(), batch.end());
-            history.0.push(Rc::new(batch));
+            history.push(batch);
             self.replica.appended(history, end);
         }
     }
@@ -106,7 +108,14 @@ impl World {
         let topic = self.topics[index].as_mut().filter(|it| it.orphaned.is_none())?;
         let (node, replica) = (&self.nodes[topic.leader], &mut topic.replicas[topic.leader]);
         let (name, now) = (TOPICS[index].into(), Timestamp::from_millis(self.now));
-        Some(Leader { name, node, partition: node.partition(index)?, replica, now })
+        Some(Leader {
+            name,
+            node,
+            partition: node.partition(index)?,
+            replica,
+            deletable: topic.deletable,
+            now,
+        })
     }
 
     pub(super) fn produce(&mut self, topic: usize, producer: i64) {
@@ -180,6 +189,9 @@ impl World {
     pub(super) fn set_policy(&mut self, index: usize, policy: &str) {
         let Some(topic) = &mut self.topics[index] else { return };
         topic.was_compacted |= policy.contains("compact");
+        for replica in &mut topic.replicas {
+            replica.has_stored_time &= policy.contains("compact");
+        }
         if self.is_cluster() {
             return self.commit_policy(index, policy);
         }

@@ -9,6 +9,7 @@ use kafka_coordination::producer::{
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{Timestamp, TransactionVersion};
 use std::borrow::Borrow;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::mem::replace;
 use std::rc::Rc;
@@ -36,6 +37,8 @@ pub(crate) struct Batch {
     records: Vec<Record>,
     /// For a marker, whether it commits. The cleaner may leave only the header.
     commits: Option<bool>,
+    /// Whether any log has had five later batches of its producer, or a later epoch.
+    has_left_window: Cell<bool>,
 }
 
 impl Batch {
@@ -53,7 +56,7 @@ impl Batch {
                 value: record.value.map(|value| u16::from_be_bytes(value.try_into().unwrap())),
             });
         }
-        Self { header, records, commits }
+        Self { header, records, commits, has_left_window: false.into() }
     }
 
     /// The batches of a log, from its start offset on.
@@ -88,6 +91,11 @@ impl Batch {
         Some(marker(ProducerKey::new(producer_id, producer_epoch), self.commits?, version))
     }
 
+    /// Whether a log may lack this batch, and so the state that recognizes its retry.
+    pub(crate) fn may_be_forgotten(&self, deletable: i64) -> bool {
+        self.has_left_window.get() || self.base() < deletable
+    }
+
     /// Whether compaction can turn `original` into this batch.
     fn is_part_of(&self, original: &Self) -> bool {
         let identity = |it: &BatchHeader| {
@@ -110,6 +118,17 @@ fn find<B: Borrow<Batch>>(batches: &[B], base: i64) -> Option<&Batch> {
 pub(crate) struct History(pub(crate) Vec<Rc<Batch>>);
 
 impl History {
+    pub(crate) fn push(&mut self, batch: Batch) {
+        let producer = batch.header.producer_id;
+        let before: Vec<_> = self.window(producer).cloned().collect();
+        self.0.push(Rc::new(batch));
+        for batch in
+            before.iter().filter(|old| !self.window(producer).any(|it| Rc::ptr_eq(it, old)))
+        {
+            batch.has_left_window.set(true);
+        }
+    }
+
     pub(crate) fn until(&self, end: i64) -> Self {
         Self(self.0.iter().take_while(|it| it.end() <= end).cloned().collect())
     }
@@ -153,7 +172,8 @@ impl History {
             header.is_transactional = producer < TRANSACTIONAL_PRODUCERS;
         }
         let record = |(offset, &(key, value))| Record { offset, key, value };
-        Batch { header, records: (log.end()..).zip(records).map(record).collect(), commits: None }
+        let records = (log.end()..).zip(records).map(record).collect();
+        Batch { header, records, commits: None, has_left_window: false.into() }
     }
 
     /// The batch that a leader's log gets if it takes a retry of `sent` for a new one.
@@ -171,10 +191,11 @@ impl History {
         commits: bool,
         now: Timestamp,
     ) -> Batch {
-        let Batch { mut header, records, .. } = self.next_batch(log, producer, &[], now);
+        let mut batch = self.next_batch(log, producer, &[], now);
+        let header = &mut batch.header;
         header.producer_epoch += i16::from(producer == TRANSACTION_V2_PRODUCER);
         (header.is_control, header.base_sequence) = (true, -1);
-        Batch { header, records, commits: Some(commits) }
+        Batch { commits: Some(commits), ..batch }
     }
 
     /// The data batches, the newest first, with whether each is committed, and the offset that has
@@ -233,12 +254,12 @@ impl History {
     }
 
     /// Checks a log that has the `stored` batches. It may lack only the `removable` offsets. A
-    /// follower that `is_behind` may not have the records yet that have superseded those.
-    pub(crate) fn check(&self, log: &Log, stored: &[Batch], removable: &[i64], is_behind: bool) {
+    /// follower may not have the records of its `source` yet that have superseded those.
+    pub(crate) fn check(&self, log: &Log, stored: &[Batch], removable: &[i64], source: &Self) {
         let foreign = self.find_foreign(stored);
         assert!(foreign.is_none(), "3, a batch of another history: {foreign:?}");
         self.check_complete(log.start(), stored, removable);
-        self.check_read_committed(log, stored, is_behind);
+        self.check_read_committed(log, stored, source);
         for producer in 0..NON_IDEMPOTENT_PRODUCER {
             self.check_producer(log, stored, producer);
         }
@@ -259,7 +280,24 @@ impl History {
         }
     }
 
-    fn check_read_committed(&self, log: &Log, stored: &[Batch], is_behind: bool) {
+    /// Compaction must keep the header of each batch that a client may retry.
+    pub(crate) fn check_retries_are_kept(&self, stored: &[Batch], deletable: i64) {
+        for batch in (0..NON_IDEMPOTENT_PRODUCER).flat_map(|it| self.window(it)) {
+            let is_kept = find(stored, batch.base()).is_some() || batch.may_be_forgotten(deletable);
+            assert!(is_kept, "8, a batch that may be retried is removed: offset {}", batch.base());
+        }
+    }
+
+    /// Whether this history commits a record with this key, by a batch or a marker that `other` lacks.
+    fn commits_later(&self, other: &Self, key: u8) -> bool {
+        let Some(first) = self.0.get(self.common_len(other)) else { return false };
+        self.outcomes().any(|(batch, outcome)| {
+            outcome.is_some_and(|(is_committed, at)| is_committed && at >= first.base())
+                && batch.records.iter().any(|it| it.key == key)
+        })
+    }
+
+    fn check_read_committed(&self, log: &Log, stored: &[Batch], source: &Self) {
         let (start, high_watermark) = (log.start(), log.state.high_watermark());
         let (aborted, stable) =
             (log.state.aborted_between(start, log.end()), log.last_stable_offset());
@@ -292,7 +330,8 @@ impl History {
                 if kept.contains(record) {
                     let was_deleted = is_deleted.replace(false) == Some(true);
                     let is_stale = was_deleted && record.value.is_some();
-                    assert!(!is_stale || is_behind, "7, a deleted key returns: {record:?}");
+                    let is_behind = || source.commits_later(self, record.key);
+                    assert!(!is_stale || is_behind(), "7, a deleted key returns: {record:?}");
                 } else {
                     is_deleted.get_or_insert(true);
                 }

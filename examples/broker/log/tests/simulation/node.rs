@@ -50,6 +50,11 @@ pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
+/// Whether a fault has failed the disk of the thread's machine.
+pub(super) fn has_failed_disk() -> bool {
+    injection::struck().iter().any(|it| !matches!(it, Fault::Kill | Fault::NoSpace))
+}
+
 /// Runs `work` with this machine in place of the thread's.
 pub(super) fn swapped<T>(machine: &RefCell<Machine>, work: impl FnOnce() -> T) -> T {
     machine.borrow_mut().swap();
@@ -108,7 +113,7 @@ impl Node {
     }
 
     pub(super) fn has_failed_disk(&self) -> bool {
-        self.faults().iter().any(|it| !matches!(it, Fault::Kill | Fault::NoSpace))
+        self.run(has_failed_disk)
     }
 
     /// Whether the process does nothing more: it is killed, or a member that stops for its disk.

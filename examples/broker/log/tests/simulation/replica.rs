@@ -34,7 +34,10 @@ pub(super) struct Replica {
     pub(super) deletion_requested: i64,
     /// The highest log start offset so far. One that was not stored falls in a crash.
     max_start: i64,
-    has_lost_records: bool,
+    /// Whether a crash has taken records since the replica was last in the ISR.
+    pub(super) has_lost_records: bool,
+    /// Whether a shutdown has stored when it was caught up, and the topic is compacted since.
+    pub(super) has_stored_time: bool,
     pub(super) folder: PathBuf,
     /// The start offset and the generation of the segments at the last check.
     checked: Option<(i64, u64)>,
@@ -113,6 +116,8 @@ impl Replica {
             );
         };
         assert!(was_committed, "4, a high watermark that the log never had: {committed}");
+        let has_time = log.state.caught_up().is_some();
+        assert!(has_time || !self.has_stored_time, "7, a replica forgets when it was caught up");
         self.has_lost_records |= end < self.current.end;
         self.begin_version(&history, log);
         self.written = end;
@@ -149,8 +154,15 @@ impl Replica {
         retained.max(self.deletion_requested)
     }
 
-    /// Checks the log, unless it has only had appends as the leader since the last check.
-    pub(super) fn check(&mut self, log: &Log, was_compacted: bool, dice: &mut Dice) {
+    /// Checks the log, unless it has only had appends as the leader since the last check. No
+    /// replica has deleted the records from `deletable` on.
+    pub(super) fn check(
+        &mut self,
+        log: &Log,
+        was_compacted: bool,
+        deletable: i64,
+        dice: &mut Dice,
+    ) {
         assert!(log.end() == self.current.end, "8, a wrong log end offset: {}", log.end());
         // Reads fail while a failed rename is queued.
         let Ok(segments) = log.local.readable() else { return };
@@ -159,8 +171,9 @@ impl Replica {
             return;
         }
         let stored = Batch::all_of(log);
-        let is_behind = self.source.0.last().is_some_and(|it| it.end() > log.end());
-        self.current.history.check(log, &stored, &self.removable(was_compacted), is_behind);
+        let history = &self.current.history;
+        history.check(log, &stored, &self.removable(was_compacted), &self.source);
+        history.check_retries_are_kept(&stored, deletable);
         for batch in &stored {
             let (epochs, offset) = (log.leader_epochs(), batch.base().max(log.start()));
             let epoch = epochs.epoch_for_offset(offset);
@@ -169,20 +182,24 @@ impl Replica {
                 || epoch.is_none() && offset < self.max_start;
             assert!(is_right, "6, a wrong leader epoch: offset {offset} in {epochs:?}");
         }
-        // One random lookup in each index. Each batch has a timestamp of its own.
-        let Some(batch) = stored.get(dice.below(stored.len().max(1))) else { return };
-        let (reader, segments) = (&mut segments.lookup_reader(), segments.list());
-        let found = find_offset(segments, batch.end() - 1, reader).map(|it| it?.batch.base_offset);
-        assert!(
-            matches!(found, Ok(Some(it)) if it == batch.base()),
-            "6, a wrong offset index: {found:?}"
-        );
-        if batch.header.count > 0 && batch.base() >= log.start() {
-            let found =
-                find_timestamp(segments, log.start(), batch.header.max_timestamp, reader, None);
-            let is_right =
-                matches!(&found, Ok(Some(it)) if (batch.base()..batch.end()).contains(&it.offset));
-            assert!(is_right, "6, a wrong time index: {found:?} for {}", batch.base());
+        if let Some(batch) = stored.get(dice.below(stored.len().max(1))) {
+            check_indexes(log, batch);
         }
+    }
+}
+
+/// Looks a batch up in both indexes. Each batch has a timestamp of its own.
+pub(super) fn check_indexes(log: &Log, batch: &Batch) {
+    let (reader, segments) = (&mut log.local.segments.lookup_reader(), log.local.segments.list());
+    let found = find_offset(segments, batch.end() - 1, reader).map(|it| it?.batch.base_offset);
+    assert!(
+        matches!(found, Ok(Some(it)) if it == batch.base()),
+        "6, a wrong offset index: {found:?}"
+    );
+    if batch.header.count > 0 && batch.base() >= log.start() {
+        let found = find_timestamp(segments, log.start(), batch.header.max_timestamp, reader, None);
+        let is_right =
+            matches!(&found, Ok(Some(it)) if (batch.base()..batch.end()).contains(&it.offset));
+        assert!(is_right, "6, a wrong time index: {found:?} for {}", batch.base());
     }
 }

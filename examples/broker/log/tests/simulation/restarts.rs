@@ -1,21 +1,24 @@
 //! Starts, shutdowns, kills and power failures.
 
 use super::history::Batch;
-use super::node::Node;
+use super::node::{Node, has_failed_disk};
+use super::replica::check_indexes;
 use super::steps::{TOPICS, Task};
 use super::world::World;
 use crate::broker::Broker;
+use crate::log::Log;
 use crate::storage::disk::{self, injection};
-use injection::{Fault, Loss};
+use injection::{AFTER_FSYNC, Fault, Loss};
 use kafka_coordination::TopicPartition;
 use kafka_coordination::lifecycle::CleanShutdown;
+use kafka_coordination::log::SegmentFile;
 use kafka_coordination::partition::checkpoint::{
     HIGH_WATERMARK_FILE, decode_offsets, encode_offsets,
 };
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -23,6 +26,28 @@ const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 fn read_checkpoint(path: &Path) -> Option<BTreeMap<TopicPartition, i64>> {
     let decoded = decode_offsets(&String::from_utf8_lossy(&disk::read(path).unwrap()?));
     Some(decoded.expect("1, a checkpoint is damaged"))
+}
+
+/// Scans a log that a start has trusted. `before` has the files as the shutdown has left them.
+fn check_nothing_to_repair(log: &Log, before: &BTreeMap<PathBuf, Vec<u8>>) {
+    let segments = &log.local.segments;
+    assert!(segments.rebuilt.is_empty(), "10, indexes are rebuilt: {:?}", segments.rebuilt);
+    for segment in segments.list() {
+        for file in [SegmentFile::Log, SegmentFile::OffsetIndex, SegmentFile::TimeIndex] {
+            let path = segments.path(segment.base_offset, file).unwrap();
+            let is_same = disk::read(&path).unwrap().as_ref() == before.get(&path);
+            assert!(is_same, "10, a file is repaired: {}", path.display());
+        }
+    }
+    for batch in Batch::all_of(log) {
+        check_indexes(log, &batch);
+    }
+}
+
+/// Follows the fsyncs of a shutdown, during which the disk may fail too.
+fn check_shutdown_fsync(path: &Path) {
+    let is_marker = path.to_str().unwrap().contains(CleanShutdown::FILE);
+    assert!(!is_marker || !has_failed_disk(), "10, a failed disk gets the clean shutdown file");
 }
 
 impl World {
@@ -75,19 +100,17 @@ impl World {
             return self.end_process(id);
         }
         (node.broker, node.was_closed) = (opened.ok(), false);
-        for (path, bytes) in before {
-            let is_segment =
-                [".log", "index"].iter().any(|it| path.to_str().unwrap().ends_with(it));
-            if is_segment && clean.iter().any(|it| path.starts_with(it)) {
-                let is_same = disk::read(&path).unwrap().is_none_or(|it| it == bytes);
-                assert!(is_same, "10, a file is repaired: {}", path.display());
-            }
-        }
         for (index, topic) in self.topics.iter_mut().enumerate() {
             let Some(topic) = topic else { continue };
             self.checking = (index, id);
             let partition = node.partition(index).filter(|it| it.id.topic_id == topic.id);
-            topic.replicas[id].recovered(&partition.expect("9, a topic is lost").log());
+            let (partition, replica) =
+                (partition.expect("9, a topic is lost"), &mut topic.replicas[id]);
+            let log = partition.log();
+            replica.recovered(&log);
+            if clean.iter().any(|it| replica.folder.starts_with(it)) {
+                check_nothing_to_repair(&log, &before);
+            }
         }
         self.check();
         if self.is_cluster() {
@@ -114,6 +137,7 @@ impl World {
         let node = &mut self.nodes[id];
         let Some(broker) = node.broker.clone() else { return };
         node.was_closed = !node.has_failed_disk();
+        AFTER_FSYNC.set(Some(Box::new(check_shutdown_fsync)));
         let closed = node.run(move || match broker.metadata_source.local() {
             Some(local) => local.close(),
             None => broker
@@ -121,9 +145,16 @@ impl World {
                 .close()
                 .and_then(|()| broker.logs.store.as_ref().unwrap().mark_clean_shutdown(0)),
         });
+        AFTER_FSYNC.set(None);
         if node.expect_flushed(closed).is_some() {
-            for topic in self.topics.iter_mut().flatten() {
-                topic.replicas[id].flushed = topic.replicas[id].written;
+            for (index, topic) in self.topics.iter_mut().enumerate() {
+                let Some(replica) = topic.as_mut().map(|it| &mut it.replicas[id]) else { continue };
+                replica.flushed = replica.written;
+                // A shutdown is clean even if it finds no space for the time. An empty log needs
+                // none, and may lose its folder.
+                let has_time = |log: &Log| log.size() > 0 && log.state.caught_up().is_some();
+                replica.has_stored_time |=
+                    node.is_sound() && node.partition(index).is_some_and(|it| has_time(&it.log()));
             }
         }
         self.end_process(id);

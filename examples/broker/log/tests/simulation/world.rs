@@ -232,12 +232,14 @@ impl World {
                 let (log, replica) = (partition.log(), &mut topic.replicas[id]);
                 self.checking = (index, id);
                 replica.observe(&log, committed);
+                replica.has_lost_records &= !topic.is_follower_in_isr;
                 if id == topic.leader {
                     topic.committed = topic.committed.max(committed);
                 }
                 if !is_ending {
-                    replica.check(&log, topic.was_compacted, &mut self.dice);
                     topic.check_removals(id, &log, self.now, self.plan.nodes > 1);
+                    let Topic { was_compacted, deletable, .. } = *topic;
+                    topic.replicas[id].check(&log, was_compacted, deletable, &mut self.dice);
                 }
             }
         }
