@@ -152,9 +152,9 @@ impl World {
                 replica.flushed = replica.written;
                 // A shutdown is clean even if it finds no space for the time. An empty log needs
                 // none, and may lose its folder.
-                let has_time = |log: &Log| log.size() > 0 && log.state.caught_up().is_some();
-                replica.has_stored_time |=
-                    node.is_sound() && node.partition(index).is_some_and(|it| has_time(&it.log()));
+                replica.has_stored_time |= node.is_sound()
+                    && replica.current.start < replica.current.end
+                    && node.partition(index).is_some_and(|it| it.log().state.caught_up().is_some());
             }
         }
         self.end_process(id);
