@@ -60,7 +60,8 @@ impl Journal {
         ))
     }
 
-    /// Appends a record, durably. After an error it is removed, at the latest by the next append.
+    /// Appends a record, durably. After an error it is removed, at the latest by the next append or
+    /// by [`close`](Self::close).
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
         let content = if self.lacks_newline {
             format!("\n{}", encode_line(record))
@@ -72,6 +73,12 @@ impl Journal {
         self.len += content.len() as u64;
         self.lacks_newline = false;
         Ok(())
+    }
+
+    /// Removes what a failed append has left, durably. The next start would apply a whole record.
+    pub(crate) fn close(&mut self) -> io::Result<()> {
+        disk::open_at_end(&self.path, self.len).map_err(disk::with_path(&self.path))?;
+        self.sync()
     }
 
     /// Fsyncs the records, and the name of the file.

@@ -115,6 +115,11 @@ impl Metadata {
         let _ = self.rewrite();
     }
 
+    /// Ensures that the next start finds no refused change.
+    pub(crate) fn close(&mut self) -> io::Result<()> {
+        self.journal.close()
+    }
+
     pub(crate) fn cluster_id(&self) -> &str {
         &self.cluster_id
     }

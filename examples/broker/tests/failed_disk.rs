@@ -95,6 +95,22 @@ async fn the_journal_is_written_anew_after_a_failed_fsync() {
 }
 
 #[tokio::test]
+async fn a_shutdown_removes_a_refused_change_whose_rollback_has_failed() {
+    let directory = Directory::new("refused-change").unwrap();
+    let (test_broker, mut client) = start(&directory).await;
+    let topic = client.create("t", 1).await.unwrap();
+    // The journal is opened and appended to. Then its fsync fails, and so does the rollback.
+    injection::crash_after(2);
+    super::topics::delete(&mut client, &topic).await.unwrap_err();
+    injection::clear();
+    assert_eq!(client.produce(&topic, 0, batch(&[1], 10).unwrap()).await.unwrap(), (0, 0));
+    test_broker.broker.metadata_source.local().unwrap().close().unwrap();
+    let copy = directory.copy_as_if_crashed("refused-change-copy").unwrap();
+    injection::track_flushes(copy.path());
+    assert_eq!(offsets_after(Loss::Data, &copy), (0, 1));
+}
+
+#[tokio::test]
 async fn a_refused_or_repeated_delete_records_does_no_file_operation() {
     let directory = Directory::new("refused-deletion").unwrap();
     let (_test_broker, mut client) = start(&directory).await;

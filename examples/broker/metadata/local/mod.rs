@@ -122,7 +122,8 @@ impl LocalController {
     pub(crate) fn close(&self) -> io::Result<()> {
         let Some(store) = &self.publisher.logs.store else { return Ok(()) };
         lock(&self.state).is_closed = true;
-        self.publisher.close()?;
+        let closed = self.journal.lock_metadata().map_or(Ok(()), |(mut it, _)| it.close());
+        self.publisher.close().and(closed)?;
         store.mark_clean_shutdown(-1)
     }
 
