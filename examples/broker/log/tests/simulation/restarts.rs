@@ -7,6 +7,7 @@ use super::steps::{TOPICS, Task};
 use super::world::World;
 use crate::broker::Broker;
 use crate::log::Log;
+use crate::log::files::TXN_INDEX;
 use crate::storage::disk::{self, injection};
 use injection::{AFTER_FSYNC, Fault, Loss};
 use kafka_coordination::TopicPartition;
@@ -33,8 +34,9 @@ fn check_nothing_to_repair(log: &Log, before: &BTreeMap<PathBuf, Vec<u8>>) {
     let segments = &log.local.segments;
     assert!(segments.rebuilt.is_empty(), "10, indexes are rebuilt: {:?}", segments.rebuilt);
     for segment in segments.list() {
-        for file in [SegmentFile::Log, SegmentFile::OffsetIndex, SegmentFile::TimeIndex] {
-            let path = segments.path(segment.base_offset, file).unwrap();
+        let path = |file| segments.path(segment.base_offset, file).unwrap();
+        let files = [SegmentFile::Log, SegmentFile::OffsetIndex, SegmentFile::TimeIndex].map(path);
+        for path in files.into_iter().chain([path(SegmentFile::Log).with_extension(TXN_INDEX)]) {
             let is_same = disk::read(&path).unwrap().as_ref() == before.get(&path);
             assert!(is_same, "10, a file is repaired: {}", path.display());
         }
