@@ -71,11 +71,12 @@ impl Replica {
         let log = partition.log();
         let has_grown = log.end() > self.current.end;
         if log.local.segments.generation != generation {
-            let is_replaced = has_grown || log.size() == 0 && log.start() > 0;
+            let is_replaced = has_grown || log.size() == 0;
             let own = self.current.history.clone();
             self.begin_version(if is_replaced { leader } else { &own }, &log);
-            // A log that is emptied loses its segments one by one, the newest first. Their records
-            // may have superseded some in the others, and are committed, so the leader has had them.
+            // A log that is emptied, also for a refetch from offset 0, loses its segments one by one,
+            // the newest first. Their records may have superseded some in the others, and are
+            // committed, so the leader has had them.
             if is_replaced {
                 (self.written, self.flushed, self.source) = (0, 0, leader.clone());
             }
