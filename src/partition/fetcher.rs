@@ -99,7 +99,7 @@ impl<'a> FetchPartitions<'a> {
                 fetch_offset: partition.log.end_offset(),
                 log_start_offset: partition.log.start_offset(),
                 current_leader_epoch: partition.leader_epoch,
-                last_fetched_epoch: partition.log.epochs().latest().map(|entry| entry.epoch),
+                last_fetched_epoch: partition.last_fetched_epoch(),
             }
         })
     }
@@ -137,6 +137,8 @@ pub(super) struct FollowerState {
     pub(super) leader_high_watermark: i64,
     /// Whether there was such a response in this leader epoch.
     pub(super) has_matched_leader: bool,
+    /// Until then, an empty log that starts above this offset may have diverged.
+    pub(super) validated_start_offset: Option<i64>,
 }
 
 impl FollowerState {

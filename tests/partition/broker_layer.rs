@@ -1,6 +1,7 @@
 //! Replication in the `broker` layer. `tests/cluster_simulation` runs whole clusters on it.
 
 mod compaction;
+mod empty_logs;
 mod failed_updates;
 
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
@@ -9,7 +10,7 @@ use kafka_coordination::broker::{
     Checkpoint, FetchOrigin, FetchedRecords, IsolationLevel, LogStorage, LogValidator,
     MetadataStep, PartitionLog, ReplicationEffect, TransactionShard,
 };
-use kafka_coordination::fetch::{AnsweredTopic, PartitionRequest, ResponseHead};
+use kafka_coordination::fetch::{AnsweredTopic, FetchParams, PartitionRequest, ResponseHead};
 use kafka_coordination::metadata::CoordinatorType;
 use kafka_coordination::metadata::record::{
     ConfigRecord, PartitionChangeRecord, RemoveTopicRecord, Secret,
@@ -89,6 +90,7 @@ struct Storage {
     /// The maximum number of batches.
     capacity: usize,
     is_readable: bool,
+    refuses_truncations: bool,
 }
 
 impl LogStorage for Storage {
@@ -101,6 +103,9 @@ impl LogStorage for Storage {
     }
 
     fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
+        if self.refuses_truncations {
+            return Err(ErrorCode::KafkaStorageError);
+        }
         self.batches.truncate(end_offset.try_into().unwrap());
         Ok(())
     }
@@ -141,7 +146,12 @@ struct Follower {
 
 impl Follower {
     fn new(capacity: usize) -> Self {
-        let storage = Storage { batches: Vec::new(), capacity, is_readable: true };
+        let storage = Storage {
+            batches: Vec::new(),
+            capacity,
+            is_readable: true,
+            refuses_truncations: false,
+        };
         Self {
             broker: Broker::new("orders", 1, 2),
             storage,
@@ -160,19 +170,28 @@ impl Follower {
         diverging: Option<i64>,
         records: &[u8],
     ) -> Option<bool> {
+        let partition = FetchedPartition {
+            error: ErrorCode::None,
+            high_watermark,
+            log_start_offset: self.leader_start_offset,
+            diverging_epoch: diverging.map(|end_offset| OffsetAndEpoch::new(end_offset, 0)),
+        };
+        self.fetch_with(|_| partition, records)
+    }
+
+    /// Like [`fetch`](Self::fetch), with a response that depends on the request.
+    fn fetch_with(
+        &mut self,
+        respond: impl FnOnce(FetchParams) -> FetchedPartition,
+        records: &[u8],
+    ) -> Option<bool> {
         let (replication, log) = (&mut self.broker.replication, &mut self.broker.logs[0]);
         let (mut fetch, request) = replication.begin_fetch(2, self.now)?;
         let (is_full, error) = (request.metadata().is_full(), ErrorCode::None);
+        let partition = respond(request.partitions().next().unwrap().params);
         let head = ResponseHead { version: 18, error, session_id: 5, throttle_time_ms: 0 };
         let topic = AnsweredTopic { id: TOPIC, name: "", partitions: [0] };
         assert!(replication.handle_fetch_response(&mut fetch, head, [topic]));
-        let diverging_epoch = diverging.map(|end_offset| OffsetAndEpoch::new(end_offset, 0));
-        let partition = FetchedPartition {
-            error,
-            high_watermark,
-            log_start_offset: self.leader_start_offset,
-            diverging_epoch,
-        };
         let records = FetchedRecords::new(partition, records);
         if let Some(update) = replication.handle_fetched(&fetch, log, &records, self.now) {
             let updated = log.update(update, &mut self.storage, self.time);

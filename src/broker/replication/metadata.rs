@@ -12,7 +12,7 @@ use crate::metadata::{
 };
 use crate::partition::{
     BrokerState, Changes, LogState, OpenError, Partition, Registration, RegistrationError,
-    RemovalReason, ReplicationConfig,
+    RemovalReason, ReplicationConfig, Transition,
 };
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -219,6 +219,11 @@ impl Replication {
         let _ = self.manager.set_min_insync_replicas(key, u32::MAX, now);
         let applied = self.manager.apply_registration(key, &registration, now);
         let _ = self.manager.set_min_insync_replicas(key, change.config.min_insync_replicas, now);
+        if applied == Ok(Transition::Follower)
+            && !is_electable(&change.registration, self.manager.broker_id())
+        {
+            self.manager.validate_start_offset(key);
+        }
         if let Some(replica) = &mut log.replica {
             replica.segment_bytes = change.config.segment_bytes;
         }
@@ -390,6 +395,12 @@ impl Replication {
             .and_then(|value| value.trim().parse().ok())
             .unwrap_or_else(|| self.manager.config().min_insync_replicas)
     }
+}
+
+/// Whether a replica is in the ISR, the ELR or the last known ELR.
+pub(super) fn is_electable(registration: &PartitionRegistration, broker_id: i32) -> bool {
+    let lists = [registration.isr(), registration.elr(), registration.last_known_elr()];
+    lists.iter().any(|ids| ids.contains(&broker_id))
 }
 
 /// Adds the `Elect` and `Resign` steps. A change of the ISR alone affects no coordinator

@@ -11,6 +11,7 @@
 //! - It was last caught up too long ago. This only saves refetches that are not needed.
 
 use super::fetcher::complete_batches;
+use super::metadata::is_electable;
 use crate::broker::log::PartitionLog;
 use crate::codec::RecordBatch;
 use crate::events::{info, warn};
@@ -149,9 +150,7 @@ impl PartitionLog {
         replica.tombstone_hold_max_ms = config.tombstone_hold_max_ms;
         replica.is_under_replicated = registration.isr().len() < registration.replicas().len();
         replica.is_in_isr = registration.isr().contains(&broker_id);
-        replica.is_electable = replica.is_in_isr
-            || registration.elr().contains(&broker_id)
-            || registration.last_known_elr().contains(&broker_id);
+        replica.is_electable = is_electable(registration, broker_id);
         if replica.is_in_isr {
             replica.note_in_sync();
         }

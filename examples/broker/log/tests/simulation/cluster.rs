@@ -18,6 +18,7 @@ use kafka_coordination::wire::partition::{
     replica_fetch_request, replica_fetch_response,
 };
 use kafka_coordination::{ErrorCode, TopicIdPartition};
+use kafka_protocol::messages::FetchResponse;
 
 const BROKERS: &[i32] = &[0, 1];
 const NO_LEADER: i32 = -1;
@@ -222,6 +223,22 @@ impl World {
         }
     }
 
+    /// A leader counts all records below a fetch offset that it accepts as replicated.
+    fn check_accepted_offsets(&self, node: usize, response: &FetchResponse) {
+        for topic in &response.responses {
+            let Some(index) = self.index_of(TopicIdPartition::new(topic.topic_id.into(), 0)) else {
+                continue;
+            };
+            let replicas = &self.topics[index].as_ref().unwrap().replicas;
+            let [follower, leader] = [node, 1 - node].map(|id| &replicas[id].current);
+            for data in &topic.partitions {
+                if data.error_code == 0 && data.diverging_epoch.epoch == -1 {
+                    follower.check_matches(leader, data.log_start_offset);
+                }
+            }
+        }
+    }
+
     pub(super) fn fetch(&mut self, node: usize) {
         if self.nodes.iter().any(|it| it.broker.is_none()) {
             return;
@@ -237,6 +254,7 @@ impl World {
             replicas.update(|it, now| replica_fetch_request(it, BROKERS[leader], version, now));
         let Some((mut fetch, request)) = begun else { return };
         let response = self.nodes[leader].call(version, &request);
+        self.check_accepted_offsets(node, &response);
         self.serve_requests(leader);
         if replicas.update(|it, _| replica_fetch_response(it, &mut fetch, &response, version)) {
             for (id, records) in fetched_partitions(&response) {

@@ -9,7 +9,7 @@
 //! 3. A log is a prefix of what was written, less what retention and compaction may remove. A
 //!    replica in the ISR has all committed records.
 //! 4. Once a record is appended after a truncation, no removed batch, epoch or producer returns.
-//! 5. A follower catches up, and then has the history of its leader.
+//! 5. A follower skips no batch of its leader, catches up, and then has the same history.
 //! 6. Producers, epochs, the last stable offset and the indexes are those of that history.
 //! 7. Each key has its latest committed value, and `read_committed` gets no aborted record.
 //! 8. A retry is a duplicate. No producer id is issued twice. A refused append never appears.

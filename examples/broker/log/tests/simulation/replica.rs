@@ -17,6 +17,19 @@ pub(super) struct Version {
     pub(super) end: i64,
 }
 
+impl Version {
+    /// Checks that a follower has had each batch that its leader has below the follower's end. As the
+    /// docs state, an empty follower does not learn of a difference in leader epoch 0.
+    pub(super) fn check_matches(&self, leader: &Self, leader_start: i64) {
+        let differing = &leader.history.0[leader.history.common_len(&self.history)..];
+        let missed = differing.iter().find(|it| {
+            (leader_start + 1..=self.end).contains(&it.end())
+                && (it.header.partition_leader_epoch > 0 || self.start < self.end)
+        });
+        assert!(missed.is_none(), "5, a follower skips a batch of its leader: {missed:?}");
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) current: Version,
