@@ -137,7 +137,7 @@ pub(super) struct FollowerState {
     pub(super) leader_high_watermark: i64,
     /// Whether there was such a response in this leader epoch.
     pub(super) has_matched_leader: bool,
-    /// Until then, an empty log that starts above this offset may have diverged.
+    /// An empty log that starts above this offset may have diverged. `None` if it is not in doubt.
     pub(super) validated_start_offset: Option<i64>,
 }
 

@@ -241,16 +241,7 @@ impl ReplicaManager {
         }
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
-        let diverging = response.diverging_epoch.filter(|it| it.epoch != -1);
-        // The leader is asked again only if the truncation fails. One whose epochs do not cover its
-        // log would otherwise never accept a fetch.
-        if partition.has_unvalidated_start()
-            && let ErrorCode::None | ErrorCode::OffsetOutOfRange = response.error
-            && let Role::Follower(follower) = &mut partition.role
-        {
-            follower.validated_start_offset = diverging.map(|it| it.offset);
-        }
-        match (response.error, diverging) {
+        match (response.error, partition.note_validation(response)) {
             (ErrorCode::None, None) => {
                 return partition.handle_records(response, batches, corruption, cx, now);
             }
@@ -273,21 +264,6 @@ impl ReplicaManager {
             (error, _) => partition.handle_error(error, cx, now),
         }
         None
-    }
-
-    /// Has the leader validate the start offset of this follower's log, if that is empty. Call it
-    /// before the first fetch of a leader epoch, and only if the follower cannot be elected.
-    ///
-    /// An empty log has no epoch to send, so the fetch has epoch 0. That diverges if the leader has
-    /// records of a later epoch below the fetch offset, and the log then restarts at the first.
-    ///
-    /// Deviation: Kafka's follower sends no epoch. After an unclean election it joins the ISR without
-    /// the records that the new leader has written below the follower's log start offset.
-    pub(crate) fn validate_start_offset(&mut self, key: PartitionKey) {
-        if let Some(Role::Follower(follower)) = self.partitions.get_mut(key).map(|it| &mut it.role)
-        {
-            follower.validated_start_offset = Some(0);
-        }
     }
 
     /// Removes all records of a follower, in place of handling a response that it awaits.
@@ -463,20 +439,6 @@ impl ReplicaManager {
 }
 
 impl Partition {
-    /// The epoch by which the leader validates this follower's fetch offset.
-    pub(super) fn last_fetched_epoch(&self) -> Option<i32> {
-        let latest = self.log.epochs().latest().map(|entry| entry.epoch);
-        latest.or_else(|| self.has_unvalidated_start().then_some(0))
-    }
-
-    fn has_unvalidated_start(&self) -> bool {
-        let follower = self.follower().filter(|it| !it.has_matched_leader);
-        let start_offset = self.log.start_offset();
-        follower.and_then(|it| it.validated_start_offset).is_some_and(|it| it < start_offset)
-            && start_offset == self.log.end_offset()
-            && self.log.epochs().latest().is_none()
-    }
-
     /// Whether this follower's last records may have diverged, though the leader reports no
     /// diverging epoch: to the leader, all epochs before its first end at its log start offset.
     ///

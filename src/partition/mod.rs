@@ -105,6 +105,7 @@ mod alter_partition;
 mod brokers;
 mod config;
 mod effect;
+mod empty_log;
 mod error;
 mod fetcher;
 mod follower;

@@ -5,7 +5,7 @@ use crate::replicating_broker::TOPIC;
 use kafka_coordination::broker::ReplicationEffect;
 use kafka_coordination::fetch::FetchParams;
 use kafka_coordination::metadata::record::{MetadataRecord, PartitionChangeRecord};
-use kafka_coordination::partition::{FetchedPartition, LogState};
+use kafka_coordination::partition::{FetchedPartition, LogState, PartitionError};
 use kafka_coordination::{ErrorCode, LeaderEpochs};
 
 const START: i64 = 4;
@@ -43,7 +43,7 @@ fn fetch(follower: &mut Follower, leader: &LogState) -> Option<i64> {
         let result = leader.validate_fetch(params.fetch_offset, params.last_fetched_epoch);
         accepted = (result == Ok(None)).then_some(params.fetch_offset);
         FetchedPartition {
-            error: result.map_or_else(|error| error.code(), |_| ErrorCode::None),
+            error: result.map_or_else(PartitionError::code, |_| ErrorCode::None),
             high_watermark: leader.high_watermark(),
             log_start_offset: leader.start_offset(),
             diverging_epoch: result.ok().flatten(),
@@ -109,4 +109,14 @@ fn an_empty_follower_is_accepted_by_a_leader_without_epochs() {
         assert!(update.is_none());
     }
     assert_eq!(fetch(&mut follower, &leader), Some(START));
+}
+
+/// After a crash, the first epoch of a Kafka leader can start below its log.
+#[test]
+fn an_empty_follower_stays_at_its_leaders_start_if_an_epoch_starts_below() {
+    let mut follower = empty_follower(&[2], &[]);
+    follower.fetch(6, Some(START - 2), &[]).unwrap();
+    assert_eq!(follower.offsets(), (START, START));
+    // This leader has the same start, and accepts no fetch with epoch 0 either.
+    assert_eq!(fetch(&mut follower, &leader(START, &[])), Some(START));
 }

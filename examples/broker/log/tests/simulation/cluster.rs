@@ -229,12 +229,15 @@ impl World {
             let Some(index) = self.index_of(TopicIdPartition::new(topic.topic_id.into(), 0)) else {
                 continue;
             };
-            let replicas = &self.topics[index].as_ref().unwrap().replicas;
-            let [follower, leader] = [node, 1 - node].map(|id| &replicas[id].current);
-            for data in &topic.partitions {
-                if data.error_code == 0 && data.diverging_epoch.epoch == -1 {
-                    follower.check_matches(leader, data.log_start_offset);
-                }
+            if topic
+                .partitions
+                .iter()
+                .any(|it| it.error_code == 0 && it.diverging_epoch.epoch == -1)
+            {
+                let replicas = &self.topics[index].as_ref().unwrap().replicas;
+                let [own, leader] =
+                    [node, 1 - node].map(|id| self.nodes[id].partition(index).unwrap());
+                replicas[node].check_matches(&own.log(), &replicas[1 - node], &leader.log());
             }
         }
     }

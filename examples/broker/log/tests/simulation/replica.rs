@@ -17,19 +17,6 @@ pub(super) struct Version {
     pub(super) end: i64,
 }
 
-impl Version {
-    /// Checks that a follower has had each batch that its leader has below the follower's end. As the
-    /// docs state, an empty follower does not learn of a difference in leader epoch 0.
-    pub(super) fn check_matches(&self, leader: &Self, leader_start: i64) {
-        let differing = &leader.history.0[leader.history.common_len(&self.history)..];
-        let missed = differing.iter().find(|it| {
-            (leader_start + 1..=self.end).contains(&it.end())
-                && (it.header.partition_leader_epoch > 0 || self.start < self.end)
-        });
-        assert!(missed.is_none(), "5, a follower skips a batch of its leader: {missed:?}");
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) current: Version,
@@ -145,6 +132,20 @@ impl Replica {
             && (leader_log.start()..leader_log.end()).contains(&log.end())
             && leader_log.local.readable().is_ok()
             && leader.current.history.lacks_deletion(&Batch::all_of(leader_log), log.end())
+    }
+
+    /// Checks that a follower has had each batch that its leader has below the follower's end. As the
+    /// docs state, that needs the batch's epoch on the leader, and on the follower its own epochs or
+    /// else an empty log and a batch after epoch 0.
+    pub(super) fn check_matches(&self, log: &Log, leader: &Self, leader_log: &Log) {
+        let history = &leader.current.history;
+        let has_epochs = log.leader_epochs().latest().is_some();
+        let missed = history.0[history.common_len(&self.current.history)..].iter().find(|it| {
+            (leader_log.start() + 1..=log.end()).contains(&it.end())
+                && leader_log.leader_epochs().epoch_for_offset(it.end() - 1).is_some()
+                && (has_epochs || log.start() == log.end() && it.header.partition_leader_epoch > 0)
+        });
+        assert!(missed.is_none(), "5, a follower skips a batch of its leader: {missed:?}");
     }
 
     /// Notes the offsets of the log.
