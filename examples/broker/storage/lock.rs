@@ -70,6 +70,10 @@ impl DirectoryLock {
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
         self.delete_new_files();
+        // Closing is not enough while a child process, before its `exec`, has a copy of the file.
+        for file in &self.files {
+            let _ = file.unlock();
+        }
     }
 }
 
@@ -99,4 +103,20 @@ fn try_lock_as_java(file: &File) -> io::Result<()> {
 #[cfg(not(unix))]
 fn try_lock_as_java(file: &File) -> io::Result<()> {
     Ok(file.try_lock()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::crash::Directory;
+
+    #[test]
+    fn a_lock_is_released_though_a_child_process_has_a_copy_of_its_file() {
+        let directory = Directory::in_memory("copied-lock").unwrap();
+        let lock = DirectoryLock::acquire(directory.path(), false).unwrap();
+        lock.keep_new_files();
+        let _copy = lock.files[0].try_clone().unwrap();
+        drop(lock);
+        DirectoryLock::acquire(directory.path(), false).unwrap();
+    }
 }

@@ -52,7 +52,7 @@ pub(crate) struct Disk {
     pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
     directory: PathBuf,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl Disk {
@@ -97,7 +97,17 @@ fn create_dir_all(path: &Path) -> io::Result<()> {
     disk::create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
 }
 
-fn lock(root: &Path) -> io::Result<File> {
+#[derive(Debug)]
+struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    /// Closing is not enough while a child process, before its `exec`, has a copy of the file.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
+fn lock(root: &Path) -> io::Result<DirectoryLock> {
     create_dir_all(root)?;
     let lock = disk::create(&root.join(".lock")).map_err(disk::with_path(root))?;
     lock.try_lock().map_err(|error| match error {
@@ -107,5 +117,5 @@ fn lock(root: &Path) -> io::Result<File> {
             io::Error::new(io::ErrorKind::WouldBlock, message)
         }
     })?;
-    Ok(lock)
+    Ok(DirectoryLock(lock))
 }

@@ -363,3 +363,12 @@ fn whole_batches_are_read_up_to_a_limit() {
         assert_eq!(bytes.len(), batches * size, "from {from} up to {limit} bytes");
     }
 }
+
+#[test]
+fn a_lock_is_released_though_a_child_process_has_a_copy_of_its_file() {
+    let dir = TempDir::new("copied-lock");
+    let lock = super::lock(&dir.0).unwrap();
+    let _copy = lock.0.try_clone().unwrap();
+    drop(lock);
+    super::lock(&dir.0).unwrap();
+}
