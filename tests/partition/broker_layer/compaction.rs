@@ -27,7 +27,7 @@ fn compacted() -> Vec<u8> {
     config(2, "orders", "cleanup.policy", "delete, compact")
 }
 
-fn electable(isr: &[i32], elr: &[i32], last_known_elr: &[i32]) -> Vec<u8> {
+pub(super) fn electable(isr: &[i32], elr: &[i32], last_known_elr: &[i32]) -> Vec<u8> {
     let record = PartitionChangeRecord {
         topic_id: TOPIC,
         leader: PartitionChangeRecord::NO_LEADER_CHANGE,

@@ -1,10 +1,9 @@
 //! A follower whose log is empty, and so has no leader epoch in which it could diverge.
 
+use super::compaction::electable;
 use super::{Follower, batch, partition_change};
-use crate::replicating_broker::TOPIC;
 use kafka_coordination::broker::ReplicationEffect;
 use kafka_coordination::fetch::FetchParams;
-use kafka_coordination::metadata::record::{MetadataRecord, PartitionChangeRecord};
 use kafka_coordination::partition::{FetchedPartition, LogState, PartitionError};
 use kafka_coordination::{ErrorCode, LeaderEpochs};
 
@@ -16,14 +15,7 @@ fn empty_follower(isr: &[i32], elr: &[i32]) -> Follower {
     follower.fetch(0, None, &[0, 1, 2, 3, 4].map(|offset| batch(offset, false)).concat());
     follower.leader_start_offset = START;
     follower.fetch(START, Some(START), &[]);
-    let change = MetadataRecord::from(PartitionChangeRecord {
-        topic_id: TOPIC,
-        leader: 2,
-        isr: Some(isr.into()),
-        eligible_leader_replicas: Some(elr.into()),
-        ..Default::default()
-    });
-    follower.broker.apply(&[change.to_bytes(2).unwrap()]);
+    follower.broker.apply(&[partition_change(Some(2), isr), electable(isr, elr, &[])]);
     follower
 }
 
