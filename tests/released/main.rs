@@ -1,5 +1,5 @@
-//! What was written for the released commits `0f22f80`, `5678956`, `a37e4295` and `72c2ba45`, and
-//! what they wrote, still works.
+//! What was written for the released commits `0f22f80`, `5678956`, `a37e4295`, `72c2ba45` and
+//! `91446f24`, and what they wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,
@@ -9,6 +9,7 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod checkpoints;
 mod controller;
 mod coordinators;
 mod directories;

@@ -11,6 +11,7 @@ mod docs;
 mod fetches;
 pub(crate) mod host;
 mod sql_rows;
+mod storage;
 mod topology;
 
 #[test]

@@ -5,6 +5,7 @@
 mod client;
 mod costs;
 mod faulty_store;
+mod released;
 mod simulation;
 mod takeovers;
 mod world;
