@@ -24,7 +24,7 @@ use kafka_coordination::transaction::{
 use kafka_coordination::wire::bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::dispatch::{
     APIS, AvailableBytes, BatchRead, Call, Context, DATA_APIS, Exchange, FEATURES, FetchExchange,
-    FetchSessions, ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator,
+    FetchSessions, ProduceOrder, ProduceOutcome, Reply, api_versions_response, find_coordinator,
     metadata,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
@@ -547,18 +547,20 @@ impl Server {
         request: RequestKind,
         header: &RequestHeader,
         context: &Context<'_>,
+        order: &mut ProduceOrder,
     ) -> Result<Option<ResponseKind>> {
         let port = self.advertised_port;
         Ok(Some(match request {
             RequestKind::Produce(it) => {
-                let mut exchange = ProduceExchange::new(it, context);
+                let mut exchange = order.begin(it, context, self.lock().clock.timestamp());
                 while let Some((id, call)) = exchange.next_call() {
                     exchange.complete(id, self.run(call));
                 }
+                order.end(&mut exchange, self.lock().clock.timestamp());
                 match exchange.into_response(context, 0) {
                     ProduceOutcome::Respond(response) => response.into(),
                     ProduceOutcome::NoResponse => return Ok(None),
-                    ProduceOutcome::Close(_) => return Err("a write with acks=0 has failed".into()),
+                    ProduceOutcome::Close(_) => return Err("a write has failed".into()),
                 }
             }
             RequestKind::Fetch(it) => self.fetch(&it, context).into(),
@@ -581,6 +583,7 @@ impl Server {
     /// Serves one request after the other, until the client disconnects or sends an invalid one.
     fn serve(&self, mut client: TcpStream) -> Result<()> {
         client.set_nodelay(true)?;
+        let mut order = ProduceOrder::default();
         let mut length = [0; 4];
         while client.read_exact(&mut length).is_ok() {
             let length = u32::from_be_bytes(length);
@@ -593,7 +596,7 @@ impl Server {
             let (header, request) = decode_request(frame.into())?;
             let image = self.lock().topics.image.clone();
             let context = Context::new(&header, client.peer_addr()?.ip(), &image, 1, 1);
-            if let Some(response) = self.respond(request, &header, &context)? {
+            if let Some(response) = self.respond(request, &header, &context, &mut order)? {
                 let mut bytes = BytesMut::new();
                 encode_response(header_prefix, &response, &mut bytes)?;
                 let length = u32::try_from(bytes.len())?.to_be_bytes();

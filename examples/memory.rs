@@ -70,8 +70,11 @@ struct Broker {
 
 impl Broker {
     fn append(&mut self, topic: &TopicName, index: i32, batch: &Bytes) -> Result<i64, ErrorCode> {
-        let log = self.logs.get_mut(&(topic.clone(), index));
-        let log = log.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        if !(0..PARTITIONS).contains(&index) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        // A batch that is refused for its unknown topic could be overtaken by the next.
+        let log = self.logs.entry((topic.clone(), index)).or_default();
         let base_offset = log.end;
         // [
         let incoming = RecordBatch::read(batch).and_then(|batch| {

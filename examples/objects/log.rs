@@ -14,7 +14,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const CORRUPT_MESSAGE: i16 = 2;
-const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
 /// An object store in a directory. A put is atomic, and fails if the name exists. Its calls block,
 /// so the broker makes them in `block_in_place`.
@@ -91,20 +90,25 @@ impl Log {
         Ok(Self { topic: topic.to_owned(), partition, prefix, end, objects, producers })
     }
 
-    /// Appends a batch. Returns its base offset, or an error code.
-    pub(crate) fn append(&mut self, store: &Store, mut batch: Vec<u8>) -> Result<i64, i16> {
+    /// Appends a batch. Returns its base offset, or an error code. Fails if the put does.
+    pub(crate) fn append(
+        &mut self,
+        store: &Store,
+        mut batch: Vec<u8>,
+    ) -> io::Result<Result<i64, i16>> {
         let base_offset = self.end;
-        let count = record_count(&batch).ok_or(CORRUPT_MESSAGE)?;
+        let Some(count) = record_count(&batch) else { return Ok(Err(CORRUPT_MESSAGE)) };
         // [
         let header = RecordBatch::read(&batch).and_then(|batch| {
             batch.check_from_client()?;
             batch.producer_batch_at(base_offset)
         });
         let mut append = self.producers.append(Origin::Client);
-        match append.push(&header.map_err(|error| error.code() as i16)?) {
-            Ok(ProducerVerdict::Duplicate(original)) => return Ok(original.first_offset()),
+        let header = header.map_err(|error| error.code());
+        match header.and_then(|it| append.push(&it).map_err(|error| error.code())) {
+            Ok(ProducerVerdict::Duplicate(original)) => return Ok(Ok(original.first_offset())),
             Ok(_) => {}
-            Err(error) => return Err(error.code() as i16),
+            Err(code) => return Ok(Err(code.code())),
         }
         // ]
         batch.splice(..8, base_offset.to_be_bytes());
@@ -115,20 +119,19 @@ impl Log {
         }
         // ]
         let name = object_name(&self.prefix, base_offset);
-        if store.put_if_absent(&name, &batch).is_err() {
+        if let Err(error) = store.put_if_absent(&name, &batch) {
             // Another broker has written the object, or this put has, despite its error. Should the
             // reload fail too, the next put finds the name taken.
             drop(append);
-            *self =
-                Self::open(store, &self.topic, self.partition).or(Err(NOT_LEADER_OR_FOLLOWER))?;
-            return Err(NOT_LEADER_OR_FOLLOWER);
+            *self = Self::open(store, &self.topic, self.partition)?;
+            return Err(error);
         }
         // [
         append.commit(SystemClock::new().timestamp());
         // ]
         self.end += count;
         self.objects.insert(self.end, name);
-        Ok(base_offset)
+        Ok(Ok(base_offset))
     }
 
     /// Reads the batch that contains `offset`. Returns no bytes if there is none.

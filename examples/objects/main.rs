@@ -81,7 +81,8 @@ impl Broker {
             for (index, batch) in partitions {
                 let log = self.log(&topic, index).ok()?;
                 let mut log = log.lock().await;
-                results.push((index, block_in_place(|| log.append(&self.store, batch))));
+                // After a failed put only a closed connection keeps the next batch from overtaking.
+                results.push((index, block_in_place(|| log.append(&self.store, batch)).ok()?));
             }
             topic_results.push((topic, results));
         }

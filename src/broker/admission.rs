@@ -181,7 +181,8 @@ impl PartitionLog {
             return Ok(None);
         }
         let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
-        self.begin_verification(producer, header.base_sequence, batch.support, now)
+        let admission = self.begin_verification(producer, header.base_sequence, batch.support, now);
+        admission.map_err(|error| self.refused(header, error, now))
     }
 
     /// Starts the transaction verification for a `TxnOffsetCommit` request of this version. Call it

@@ -13,9 +13,11 @@ use crate::codec::{
 };
 use crate::error_code::ErrorCode;
 use crate::producer::{Content, ProducerAppendError, VerificationError};
+use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
-/// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed.
+/// Why a batch is not appended to a [`PartitionLog`]. Nothing has changed, except that the log
+/// remembers a [refusal](crate::producer#refusals).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LogError {
@@ -63,8 +65,6 @@ pub enum LogError {
         code: ErrorCode,
     },
     /// This broker is not the partition's leader, or its leader epoch differs from the request's.
-    /// A replica also concludes this from a batch whose producer has ended a transaction that is
-    /// still open here.
     #[error("this broker is not the leader")]
     NotLeader,
     /// The host's storage failed to store the batch.
@@ -165,6 +165,8 @@ pub struct LogBatch<'a> {
     pub(super) content: Content,
     /// Whether a client has written the batch, and not a coordinator.
     pub(super) is_produced: bool,
+    /// The time of the append.
+    pub(super) now: Timestamp,
     pub(super) log: &'a PartitionLog,
 }
 

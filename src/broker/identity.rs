@@ -34,6 +34,12 @@ impl LogEpoch {
         self.id == log.id && self.leader_epoch == log.leader_epoch()
     }
 
+    /// Whether it is unknown which of the batches that were appended in this epoch are stored.
+    #[cfg(feature = "wire")]
+    pub(crate) fn is_lost(&self, log: &PartitionLog) -> bool {
+        self.id != log.id || log.needs_recovery()
+    }
+
     /// Whether the records below `end_offset` are committed, or `None` if they may yet be.
     pub(super) fn poll(
         &self,

@@ -16,13 +16,13 @@ use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _, TransactionShard};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
-use crate::events::{error, warn};
+use crate::events::{error, info, warn};
 pub use crate::log::AbortedTransaction;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;
 use crate::producer::{
-    Append, Content, EndMarker, MarkerKind, Origin, ProducerBatch, ProducerConfig, ProducerStates,
-    ProducerVerdict, Verify, encode_marker,
+    Append, Content, EndMarker, MarkerKind, Origin, ProducerAppendError, ProducerBatch,
+    ProducerConfig, ProducerStates, ProducerVerdict, Verify, encode_marker,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
@@ -420,8 +420,21 @@ impl PartitionLog {
     /// the clock while the log is locked, so that the times ascend with the offsets.
     ///
     /// # Errors
-    /// [`LogError`].
+    /// [`LogError`]. After one that clients retry, the producer's later batches get the same code
+    /// until this one is stored: see [refusals](crate::producer#refusals).
     pub fn append(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        admitted: Option<Admitted>,
+        now: Timestamp,
+        store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
+    ) -> Result<Appended, LogError> {
+        let appended = self.append_produced(batch, admitted, now, store);
+        appended.map_err(|error| self.refused(batch.header(), error, now))
+    }
+
+    /// Like [`append`](Self::append), but does not remember a refusal.
+    pub(super) fn append_produced(
         &mut self,
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
@@ -529,17 +542,15 @@ impl PartitionLog {
             super::validation::check_fits_segment(records, segment_bytes)?;
         }
         let header = &encoded_header.fields;
-        let verdict = self.producers.push(&mut append, &producer_batch(header, content));
-        // A producer's next transaction is admitted only once the leader has the last marker. So a
-        // replica without it has been replaced, and does not know yet. The client must retry.
-        #[cfg(feature = "cluster")]
-        if self.replica.is_some()
-            && matches!(
-                verdict,
-                Err(crate::producer::ProducerAppendError::EpochInTransaction { .. })
-            )
-        {
-            return Err(LogError::NotLeader);
+        let incoming = producer_batch(header, content);
+        self.producers.check_order(&incoming, now)?;
+        let mut verdict = self.producers.push(&mut append, &incoming);
+        // The coordinator has verified the new transaction, so it sends no marker for the open one
+        // any more: this log has lost it, or has a successor. As in Kafka, the next marker ends both.
+        if let Err(ProducerAppendError::EpochInTransaction { producer_id, .. }) = verdict {
+            info!(partition = %self.partition, producer_id, "a transaction joins one without a marker");
+            append = self.producers.begin(Origin::Replication);
+            verdict = self.producers.push(&mut append, &incoming);
         }
         if let ProducerVerdict::Duplicate(original) = verdict? {
             self.check_duplicate(header, &original);
@@ -552,6 +563,7 @@ impl PartitionLog {
             buffer: None,
             content,
             is_produced: false,
+            now,
             log: self,
         };
         let offsets = batch.offsets();

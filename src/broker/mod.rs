@@ -158,6 +158,7 @@ mod log;
 mod pending_write;
 mod producer_ids;
 mod read;
+mod refusals;
 mod shard;
 #[cfg(feature = "share")]
 mod share_groups;

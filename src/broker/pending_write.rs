@@ -32,7 +32,8 @@ pub enum WriteStart {
 ///
 /// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
-/// write can no longer reach the storage. If the batch is there, its retry is a duplicate.
+/// write can no longer reach the storage. If the batch is there, its retry is a duplicate. The new
+/// log does not know of the write, so [close the client's connection](crate::producer#refusals).
 ///
 /// The coordinators assign their offsets themselves, so their logs cannot be written in this way.
 ///
@@ -63,6 +64,7 @@ pub struct PendingWrite {
     epoch: LogEpoch,
     batch: OwnedBatch,
     content: Content,
+    began: Timestamp,
 }
 
 impl PendingWrite {
@@ -106,11 +108,20 @@ impl PendingWrite {
     }
 
     /// Reports that the batch is not in the storage, and never will be. After a timeout or a lost
-    /// connection that is not known: drop the write instead. O(1).
+    /// connection that is not known: drop the write instead. The producer's later batches get
+    /// `KAFKA_STORAGE_ERROR` [until this one is stored](crate::producer#refusals). O(log refusals).
     pub fn refused(self, log: &mut PartitionLog) {
-        if matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token)) {
-            log.writes = Writes::Direct;
+        self.into_refusal(log);
+    }
+
+    /// Like [`refused`](Self::refused). Returns the error for the response.
+    pub(crate) fn into_refusal(self, log: &mut PartitionLog) -> LogError {
+        let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
+        if !matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token)) {
+            return error;
         }
+        log.writes = Writes::Direct;
+        log.refused(self.batch.header(), error, self.began)
     }
 }
 
@@ -129,7 +140,8 @@ impl PartitionLog {
         admitted: Option<Admitted>,
         now: Timestamp,
     ) -> Result<WriteStart, LogError> {
-        self.begin(|log, store| log.append(batch, admitted, now, store))
+        let start = self.begin(|log, store| log.append_produced(batch, admitted, now, store));
+        start.map_err(|error| self.refused(batch.header(), error, now))
     }
 
     /// Like [`begin_write`](Self::begin_write), for [a marker](Self::append_marker).
@@ -157,12 +169,20 @@ impl PartitionLog {
         }
         let mut checked = None;
         let result = append(self, &mut |batch| {
-            checked = Some((OwnedBatch::new(batch), batch.content));
+            checked = Some((OwnedBatch::new(batch), batch.content, batch.now));
             Err(ErrorCode::KafkaStorageError)
         });
-        let Some((batch, content)) = checked else { return result.map(WriteStart::Duplicate) };
+        let Some((batch, content, began)) = checked else {
+            return result.map(WriteStart::Duplicate);
+        };
         let token = Arc::new(());
         self.writes = Writes::Pending(Arc::downgrade(&token));
-        Ok(WriteStart::New(PendingWrite { token, epoch: LogEpoch::of(self), batch, content }))
+        Ok(WriteStart::New(PendingWrite {
+            token,
+            epoch: LogEpoch::of(self),
+            batch,
+            content,
+            began,
+        }))
     }
 }

@@ -10,7 +10,9 @@ use super::identity::LogId;
 use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
+use crate::producer::BatchSequence;
 use crate::sort::sort_by;
+use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
 /// The batches that wait for asynchronous storage, such as an object store. One queue serves any
@@ -89,6 +91,9 @@ struct OpenLog {
     stored_offset: i64,
     end_offset: i64,
     state: LogState,
+    /// The producers' batches above `stored_offset`, with their end offsets and append times. If they
+    /// are discarded, the next log takes them for refused.
+    uncommitted: VecDeque<(i64, BatchSequence, Timestamp)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,8 +225,18 @@ impl WriteQueue {
             }
         }
         let (id, end_offset) = (log.id.clone(), log.end_offset());
-        let open = OpenLog { id, stored_offset: end_offset, end_offset, state: LogState::Open };
-        self.logs.insert(log.partition().clone(), open);
+        let open = OpenLog {
+            id,
+            stored_offset: end_offset,
+            end_offset,
+            state: LogState::Open,
+            uncommitted: VecDeque::new(),
+        };
+        let previous = self.logs.insert(log.partition().clone(), open);
+        for (_, batch, appended) in previous.into_iter().flat_map(|it| it.uncommitted) {
+            // Beyond its limit, the log holds back each batch that may follow a gap.
+            let _ = log.producers.remember_refusal(batch, ErrorCode::NotLeaderOrFollower, appended);
+        }
         log.raise_high_watermark(end_offset);
         log.set_leader_epoch(Some(leader_epoch));
         (log.writes, log.has_gap) = (Writes::Queued, false);
@@ -268,6 +283,8 @@ impl WriteQueue {
         if *bytes >= self.max_bytes {
             return Err(ErrorCode::NotEnoughReplicas);
         }
+        let sequence = BatchSequence::of_header(batch.header());
+        open.uncommitted.extend(sequence.map(|it| (offsets.end, it, batch.now)));
         let batch = OwnedBatch::new(batch);
         *bytes += batch.size_bytes();
         open.end_offset = offsets.end;
@@ -345,7 +362,8 @@ impl WriteQueue {
     ///
     /// Before these logs are recovered, fence the storage as against a former owner: no discarded
     /// write may appear after the recovery has read. The recovery may include discarded writes, up
-    /// to the first that is missing. No later one may be replayed, then or ever.
+    /// to the first that is missing. No later one may be replayed, then or ever. A log that is then
+    /// opened in this queue takes the batches that it lacks for [refused](crate::producer#refusals).
     #[must_use = "the logs' requests wait until the updates are applied"]
     #[allow(clippy::needless_pass_by_value, reason = "a write is reported once")]
     pub fn failed(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
@@ -359,6 +377,7 @@ impl WriteQueue {
     fn commit(&mut self, partition: TopicPartition, offset: i64) -> Option<QueueUpdate> {
         let open = self.logs.get_mut(&partition)?;
         open.stored_offset = offset;
+        open.uncommitted.drain(..open.uncommitted.partition_point(|it| it.0 <= offset));
         let log = open.id.clone();
         if open.state == LogState::Closing && offset == open.end_offset {
             self.logs.remove(&partition);

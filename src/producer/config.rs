@@ -119,7 +119,7 @@ impl ProducerConfig {
     }
 
     /// Sets the maximum number of producers of the partition: 1 and above. The same limit applies
-    /// to pending verifications. No limit by default.
+    /// to pending verifications and to [refusals](super#refusals). No limit by default.
     ///
     /// When a new producer would exceed the limit, the producers that would expire first are
     /// evicted: a sixteenth of the limit, but at least one.

@@ -13,7 +13,7 @@ const EVICTION_DIVISOR: usize = 16;
 
 /// Expiration and eviction.
 impl ProducerStates {
-    /// Removes expired producers and expired pending verifications. Returns the number of removed
+    /// Removes expired producers, pending verifications and refusals. Returns the number of removed
     /// producers; [`next_forgotten`](Self::next_forgotten) returns their ids. Kafka does this every
     /// 10 minutes (`producer.id.expiration.check.interval.ms`).
     ///
@@ -24,6 +24,7 @@ impl ProducerStates {
     #[doc(alias = "removeExpiredProducers")]
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
+        self.expire_refusals(now);
         let Some(cutoff) = self.expiry_cutoff(now) else {
             return 0;
         };

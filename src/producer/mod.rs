@@ -24,19 +24,32 @@
 //!     position: None,
 //! };
 //!
-//! // A new batch: validate it, write it to the log, commit the append.
-//! let mut append = states.append(Origin::Client);
-//! assert_eq!(append.push(&batch(0, 100))?, ProducerVerdict::New);
-//! append.commit(now);
+//! // Returns the base offset for the response. `written` stands for the log's write.
+//! let mut produce = |batch: ProducerBatch, written: Result<(), ErrorCode>| {
+//!     states.check_order(&batch, now).map_err(|error| error.code())?;
+//!     let mut append = states.append(Origin::Client);
+//!     let verdict = append.push(&batch).map_err(|error| error.code())?;
+//!     if let ProducerVerdict::Duplicate(original) = verdict {
+//!         return Ok(original.first_offset());
+//!     }
+//!     if let Err(code) = written {
+//!         return Err(states.refuse(&batch, code, now).code());
+//!     }
+//!     append.commit(now);
+//!     Ok(batch.base_offset)
+//! };
+//!
+//! // The disk is full. The next batch is on its way already, and must not overtake the first.
+//! let full = ErrorCode::KafkaStorageError;
+//! assert_eq!(produce(batch(0, 100), Err(full)), Err(full));
+//! assert_eq!(produce(batch(10, 100), Ok(())), Err(full));
+//! assert_eq!(produce(batch(0, 100), Ok(())), Ok(100));
 //!
 //! // A retry is not written again. Its response has the offset of the original.
-//! let retry = states.append(Origin::Client).push(&batch(0, 110))?;
-//! assert!(matches!(retry, ProducerVerdict::Duplicate(first) if first.first_offset() == 100));
+//! assert_eq!(produce(batch(0, 110), Ok(())), Ok(100));
 //!
 //! // The batch with the sequences 10 to 19 is missing.
-//! let gap = states.append(Origin::Client).push(&batch(20, 110));
-//! assert_eq!(gap.map_err(|error| error.code()), Err(ErrorCode::OutOfOrderSequenceNumber));
-//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! assert_eq!(produce(batch(20, 110), Ok(())), Err(ErrorCode::OutOfOrderSequenceNumber));
 //! ```
 //!
 //! # Vocabulary
@@ -58,6 +71,7 @@
 //! # An append
 //!
 //! An append takes three steps: validate, write, commit. An append that is dropped changes nothing.
+//! If the write fails, report the [refusal](#refusals).
 //!
 //! ```
 //! use kafka_coordination::Timestamp;
@@ -73,11 +87,12 @@
 //!     batch: &ProducerBatch,
 //!     now: Timestamp,
 //! ) -> Result<i64, ProducerAppendError> {
+//!     states.check_order(batch, now)?;
 //!     if let ProducerVerdict::Duplicate(original) = states.push(&mut append, batch)? {
 //!         // A retry: the log already has the batch, so respond with its original offset.
 //!         return Ok(original.first_offset());
 //!     }
-//!     // The log writes the batch here. If it fails, return: dropping `append` changes nothing.
+//!     // The log writes the batch here. If it fails, return the error of `states.refuse`.
 //!     states.commit(append, now).map_err(|_| ProducerAppendError::Superseded)?;
 //!     // If the batch ended a transaction, the last stable offset advances only after the
 //!     // transaction is confirmed here and `on_high_watermark` reports its marker as replicated.
@@ -141,6 +156,31 @@
 //! [`RecordBatch`] reads a [`ProducerBatch`] from the bytes of a record batch. [`ProducerIds`]
 //! assigns producer ids. A producer id must never be assigned twice, not even after a restart.
 //!
+//! # Refusals
+//!
+//! A client has up to five batches of a partition in flight. If one gets a retriable error, the next
+//! must get one too. If it is stored instead, librdkafka reports both as delivered. If it gets
+//! `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka starts a new epoch, and repeats as new batches all
+//! whose outcome it does not know. So pass each retriable error to
+//! [`refuse`](ProducerStates::refuse), also on a follower, and call
+//! [`check_order`](ProducerStates::check_order) before each push of a client's batch.
+//!
+//! A refusal ends:
+//! - when the log has that sequence or a later epoch, also by replication;
+//! - a minute after the producer's next batch, and at the latest after five minutes. Only another
+//!   refusal of the same batch renews it, so a client that gives the batch up gets on.
+//!
+//! It never holds back a batch of another epoch. A log remembers the refusals of 1,024 producers, or
+//! of [as many as it may have](ProducerConfig::with_producers_max). Beyond that the host closes the
+//! connection, and for the same time each batch that may follow a gap gets the retriable error.
+//!
+//! Refusals are not in snapshots or exported states. If there is no state for the partition, or it is
+//! replaced after a write with an unknown outcome, close the connection and serve none of its later
+//! requests. The client then sends its batches again, in order. With the feature `wire`,
+//! `dispatch::ProduceOrder` remembers these errors instead. No broker knows what another has
+//! refused: as in Kafka, a new leader stores the second batch of an unknown producer if it comes
+//! first, unless [`FirstSequence`] forbids it.
+//!
 //! # Other log events
 //!
 //! | when | call |
@@ -186,11 +226,12 @@
 //!     batch: ProducerBatch,
 //!     now: Timestamp,
 //! ) -> Result<i64, ProducerAppendError> {
+//!     states.check_order(&batch, now)?;
 //!     let mut append = states.append(Origin::Client);
 //!     if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
 //!         return Ok(original.first_offset());
 //!     }
-//!     // One atomic write. If it fails, return.
+//!     // One atomic write. If it fails, return the error of `states.refuse`.
 //!     storage.batches.push(batch);
 //!     for (producer_id, entry) in append.staged() {
 //!         storage.producers.insert(producer_id, entry.to_bytes());
@@ -243,7 +284,7 @@
 //!
 //! Hosts that do not keep producers in memory use only the validation: [`judge()`] validates one
 //! batch against one [`ProducerEntry`]. `examples/sql_rows.rs` does this with rows of an SQL
-//! database.
+//! database. It remembers no refusal, so such a host closes the connection after a failed write.
 //!
 //! # Storage that assigns offsets
 //!
@@ -273,14 +314,15 @@
 //!         let last_offset = base_offset + (batch.last_offset - batch.base_offset);
 //!         ProducerBatch { base_offset, last_offset, ..batch }
 //!     };
+//!     states.check_order(&batch, now).map_err(|error| error.code())?;
 //!     // A transactional batch needs its verification guard here: see `with_guard`.
 //!     let mut check = states.begin(Origin::Client);
 //!     let verdict = states.push(&mut check, &at(states.map_end_offset()));
 //!     if let ProducerVerdict::Duplicate(original) = verdict.map_err(|error| error.code())? {
 //!         return Ok(original.first_offset());
 //!     }
-//!     // If the outcome of the write is unknown, rebuild `states` from the storage.
-//!     let base_offset = write()?;
+//!     // If the outcome of the write is unknown, also rebuild `states` from the storage.
+//!     let base_offset = write().map_err(|code| states.refuse(&batch, code, now).code())?;
 //!     let mut append = states.append(Origin::Replication);
 //!     let _new = append.push(&at(base_offset)).map_err(|error| error.code())?;
 //!     append.commit(now);
@@ -305,9 +347,10 @@
 //! let gap = produce(states, batch(20), now, || unreachable!());
 //! assert_eq!(gap, Err(ErrorCode::OutOfOrderSequenceNumber));
 //!
-//! // A failed write changes nothing, so its retry is written.
+//! // After a failed write, only its retry is written.
 //! let failure = Err(ErrorCode::KafkaStorageError);
 //! assert_eq!(produce(states, batch(10), now, || failure), failure);
+//! assert_eq!(produce(states, batch(20), now, || unreachable!()), failure);
 //! assert_eq!(produce(states, batch(10), now, || Ok(730)), Ok(730));
 //! ```
 
@@ -326,6 +369,7 @@ mod ids;
 mod index;
 mod invariants;
 mod recovery;
+mod refusals;
 mod snapshot;
 mod stats;
 mod table;
@@ -355,6 +399,9 @@ pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };
+pub(crate) use refusals::BatchSequence;
+#[cfg(feature = "wire")]
+pub(crate) use refusals::{MAX_REFUSALS, Refusal, Refusals, RefusedBatches};
 pub use snapshot::{
     ProducerSnapshotError, Snapshot, SnapshotEntry, deleted_snapshot_file_name, encode_snapshot,
     snapshot_file_name, snapshot_offset,

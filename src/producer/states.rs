@@ -13,6 +13,7 @@ use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
 use super::recovery::Snapshots;
+use super::refusals::Refusals;
 use super::table::{NEVER_EXPIRES, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
 use super::validation::{
@@ -36,6 +37,8 @@ pub struct ProducerStates {
     pub(super) removed_ids: Vec<i64>,
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
+    /// By producer id.
+    pub(super) refusals: Refusals<i64>,
     pub(super) snapshots: Snapshots,
     /// The value that `map_end_offset` takes when the host has called `confirm_completed` for
     /// every completed transaction.
@@ -75,6 +78,7 @@ impl ProducerStates {
             removed_ids: Vec::new(),
             transactions: Transactions::new(),
             verifications: Verifications::new(config.first_guard, config.hash_seed),
+            refusals: Refusals::default(),
             snapshots: Snapshots::new(),
             pending_map_end_offset: 0,
             map_end_offset: 0,
@@ -105,11 +109,12 @@ impl ProducerStates {
     ///     batch: &ProducerBatch,
     ///     now: Timestamp,
     /// ) -> Result<i64, ProducerAppendError> {
+    ///     states.check_order(batch, now)?;
     ///     let mut append = states.append(Origin::Client);
     ///     if let ProducerVerdict::Duplicate(original) = append.push(batch)? {
     ///         return Ok(original.first_offset());
     ///     }
-    ///     // The log writes the batch here. If it fails, return.
+    ///     // The log writes the batch here. If it fails, return the error of `states.refuse`.
     ///     append.commit(now);
     ///     Ok(batch.base_offset)
     /// }
@@ -337,6 +342,7 @@ impl ProducerStates {
             PendingChanges::SingleBatch(packed) => {
                 producer_id = Some(packed.producer_id);
                 self.commit_single_batch(packed, now)?;
+                self.forget_settled_refusals(packed.producer_id);
                 self.revision += 1;
             }
             PendingChanges::MultiBatch(_) => {
@@ -434,6 +440,7 @@ impl ProducerStates {
             if let Some(guard) = updated.verification_guard {
                 self.verifications.remove_if_guard(updated.id, guard);
             }
+            self.forget_settled_refusals(updated.id);
         }
         for transaction in buffer.started_transactions.drain(..) {
             self.transactions.start(transaction);

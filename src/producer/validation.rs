@@ -426,6 +426,10 @@ pub enum ProducerAppendError {
     ///
     /// Deviation: Kafka accepts the batch and rejects the marker later, so that the transaction
     /// hangs.
+    ///
+    /// If the coordinator has verified the batch, no marker is on its way: this log has lost it, as
+    /// in an unclean election. Every other check has passed, so push the batch again with
+    /// [`Origin::Replication`]. [`PartitionLog`](crate::broker::PartitionLog) does that.
     #[error("epoch {epoch} of producer {producer_id} would join the transaction of {current}")]
     EpochInTransaction { producer_id: i64, epoch: i16, current: i16 },
     /// The marker's coordinator epoch is fenced by a higher coordinator epoch.
@@ -444,13 +448,23 @@ pub enum ProducerAppendError {
     /// A bug in the host: the producer state changed after the append began.
     #[error("the append was begun before the producers changed")]
     Superseded,
+    /// The host has [refused](super::ProducerStates::refuse) the batch.
+    #[error("the batch was not stored: {code}")]
+    Refused { code: ErrorCode },
+    /// An earlier batch of the producer was refused with `code`, and has to be stored first.
+    #[error("producer {producer_id} sent {base_sequence} after a batch that was refused: {code}")]
+    AfterRefusal { producer_id: i64, base_sequence: i32, code: ErrorCode },
+    /// The batch is refused, and there is no room to remember that. Close the connection.
+    #[error("the batch was not stored, like those of too many other producers: {code}")]
+    TooManyRefusals { code: ErrorCode },
 }
 
 impl ProducerAppendError {
     /// The Kafka error code: `INVALID_RECORD` (87), `INVALID_PRODUCER_EPOCH` (47),
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER` (45), `INVALID_TXN_STATE` (48) or
     /// `TRANSACTION_COORDINATOR_FENCED` (52). A bug in the host is `UNKNOWN_SERVER_ERROR` (-1). The
-    /// limit on producers is `NOT_ENOUGH_REPLICAS` (19), which clients retry.
+    /// limit on producers is `NOT_ENOUGH_REPLICAS` (19), which clients retry. A refusal has the
+    /// host's code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Offsets { .. }
@@ -470,6 +484,9 @@ impl ProducerAppendError {
             Self::NoTransactionVersion { .. }
             | Self::TransactionOffset { .. }
             | Self::Superseded => ErrorCode::UnknownServerError,
+            Self::Refused { code }
+            | Self::AfterRefusal { code, .. }
+            | Self::TooManyRefusals { code } => *code,
         }
     }
 }

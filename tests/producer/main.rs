@@ -26,6 +26,7 @@ mod observability;
 #[cfg(feature = "std")]
 mod record_batches;
 mod recovery;
+mod refusals;
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "serde")]

@@ -12,9 +12,7 @@ use crate::stats::{ClientStats, Stats};
 use crate::tasks::poll_blocking_if_large;
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::wire::dispatch::{
-    AppendCall, Call, ProduceExchange, ProduceOutcome, Reply,
-};
+use kafka_coordination::wire::dispatch::{AppendCall, Call, ProduceOutcome, Reply};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -52,7 +50,9 @@ impl ProduceHandler<'_> {
         // All batches of a request share one `block_in_place`, which begins before any log is locked.
         let cost = if self.has_files { usize::MAX } else { cost };
         let appends = async {
-            let mut exchange = ProduceExchange::new(request, &requester.context(&topics, header));
+            let now = self.replicas.timestamp();
+            let mut exchange =
+                peer.produce_order.begin(request, &requester.context(&topics, header), now);
             while let Some((id, call)) = exchange.next_call() {
                 let reply = match call {
                     Call::Append(call) => {
@@ -78,6 +78,7 @@ impl ProduceHandler<'_> {
         for (id, wait) in waits {
             exchange.replicated(id, wait.outcome().await.0);
         }
+        peer.produce_order.end(&mut exchange, self.replicas.timestamp());
         let throttle_time_ms = requester.meter.record_produce(has_response);
         mute(peer, throttle_time_ms);
         let topics = self.cache.topics();

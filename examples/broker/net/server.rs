@@ -8,6 +8,7 @@ use crate::console::RateLimitedWarning;
 use crate::stats::{ClientStats, Stats};
 use bytes::{Buf, Bytes};
 use kafka_coordination::wire::Preamble;
+use kafka_coordination::wire::dispatch::ProduceOrder;
 use kafka_protocol::messages::ApiKey;
 use std::future::{pending, poll_fn};
 use std::io;
@@ -56,6 +57,8 @@ pub(crate) struct ConnectionState {
     pub(crate) working_memory: Option<(Reservation, usize)>,
     /// Notified during a request, once the client has closed its side of the connection.
     pub(crate) half_closed: Arc<Notify>,
+    /// Keeps a producer's batches from overtaking one that was refused.
+    pub(crate) produce_order: ProduceOrder,
     muted_until: Option<Instant>,
 }
 
@@ -77,6 +80,7 @@ impl ConnectionState {
             response_memory: None,
             working_memory: None,
             half_closed: Arc::default(),
+            produce_order: ProduceOrder::default(),
             muted_until: None,
         }
     }

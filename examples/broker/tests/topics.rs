@@ -7,6 +7,7 @@ use super::error_codes::{
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use crate::config::ConfigOverrides;
+use crate::self_test::producers::{new_producer, nth_batch};
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -19,11 +20,28 @@ use tokio::time::sleep;
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     administration(checks, &mut client).await?;
+    created_after_produce(checks, &mut client).await?;
     created_after_fetch(checks, test_broker, &mut client).await?;
     unknown_topic_id(checks, test_broker, &mut client).await?;
     recreated_by_id(checks, test_broker, &mut client).await?;
     recreated_by_name(checks, test_broker, &mut client).await?;
     partitions_added(checks, test_broker, &mut client).await
+}
+
+/// A producer's first batch comes before its topic, and the second one after it.
+async fn created_after_produce(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+    let producer = new_producer(client).await?;
+    let topic = TestTopic { id: TopicId::from_u128(1), name: "overtaken".into() };
+    let mut errors = Vec::new();
+    for index in [0, 1, 0, 1] {
+        errors.push(client.produce(&topic, 0, nth_batch(producer, 0, index)?).await?.0);
+        if errors.len() == 1 {
+            client.create("overtaken", 1).await?;
+        }
+    }
+    let expected = vec![UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_OR_PARTITION, 0, 0];
+    checks.equal(errors, expected, "no batch overtakes one that came before its topic");
+    Ok(())
 }
 
 async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {

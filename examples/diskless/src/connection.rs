@@ -10,7 +10,8 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::wire::dispatch::{
     APIS, Call, CallId, CommitCall, Context, DATA_APIS, Exchange, FEATURES, FetchExchange,
-    ProduceExchange, ProduceOutcome, Reply, api_versions_response, find_coordinator, metadata,
+    ProduceExchange, ProduceOrder, ProduceOutcome, Reply, api_versions_response, find_coordinator,
+    metadata,
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -53,6 +54,7 @@ pub(crate) async fn serve(
     let (mut reader, mut writer) = tokio::io::split(stream);
     let (sender, mut responses) = mpsc::channel::<(Preamble, Response<'_>)>(MAX_PIPELINED);
     let read_requests = async move {
+        let mut order = ProduceOrder::default();
         while let Ok(length) = reader.read_u32().await {
             let frame = read_frame(broker, &mut reader, length).await?;
             broker.await_lease().await;
@@ -60,7 +62,7 @@ pub(crate) async fn serve(
             let (header, request) = decode_request(frame)?;
             let handler = Handler { broker, header, peer };
             let response = match request {
-                RequestKind::Produce(request) => handler.produce(request).await,
+                RequestKind::Produce(request) => handler.produce(request, &mut order).await,
                 request => handler.respond(request).map(|it| it.map(Some)).boxed(),
             };
             sender.send((preamble, response)).await.or(Err("the responses have ended"))?;
@@ -142,8 +144,10 @@ impl<'a> Handler<'a> {
     }
 
     /// Queues the batches. The response waits until they are stored.
-    async fn produce(self, request: ProduceRequest) -> Response<'a> {
-        let mut exchange = self.with_context(|context| ProduceExchange::new(request, context));
+    async fn produce(self, request: ProduceRequest, order: &mut ProduceOrder) -> Response<'a> {
+        let clock = &self.broker.config.clock;
+        let mut exchange =
+            self.with_context(|context| order.begin(request, context, clock.timestamp()));
         let mut commits = Vec::new();
         while let Some((id, call)) = exchange.next_call() {
             match call {
@@ -151,12 +155,13 @@ impl<'a> Handler<'a> {
                 call => exchange.complete(id, self.run(call).await),
             }
         }
+        order.end(&mut exchange, clock.timestamp());
         Box::pin(async move {
             self.await_commits(&mut exchange, commits).await;
             match self.with_context(|context| exchange.into_response(context, 0)) {
                 ProduceOutcome::Respond(response) => Ok(Some(response.into())),
                 ProduceOutcome::NoResponse => Ok(None),
-                ProduceOutcome::Close(_) => Err("a write with acks=0 has failed".into()),
+                ProduceOutcome::Close(_) => Err("a write has failed".into()),
             }
         })
     }

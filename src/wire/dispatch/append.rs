@@ -13,6 +13,7 @@ use crate::broker::{
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
+use crate::producer::{BatchSequence, ProducerAppendError, RefusedBatches};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -40,6 +41,8 @@ pub struct AppendCall {
     pub(super) timeout_ms: i32,
     /// `Some` if an earlier call for these records has started a transaction verification.
     pub(super) verification: Option<Box<Verification>>,
+    /// The producer's batches for this partition that were refused on the same connection.
+    pub(super) refused: Option<Box<RefusedBatches>>,
 }
 
 /// What a batch keeps while its transaction coordinator is asked.
@@ -78,11 +81,13 @@ pub(super) struct Rejection {
     pub(super) error: LogError,
     /// The log start offset, or -1. A producer uses it to tell lost records from deleted records.
     pub(super) log_start_offset: i64,
+    /// Whether the log may not remember this for the producer's next batch.
+    pub(super) is_forgotten: bool,
 }
 
 impl From<LogError> for Rejection {
     fn from(error: LogError) -> Self {
-        Self { error, log_start_offset: -1 }
+        Self { error, log_start_offset: -1, is_forgotten: false }
     }
 }
 
@@ -154,10 +159,15 @@ impl AppendCall {
                     | ErrorCode::RecordListTooLarge
                     | ErrorCode::UnsupportedCompressionType
             );
-        Rejection {
-            error,
-            log_start_offset: if has_start_offset { log.start_offset() } else { -1 },
-        }
+        let log_start_offset = if has_start_offset { log.start_offset() } else { -1 };
+        Rejection { log_start_offset, ..error.into() }
+    }
+
+    /// Fails if the batch would overtake one that was refused on its connection.
+    fn check_order(&self, batch: &ValidBatch<'_>, log: &PartitionLog) -> Result<(), LogError> {
+        let Some(refused) = &self.refused else { return Ok(()) };
+        let Some(sequence) = BatchSequence::of_header(batch.header()) else { return Ok(()) };
+        Ok(refused.check(sequence, log.producers().producer(sequence.producer_id))?)
     }
 }
 
@@ -187,9 +197,6 @@ enum Progress {
     Writing(Box<PendingWrite>),
     Unverified(Admission),
 }
-
-/// The retriable error of a write in two steps that was refused, or whose outcome is unknown.
-const NOT_WRITTEN: LogError = LogError::Storage { code: ErrorCode::KafkaStorageError };
 
 impl PreparedAppend {
     /// The partition.
@@ -257,8 +264,7 @@ impl PreparedAppend {
     /// [`PendingWrite::refused`]. The partition gets `KAFKA_STORAGE_ERROR`. O(1).
     pub fn refused(&mut self, log: &mut PartitionLog) {
         if let Some(write) = self.take_write() {
-            write.refused(log);
-            self.progress = Some(Err(NOT_WRITTEN.into()));
+            self.progress = Some(Err(write.into_refusal(log).into()));
         }
     }
 
@@ -283,8 +289,8 @@ impl PreparedAppend {
         if let Err(code) = check_log(log, self.partition(), false) {
             return code.into();
         }
-        if self.appended().is_some_and(|it| !it.epoch.is_current(log)) {
-            return ErrorCode::NotLeaderOrFollower.into();
+        if let Some(appended) = self.appended().filter(|it| !it.epoch.is_current(log)) {
+            return epoch_has_ended(appended, log);
         }
         let wait = self.uncommitted(log).map(|appended| {
             let (id, partition) = (self.call.id.next_step(), self.partition().clone());
@@ -304,7 +310,27 @@ impl PreparedAppend {
         None
     }
 
+    /// Also has the log remember the refusals that come before its append.
     fn try_append(
+        &mut self,
+        log: &mut PartitionLog,
+        now: Timestamp,
+        append: impl FnOnce(
+            &mut PartitionLog,
+            &ValidBatch<'_>,
+            Option<Admitted>,
+        ) -> Result<Progress, LogError>,
+    ) -> Result<Progress, Rejection> {
+        self.check_and_append(log, now, append).map_err(|mut rejection| {
+            if let Ok(batch) = &self.batch {
+                let batch = batch.attach(&self.call.records);
+                rejection.error = log.refused(batch.header(), rejection.error, now);
+            }
+            rejection
+        })
+    }
+
+    fn check_and_append(
         &mut self,
         log: &mut PartitionLog,
         now: Timestamp,
@@ -334,6 +360,9 @@ impl PreparedAppend {
                 return Err(call.reject(leader_error.unwrap_or_else(|| error.clone()), log));
             }
         };
+        if leader_check.is_ok() {
+            call.check_order(&batch, log).map_err(|error| call.reject(error, log))?;
+        }
         if admitted.is_none()
             && let Some(admission) = log.admission(&batch, now)?
         {
@@ -368,8 +397,18 @@ impl PreparedAppend {
                 call.verification = Some(Box::new(Verification { batch, ended: None }));
                 AppendResult::Unverified(Box::new((call, admission)))
             }
-            Some(Ok(Progress::Writing(_))) => AppendResult::Rejected(NOT_WRITTEN.into()),
-            Some(Err(rejection)) => AppendResult::Rejected(rejection),
+            // The outcome is unknown, so another log will replace this one.
+            Some(Ok(Progress::Writing(_))) => {
+                let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
+                AppendResult::Rejected(Rejection { is_forgotten: true, ..error.into() })
+            }
+            Some(Err(mut rejection)) => {
+                rejection.is_forgotten = match rejection.error {
+                    LogError::Producer(ProducerAppendError::TooManyRefusals { .. }) => true,
+                    ref error => log.needs_recovery() && error.code().is_retriable(),
+                };
+                AppendResult::Rejected(rejection)
+            }
             None => {
                 error!(partition = ?call.partition, "an append was finished before it was made");
                 return ErrorCode::UnknownServerError.into();
@@ -454,7 +493,18 @@ impl CommitCall {
         if let Err(code) = check_log(log, &self.partition, false) {
             return Some(code.into());
         }
-        let result = self.appended.poll(log)?;
-        Some(result.map_or_else(Reply::from, |()| Reply(ReplyKind::Committed(self.id))))
+        Some(match self.appended.poll(log)? {
+            Ok(()) => Reply(ReplyKind::Committed(self.id)),
+            Err(_) => epoch_has_ended(&self.appended, log),
+        })
+    }
+}
+
+/// The reply for a batch whose log or leader epoch is not the current one.
+fn epoch_has_ended(appended: &Appended, log: &PartitionLog) -> Reply {
+    if appended.epoch.is_lost(log) {
+        Reply(ReplyKind::LogLost)
+    } else {
+        ErrorCode::NotLeaderOrFollower.into()
     }
 }

@@ -193,6 +193,8 @@ pub(super) enum ReplyKind {
     Append(CallId, AppendResult),
     /// The batch of the [`CommitCall`] with this id is committed.
     Committed(CallId),
+    /// `NOT_LEADER_OR_FOLLOWER` for an appended batch whose log was replaced or needs recovery.
+    LogLost,
     /// The verifications of a `Produce` request have ended.
     Admissions(Vec<(Admission, AdmissionOutcome)>),
     /// The next call to run. Its reply becomes the reply to the original call.
@@ -210,6 +212,7 @@ impl Reply {
     pub fn error_code(&self) -> ErrorCode {
         let result = match &self.0 {
             ReplyKind::Code(code) => Err(*code),
+            ReplyKind::LogLost => Err(ErrorCode::NotLeaderOrFollower),
             ReplyKind::Verified(results) => results.iter().copied().collect(),
             ReplyKind::Transaction(TransactionResponse::AddPartitions(result)) => {
                 result.map_err(|error| error.code())
@@ -285,6 +288,7 @@ impl ReplyKind {
     pub(super) fn into_error_code(self) -> ErrorCode {
         match self {
             Self::Code(code) if code != ErrorCode::None => code,
+            Self::LogLost => ErrorCode::NotLeaderOrFollower,
             reply => {
                 error!(?reply, "a call was completed with the reply to another");
                 ErrorCode::UnknownServerError

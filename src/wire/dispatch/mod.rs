@@ -149,7 +149,7 @@ pub use list_offsets::{ListOffsetsCall, RecordSearch};
 pub use metadata::metadata;
 #[cfg(feature = "cluster")]
 pub(super) use metadata::{Topics, cluster_response, missing_topic_error, sorted_distinct};
-pub use produce::{DATA_APIS, ProduceExchange, ProduceOutcome};
+pub use produce::{DATA_APIS, ProduceExchange, ProduceOrder, ProduceOutcome};
 #[cfg(all(feature = "access", feature = "cluster"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]
 pub use quotas::describe_client_quotas;

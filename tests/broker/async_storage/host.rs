@@ -121,11 +121,19 @@ impl Produce {
         self.exchange.is_complete()
     }
 
-    /// The base offset or the error. `None` if the client gets no response.
-    pub(super) fn result(mut self, log: &PartitionLog) -> Option<Result<i64, ErrorCode>> {
+    fn outcome(mut self, log: &PartitionLog) -> ProduceOutcome {
         assert!(self.is_complete(log));
+        with_context(12, |context| self.exchange.into_response(&context, 0))
+    }
+
+    pub(super) fn closes(self, log: &PartitionLog) -> bool {
+        matches!(self.outcome(log), ProduceOutcome::Close(_))
+    }
+
+    /// The base offset or the error. `None` if the client gets no response.
+    pub(super) fn result(self, log: &PartitionLog) -> Option<Result<i64, ErrorCode>> {
         let (ProduceOutcome::Respond(response) | ProduceOutcome::Close(response)) =
-            with_context(12, |context| self.exchange.into_response(&context, 0))
+            self.outcome(log)
         else {
             return None;
         };

@@ -3,5 +3,6 @@
 mod checkpoints;
 mod host;
 mod metadata;
+mod refusals;
 mod two_steps;
 mod write_queue;

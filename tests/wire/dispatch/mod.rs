@@ -6,6 +6,7 @@ mod denials;
 mod host;
 mod list_offsets;
 mod produce;
+mod produce_order;
 mod rebalance_reasons;
 #[cfg(feature = "cluster")]
 mod replicated;

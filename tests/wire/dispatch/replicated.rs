@@ -22,11 +22,13 @@ use kafka_coordination::metadata::record::{
 };
 use kafka_coordination::metadata::{ClusterImage, MetadataLoader};
 use kafka_coordination::partition::ReplicationConfig;
-use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
 use kafka_coordination::wire::dispatch::{
     AppendCall, Call, CallId, Context, Exchange, ProduceExchange, ProduceOutcome, Reply,
 };
-use kafka_coordination::{LeaderEpochs, Monotonic, RequestId, TopicId, TopicPartition};
+use kafka_coordination::{
+    LeaderEpochs, Monotonic, RequestId, TopicId, TopicPartition, TransactionVersion,
+};
 use kafka_protocol::messages::{ProduceRequest, RequestHeader};
 
 const ORDERS: TopicId = TopicId::from_u128(1);
@@ -211,27 +213,45 @@ fn the_first_result_of_the_replication_counts_also_before_the_reply() {
     assert!(!exchange.is_complete());
 }
 
-/// The new leader has got the marker of epoch 0, and the client still sends to this broker.
+/// An unclean election has lost the marker of epoch 0.
 #[test]
-fn a_replaced_leader_that_lacks_a_marker_sends_the_next_transaction_to_its_successor() {
-    let next_transaction = |log: &mut PartitionLog| {
-        let results = [0, 1].map(|epoch| {
+fn a_verified_transaction_joins_one_whose_marker_is_lost() {
+    let mut sole = new_log();
+    sole.set_leader_epoch(Some(0));
+    for log in [&mut Broker::new().log, &mut sole] {
+        for epoch in [0, 1] {
             let bytes = transactional(ProducerKey::new(7, epoch), 0);
             let batch = LogValidator::default().validate(&bytes, 12, NOW, &mut |_, _| None);
             let batch = batch.unwrap();
+            let unverified = log.append(&batch, None, NOW, |_| Ok(()));
+            assert_eq!(unverified.map_err(ErrorCode::from), Err(ErrorCode::InvalidTxnState));
             let admission = log.admission(&batch, NOW).unwrap().unwrap();
             let added = TransactionResponse::AddPartitions(Ok(()));
             let admitted = log.finish_admission(admission, added.into()).unwrap();
-            log.append(&batch, Some(admitted), NOW, |_| Ok(())).err().map(ErrorCode::from)
-        });
-        (results, log.end_offset())
-    };
-    assert_eq!(next_transaction(&mut Broker::new().log), ([None, Some(NotLeaderOrFollower)], 1));
+            log.append(&batch, Some(admitted), NOW, |_| Ok(())).unwrap();
+        }
+        assert_eq!(log.producers().first_undecided_offset(), Some(0));
+        let marker =
+            TransactionMarker::new(ProducerKey::new(7, 2), true, 0, TransactionVersion::V2);
+        assert_eq!(log.append_marker(&marker, NOW, |_| Ok(())).unwrap().offsets, 2..3);
+        assert_eq!(log.producers().first_undecided_offset(), None);
+        assert_eq!(log.aborted_between(0, 3), []);
+    }
+}
 
-    // Without replicas there is no successor, and a retry cannot succeed.
-    let mut sole = new_log();
-    sole.set_leader_epoch(Some(0));
-    assert_eq!(next_transaction(&mut sole), ([None, Some(ErrorCode::InvalidTxnState)], 1));
+#[test]
+fn no_batch_overtakes_one_that_was_refused_for_too_few_replicas() {
+    let mut broker = Broker::new();
+    let nth = |sequence| write(batch_with(idempotent(ProducerKey::new(7, 0), sequence), 1));
+    broker.elect(1, &[1]);
+    let refused = broker.produce(nth(0), false);
+    assert_eq!(results(broker.finish(refused)), [(NotEnoughReplicas, -1)]);
+    broker.elect(1, &[1, 2]);
+    let later = broker.produce(nth(1), false);
+    assert_eq!(results(broker.finish(later)), [(NotEnoughReplicas, -1)]);
+    let retry = broker.produce(nth(0), true);
+    broker.follower_fetch(1);
+    assert_eq!(results(broker.finish(retry)), [(OK, 0)]);
 }
 
 #[test]

@@ -1,14 +1,17 @@
 //! `Produce`: the rules for the request, the order of its calls, and the response.
 
-use alloc::collections::{BTreeSet, VecDeque};
+mod leaders;
+mod order;
+
+use alloc::collections::VecDeque;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::mem;
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    TopicProduceResponse,
+    BatchIndexAndErrorMessage, PartitionProduceResponse, TopicProduceResponse,
 };
 use kafka_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -22,9 +25,11 @@ use crate::broker::{Admission, LogError, MAX_RECORD_ERRORS};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
-use crate::producer::TransactionSupport;
+use crate::producer::{BatchSequence, TransactionSupport};
 use crate::topic::{TopicName, TopicPartition, is_internal};
 use crate::wire::str_bytes;
+use leaders::add_current_leaders;
+pub use order::ProduceOrder;
 
 /// The versions of `Produce`, `Fetch` and `ListOffsets` that a host advertises, as Kafka 4.4.0 does.
 ///
@@ -48,6 +53,8 @@ const ADMISSION_INDEX: usize = usize::MAX;
 /// [`Call::Commit`] comes last, so a host that runs one call after the other has stored all batches
 /// before it waits. The records are not copied, and are released once all are appended.
 ///
+/// Each connection's [`ProduceOrder`] begins its requests.
+///
 /// A one-node host serves `Produce` and `ListOffsets` like this:
 ///
 /// ```
@@ -55,7 +62,7 @@ const ADMISSION_INDEX: usize = usize::MAX;
 /// use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 /// use kafka_coordination::producer::{BatchHeader, encode_records};
 /// use kafka_coordination::wire::dispatch::{
-///     Call, Context, Exchange, ProduceExchange, ProduceOutcome, Reply,
+///     Call, Context, Exchange, ProduceOrder, ProduceOutcome, Reply,
 /// };
 /// use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 /// use kafka_protocol::messages::list_offsets_request::*;
@@ -104,10 +111,12 @@ const ADMISSION_INDEX: usize = usize::MAX;
 /// let header = RequestHeader::default().with_request_api_version(9);
 ///
 /// let context = Context::new(&header, [127, 0, 0, 1].into(), &image, 1, 1);
-/// let mut exchange = ProduceExchange::new(produce, &context);
+/// let mut order = ProduceOrder::default();
+/// let mut exchange = order.begin(produce, &context, now);
 /// while let Some((id, call)) = exchange.next_call() {
 ///     exchange.complete(id, run(call, log, stored, now));
 /// }
+/// order.end(&mut exchange, now);
 /// let ProduceOutcome::Respond(response) = exchange.into_response(&context, 0) else { panic!() };
 /// assert_eq!((response.responses[0].partition_responses[0].error_code, stored.len()), (0, 1));
 ///
@@ -138,6 +147,9 @@ pub struct ProduceExchange {
     calls: VecDeque<(CallId, Call)>,
     verification: Verification,
     record_errors_left: usize,
+    /// Whether a producer's batch may be missing, and nothing remembers that. Only a closed connection
+    /// then keeps its next batch from being stored, or from making it start a new epoch.
+    must_close: bool,
 }
 
 /// One partition of the request.
@@ -148,6 +160,9 @@ struct Write {
     /// The step of the call that `state` refers to.
     step: u8,
     state: State,
+    has_producer: bool,
+    /// Whether the batch was rejected only because an earlier one is missing.
+    is_after_refusal: bool,
     /// The result of the replication, which may arrive before the reply to the append.
     #[cfg(feature = "cluster")]
     replicated: Option<ErrorCode>,
@@ -187,8 +202,12 @@ pub enum ProduceOutcome {
     Respond(ProduceResponse),
     /// Send nothing: the request has `acks=0`.
     NoResponse,
-    /// Close the connection, which is the only way to report an error with `acks=0`. The client
-    /// then refreshes its metadata. The response is for the host's log and metrics.
+    /// Close the connection, and start none of its later requests. The client then refreshes its
+    /// metadata, and sends its batches again in order. The response is for the host's log and metrics.
+    ///
+    /// That is the only way to report an error with `acks=0`. It also follows if an idempotent
+    /// producer's batch may be missing, and neither its log nor a [`ProduceOrder`] remembers that: as
+    /// after a write whose outcome is unknown.
     Close(ProduceResponse),
 }
 
@@ -201,7 +220,19 @@ impl CallId {
 impl ProduceExchange {
     /// Authorizes and checks a request, and splits it into calls. O(n log n) in the partitions,
     /// with at most three allocations for each topic and none for each partition.
+    ///
+    /// For a client's request use [`ProduceOrder::begin`]. Without it, an idempotent producer can
+    /// lose a batch that came before this broker had the partition's log.
     pub fn new(request: ProduceRequest, context: &Context<'_>) -> Self {
+        Self::inspecting(request, context, |_| {})
+    }
+
+    /// `inspect` gets the topics and partitions in the order of the response.
+    fn inspecting(
+        request: ProduceRequest,
+        context: &Context<'_>,
+        inspect: impl FnOnce(&[TopicProduceData]),
+    ) -> Self {
         let ProduceRequest { transactional_id, acks, timeout_ms, mut topic_data, .. } = request;
         let mut partitions = topic_data.iter().flat_map(|topic| &topic.partition_data);
         let authorization = match &transactional_id {
@@ -210,6 +241,7 @@ impl ProduceExchange {
             None => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         };
         merge_repeats(&mut topic_data);
+        inspect(&topic_data);
         let mut exchange = Self {
             request_fingerprint: context.request_fingerprint(),
             version: context.version(),
@@ -228,6 +260,7 @@ impl ProduceExchange {
                 step: None,
             },
             record_errors_left: MAX_RECORD_ERRORS,
+            must_close: false,
         };
         let (mut producer, mut has_two_producers) = (None, false);
         for data in topic_data {
@@ -267,6 +300,7 @@ impl ProduceExchange {
                 Ok(topic) if is_internal(topic.name()) => ErrorCode::InvalidTopicException,
                 Ok(topic) => {
                     let name = name.get_or_insert_with(|| TopicName::from(topic.name()));
+                    let has_producer = batch_sequence(records.as_ref()).is_some();
                     let call = AppendCall {
                         id: self.call_id(self.writes.len(), 0),
                         partition: TopicPartition::new(name.clone(), index),
@@ -276,6 +310,7 @@ impl ProduceExchange {
                         acks: self.acks,
                         timeout_ms,
                         verification: None,
+                        refused: None,
                     };
                     let (position, state) =
                         ((self.topics.len(), responses.len()), State::New(call));
@@ -283,6 +318,8 @@ impl ProduceExchange {
                         position,
                         step: 0,
                         state,
+                        has_producer,
+                        is_after_refusal: false,
                         #[cfg(feature = "cluster")]
                         replicated: None,
                     });
@@ -321,7 +358,11 @@ impl ProduceExchange {
             (Some(State::Appending), reply) => {
                 match reply {
                     ReplyKind::Append(call, result) if call == id => self.appended(id, result),
-                    other => self.finish(id.index, other.into_error_code()),
+                    ReplyKind::Code(ErrorCode::RequestTimedOut) => {
+                        self.forgotten(id.index);
+                        self.finish(id.index, ErrorCode::RequestTimedOut);
+                    }
+                    other => self.fail(id.index, other),
                 }
                 if id.step == 0 {
                     self.first_replies_left -= 1;
@@ -331,7 +372,7 @@ impl ProduceExchange {
             (Some(State::Committing), ReplyKind::Committed(call)) if call == id => {
                 self.finish(id.index, ErrorCode::None);
             }
-            (Some(State::Committing), other) => self.finish(id.index, other.into_error_code()),
+            (Some(State::Committing), other) => self.fail(id.index, other),
             _ => {}
         }
     }
@@ -355,8 +396,9 @@ impl ProduceExchange {
     }
 
     /// Builds the response. A partition without a result gets `REQUEST_TIMED_OUT`, so a host may
-    /// call this after a timeout. A host without quotas passes a throttle time of 0.
-    /// O(size of the response).
+    /// call this after a timeout. If an idempotent producer's append has no reply by then, the
+    /// connection is [closed](ProduceOutcome::Close). A host without quotas passes a throttle time of
+    /// 0. O(size of the response).
     pub fn into_response(self, context: &Context<'_>, throttle_time_ms: i32) -> ProduceOutcome {
         let mut partitions = self.topics.iter().flat_map(|topic| &topic.partition_responses);
         let has_error = partitions.any(|it| it.error_code != ErrorCode::None.code());
@@ -365,7 +407,10 @@ impl ProduceExchange {
         if has_error && self.version >= FIRST_VERSION_WITH_LEADER {
             add_current_leaders(&mut response, self.version, context);
         }
+        let mut writes = self.writes.iter().filter(|it| it.has_producer);
+        let is_unknown = writes.any(|it| matches!(it.state, State::New(_) | State::Appending));
         match self.acks {
+            _ if self.must_close || is_unknown => ProduceOutcome::Close(response),
             0 if has_error => ProduceOutcome::Close(response),
             0 => ProduceOutcome::NoResponse,
             _ => ProduceOutcome::Respond(response),
@@ -399,6 +444,18 @@ impl ProduceExchange {
             write.state = State::Done;
             self.results_left -= 1;
         }
+    }
+
+    fn fail(&mut self, index: usize, reply: ReplyKind) {
+        if matches!(reply, ReplyKind::LogLost) {
+            self.forgotten(index);
+        }
+        self.finish(index, reply.into_error_code());
+    }
+
+    /// Notes that no log may remember the error of a write.
+    fn forgotten(&mut self, index: usize) {
+        self.must_close |= self.writes.get(index).is_some_and(|it| it.has_producer);
     }
 
     fn appended(&mut self, id: CallId, result: AppendResult) {
@@ -436,7 +493,14 @@ impl ProduceExchange {
     }
 
     /// Deviation: Kafka lists all invalid records of a request.
-    fn reject(&mut self, index: usize, Rejection { error, log_start_offset }: &Rejection) {
+    fn reject(&mut self, index: usize, rejection: &Rejection) {
+        let Rejection { error, log_start_offset, is_forgotten } = rejection;
+        if *is_forgotten {
+            self.forgotten(index);
+        }
+        if let Some(write) = self.writes.get_mut(index) {
+            write.is_after_refusal = error.is_after_refusal();
+        }
         let errors = if let LogError::Records { errors, .. } = error { &errors[..] } else { &[] };
         let errors = errors.iter().take(self.record_errors_left).map(|error| {
             BatchIndexAndErrorMessage::default()
@@ -510,6 +574,12 @@ fn transactional_producer(data: &PartitionProduceData) -> Option<(i64, i16)> {
     header.is_transactional.then_some((header.producer_id, header.producer_epoch))
 }
 
+/// The place of a partition's first batch among those of its producer.
+fn batch_sequence(records: Option<&Bytes>) -> Option<BatchSequence> {
+    let (batch, _) = RecordBatch::read_first(records?).ok()?;
+    BatchSequence::of_header(batch.header())
+}
+
 /// Leaves one entry for each topic and partition. As in Kafka, the last records of a partition win,
 /// and a topic without partitions is omitted.
 fn merge_repeats(topics: &mut Vec<TopicProduceData>) {
@@ -551,31 +621,4 @@ fn exists(topic: Result<TopicView<'_>, ErrorCode>, index: i32) -> Result<TopicVi
 fn error_response(index: i32, code: ErrorCode) -> PartitionProduceResponse {
     let response = PartitionProduceResponse::default().with_index(index);
     response.with_error_code(code.code()).with_base_offset(-1)
-}
-
-/// Adds the current leader to each partition that this broker does not lead.
-fn add_current_leaders(response: &mut ProduceResponse, version: i16, context: &Context<'_>) {
-    let mut leaders = BTreeSet::new();
-    for topic in &mut response.responses {
-        let topic_id = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-            Some(topic.topic_id.into())
-        } else {
-            context.image.topic_by_name(&topic.name).map(TopicView::id)
-        };
-        for partition in &mut topic.partition_responses {
-            if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && let Some(topic_id) = topic_id
-                && let Some((id, epoch)) = context.current_leader(topic_id, partition.index)
-            {
-                partition.current_leader =
-                    LeaderIdAndEpoch::default().with_leader_id(id.into()).with_leader_epoch(epoch);
-                leaders.insert(id);
-            }
-        }
-    }
-    response.node_endpoints.extend(leaders.into_iter().filter_map(|id| {
-        let (host, port, rack) = context.endpoint(id)?;
-        let endpoint = NodeEndpoint::default().with_node_id(id.into()).with_host(str_bytes(host));
-        Some(endpoint.with_port(port.into()).with_rack(rack.map(str_bytes)))
-    }));
 }

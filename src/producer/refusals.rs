@@ -1,0 +1,308 @@
+//! Batches that were refused with a retriable error, and that later batches must not overtake.
+
+use alloc::collections::BTreeMap;
+use core::cmp::Ordering;
+
+use arrayvec::ArrayVec;
+
+use super::batch::{Content, Origin, ProducerBatch, compare};
+use super::entry::ProducerEntry;
+use super::states::ProducerStates;
+use super::table::ProducerTable;
+use super::validation::{Circumstances, FirstSequence, ProducerAppendError, Verify, judge};
+use crate::codec::BatchHeader;
+use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
+use crate::time::Timestamp;
+
+/// For how long a refusal holds back later batches, from the first of them on. By default neither
+/// Java's client nor librdkafka waits longer for a response, so all that was in flight has arrived.
+const HOLD_MS: i64 = 60_000;
+/// When a refusal ends at the latest. Its time may be that of the start of a slow write.
+const MAX_AGE_MS: i64 = 300_000;
+/// For how many producers a log or a connection remembers refusals.
+pub(crate) const MAX_REFUSALS: usize = 1024;
+/// The key of the refusals that a log had no room for. No producer has this id.
+const ANY_PRODUCER: i64 = -1;
+
+/// The place of a batch among those of its producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchSequence {
+    pub(crate) producer_id: i64,
+    epoch: i16,
+    sequence: i32,
+}
+
+impl BatchSequence {
+    /// `None` if the batch has no place, as without a producer.
+    fn new(producer_id: i64, epoch: i16, sequence: i32) -> Option<Self> {
+        let is_valid = producer_id >= 0 && epoch >= 0 && sequence >= 0;
+        is_valid.then_some(Self { producer_id, epoch, sequence })
+    }
+
+    pub(crate) fn of_header(header: &BatchHeader) -> Option<Self> {
+        Self::new(header.producer_id, header.producer_epoch, header.base_sequence)
+    }
+
+    fn of_batch(batch: &ProducerBatch) -> Option<Self> {
+        let Content::Data { base_sequence, .. } = batch.content else { return None };
+        Self::new(batch.producer_id, batch.producer_epoch, base_sequence)
+    }
+
+    /// A batch of a later epoch does not wait: its producer has given up the earlier epoch.
+    fn precedes(self, other: Self) -> bool {
+        self.epoch == other.epoch && compare(self.sequence, other.sequence) == Ordering::Less
+    }
+
+    /// Whether a log that has `stored` has this batch too, or will never take it.
+    pub(crate) fn is_settled_by(self, stored: Self) -> bool {
+        self.epoch < stored.epoch || self == stored || self.precedes(stored)
+    }
+
+    fn is_settled_in(self, entry: Option<&ProducerEntry>) -> bool {
+        entry.is_some_and(|entry| {
+            let sequence = entry.window().last_sequence();
+            self.is_settled_by(Self { epoch: entry.epoch(), sequence, ..self })
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) batch: BatchSequence,
+    code: ErrorCode,
+    deadline: Timestamp,
+}
+
+impl Refusal {
+    /// `None` unless clients send the batch again after this error. librdkafka gives up a corrupt
+    /// batch, and would also give up the later ones if they got that error.
+    pub(crate) fn new(batch: BatchSequence, code: ErrorCode, now: Timestamp) -> Option<Self> {
+        let is_retried = code.is_retriable() && code != ErrorCode::CorruptMessage;
+        is_retried.then_some(Self { batch, code, deadline: now.saturating_add(MAX_AGE_MS) })
+    }
+
+    /// Starts the time for which it holds back later batches, and returns whether any is left. A
+    /// clock that has gone back does not extend that time.
+    pub(crate) fn holds_at(&mut self, now: Timestamp) -> bool {
+        self.deadline = self.deadline.min(now.saturating_add(HOLD_MS));
+        now < self.deadline
+    }
+
+    pub(crate) fn has_ended(&self, now: Timestamp) -> bool {
+        self.deadline <= now
+    }
+
+    fn is_live(&self, table: &ProducerTable, now: Timestamp) -> bool {
+        !self.has_ended(now) && !self.batch.is_settled_in(table.get(self.batch.producer_id))
+    }
+}
+
+/// The first and the last of a producer's refused batches in one partition. The last matters if
+/// another broker has stored the first meanwhile.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RefusedBatches(ArrayVec<Refusal, 2>);
+
+impl RefusedBatches {
+    fn insert(&mut self, new: Refusal) {
+        // A late request of an earlier epoch must not displace the refusals of the current one.
+        if self.0.iter().any(|it| it.batch.epoch > new.batch.epoch) {
+            return;
+        }
+        self.0.retain(|it| it.batch.epoch == new.batch.epoch && it.batch != new.batch);
+        match &mut *self.0 {
+            [first, _] if new.batch.precedes(first.batch) => *first = new,
+            [_, last] if last.batch.precedes(new.batch) => *last = new,
+            [_, _] => {}
+            [only] if new.batch.precedes(only.batch) => self.0.insert(0, new),
+            _ => self.0.push(new),
+        }
+    }
+
+    /// Fails if `batch` would overtake one of these in a log that has `entry` for the producer.
+    pub(crate) fn check(
+        &self,
+        batch: BatchSequence,
+        entry: Option<&ProducerEntry>,
+    ) -> Result<(), ProducerAppendError> {
+        let mut missing = self.0.iter().filter(|it| !it.batch.is_settled_in(entry));
+        missing.find(|it| it.batch.precedes(batch)).map_or(Ok(()), |it| Err(held_back(batch, it)))
+    }
+}
+
+fn held_back(batch: BatchSequence, refusal: &Refusal) -> ProducerAppendError {
+    let BatchSequence { producer_id, sequence: base_sequence, .. } = batch;
+    debug!(producer_id, base_sequence, "a batch waits for the retry of an earlier one");
+    ProducerAppendError::AfterRefusal { producer_id, base_sequence, code: refusal.code }
+}
+
+/// Refused batches, by a key that names their producer.
+#[derive(Debug)]
+pub(crate) struct Refusals<K>(BTreeMap<K, RefusedBatches>);
+
+impl<K> Default for Refusals<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> Refusals<K> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns whether `key` fits among `max` keys. If not at once, keeps only the live refusals.
+    pub(crate) fn make_room(
+        &mut self,
+        key: &K,
+        max: usize,
+        is_live: impl Fn(&Refusal) -> bool,
+    ) -> bool {
+        if self.0.len() < max || self.0.contains_key(key) {
+            return true;
+        }
+        self.retain(is_live);
+        self.0.len() < max
+    }
+
+    pub(crate) fn insert(&mut self, key: K, refusal: Refusal) {
+        self.0.entry(key).or_default().insert(refusal);
+    }
+
+    /// Keeps the refusals of one key for which `keep` is true, and returns them.
+    pub(crate) fn retain_of(
+        &mut self,
+        key: &K,
+        keep: impl FnMut(&mut Refusal) -> bool,
+    ) -> Option<RefusedBatches> {
+        let batches = self.0.get_mut(key)?;
+        batches.0.retain(keep);
+        if !batches.0.is_empty() {
+            return Some(batches.clone());
+        }
+        self.0.remove(key);
+        self.release_if_empty();
+        None
+    }
+
+    fn retain(&mut self, keep: impl Fn(&Refusal) -> bool) {
+        self.0.retain(|_, batches| {
+            batches.0.retain(|it| keep(it));
+            !batches.0.is_empty()
+        });
+        self.release_if_empty();
+    }
+
+    /// An emptied map keeps its root node.
+    fn release_if_empty(&mut self) {
+        if self.0.is_empty() {
+            self.0 = BTreeMap::new();
+        }
+    }
+}
+
+/// Refusals: see [the module](super#refusals).
+impl ProducerStates {
+    /// Checks that a client's batch does not overtake one that was [refused](Self::refuse). Call it
+    /// before the push. O(1) while no batch is refused, otherwise O(log refusals).
+    ///
+    /// Deviation: Kafka forgets a refusal. It stores the next batch of an unknown producer, and
+    /// responds with `OUT_OF_ORDER_SEQUENCE_NUMBER` to that of a known one.
+    ///
+    /// # Errors
+    /// [`ProducerAppendError::AfterRefusal`]. Do not pass that batch to `refuse`.
+    #[inline]
+    pub fn check_order(
+        &mut self,
+        batch: &ProducerBatch,
+        now: Timestamp,
+    ) -> Result<(), ProducerAppendError> {
+        if self.refusals.is_empty() { Ok(()) } else { self.check_refusals(batch, now) }
+    }
+
+    #[cold]
+    fn check_refusals(
+        &mut self,
+        batch: &ProducerBatch,
+        now: Timestamp,
+    ) -> Result<(), ProducerAppendError> {
+        let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
+        let entry = self.table.get(batch.producer_id);
+        if let Some(refused) = self.refusals.retain_of(&batch.producer_id, |it| it.holds_at(now)) {
+            refused.check(sequence, entry)?;
+        }
+        let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
+        match unremembered.as_ref().and_then(|it| it.0.first()) {
+            // Any gap may be a batch that was refused beyond the limit.
+            Some(refusal) if leaves_gap(entry, batch) => Err(held_back(sequence, refusal)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reports that a client's batch is not stored, and returns the error for the response. If
+    /// clients retry after `code`, [`check_order`](Self::check_order) gives the producer's later
+    /// batches the same code until this one is stored. O(log refusals); O(refusals) at their limit.
+    ///
+    /// The error is [`Refused`](ProducerAppendError::Refused), or at the limit
+    /// [`TooManyRefusals`](ProducerAppendError::TooManyRefusals): then close the connection.
+    pub fn refuse(
+        &mut self,
+        batch: &ProducerBatch,
+        code: ErrorCode,
+        now: Timestamp,
+    ) -> ProducerAppendError {
+        let sequence = BatchSequence::of_batch(batch);
+        let remembered = sequence.map_or(Ok(()), |it| self.remember_refusal(it, code, now));
+        remembered.err().unwrap_or(ProducerAppendError::Refused { code })
+    }
+
+    /// Fails with `TooManyRefusals` at the limit.
+    pub(crate) fn remember_refusal(
+        &mut self,
+        batch: BatchSequence,
+        code: ErrorCode,
+        now: Timestamp,
+    ) -> Result<(), ProducerAppendError> {
+        let Some(refusal) = Refusal::new(batch, code, now) else { return Ok(()) };
+        let producer_id = batch.producer_id;
+        if batch.is_settled_in(self.table.get(producer_id)) {
+            return Ok(());
+        }
+        let max = MAX_REFUSALS.min(self.config.producers_max as usize);
+        if self.refusals.make_room(&producer_id, max, |it| it.is_live(&self.table, now)) {
+            self.refusals.insert(producer_id, refusal);
+            return Ok(());
+        }
+        if !self.refusals.0.contains_key(&ANY_PRODUCER) {
+            warn!(max, "batches of too many producers are refused: their connections are closed");
+        }
+        let batch = BatchSequence { producer_id: ANY_PRODUCER, epoch: 0, sequence: 0 };
+        self.refusals.insert(ANY_PRODUCER, Refusal { batch, ..refusal });
+        Err(ProducerAppendError::TooManyRefusals { code })
+    }
+
+    /// Forgets a producer's refusals that the log has settled. They would hold back its batches
+    /// again once it is evicted.
+    #[inline]
+    pub(super) fn forget_settled_refusals(&mut self, producer_id: i64) {
+        if !self.refusals.is_empty() {
+            let entry = self.table.get(producer_id);
+            self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
+        }
+    }
+
+    pub(super) fn expire_refusals(&mut self, now: Timestamp) {
+        self.refusals.retain(|it| it.is_live(&self.table, now));
+    }
+}
+
+/// Whether the batch is neither a duplicate nor known to be its producer's next.
+fn leaves_gap(entry: Option<&ProducerEntry>, batch: &ProducerBatch) -> bool {
+    let strict = Circumstances {
+        verify: Verify::Off,
+        first_sequence: FirstSequence::Zero,
+        ..Circumstances::new(Origin::Client)
+    };
+    let verdict = judge(entry.unwrap_or(&ProducerEntry::UNKNOWN), batch, &strict);
+    verdict.is_err_and(|error| error.code() == ErrorCode::OutOfOrderSequenceNumber)
+}

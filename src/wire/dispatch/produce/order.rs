@@ -1,0 +1,163 @@
+//! The order of the batches on one connection, also where no log remembers a refusal.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
+use foldhash::fast::FixedState;
+use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::produce_request::TopicProduceData;
+
+use super::{ProduceExchange, State, batch_sequence};
+use crate::error_code::ErrorCode;
+use crate::events::{error, info};
+use crate::producer::{BatchSequence, MAX_REFUSALS, Refusal, Refusals};
+use crate::time::Timestamp;
+use crate::wire::dispatch::Context;
+
+/// Keeps the batches of a connection's `Produce` requests in order. A host has one for each
+/// connection.
+///
+/// A client has up to five batches of a partition in flight. If the first gets a retriable error and
+/// the second is stored, librdkafka reports both as delivered. A log [remembers its
+/// refusals](crate::producer#refusals), but the broker may not know the topic yet, or have no log
+/// for it, or replace the log. This value remembers all retriable errors of the connection, by the
+/// same rules.
+///
+/// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
+/// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
+/// after the end. [`ProduceExchange`] has an example.
+///
+/// It holds the refusals of 1,024 partitions and producers. After one more, the next request stores
+/// nothing, and [closes](super::ProduceOutcome::Close) the connection.
+#[derive(Debug, Default)]
+pub struct ProduceOrder {
+    refusals: Refusals<Key>,
+    /// The batches of the current request that have a producer, in the order of the response.
+    batches: Vec<Batch>,
+    /// The fingerprint of the request that has begun, and not ended.
+    current: Option<u64>,
+    /// Whether a refusal may have been missed, so that no later batch is safe to store.
+    is_closed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// A hash of the name or id in the request, since the name of an unknown topic can be long. A
+    /// collision only delays a batch of this connection.
+    topic: u64,
+    partition: i32,
+    producer_id: i64,
+}
+
+#[derive(Debug)]
+struct Batch {
+    /// The indexes of the topic and of its partition in the response.
+    position: (usize, usize),
+    key: Key,
+    sequence: BatchSequence,
+}
+
+impl ProduceOrder {
+    /// Begins a request, as [`ProduceExchange::new`] does. If the previous request has not
+    /// [ended](Self::end), it logs an error, stores nothing, and closes the connection.
+    /// O(n log n) in the partitions.
+    pub fn begin(
+        &mut self,
+        request: ProduceRequest,
+        context: &Context<'_>,
+        now: Timestamp,
+    ) -> ProduceExchange {
+        if self.current.replace(context.request_fingerprint()).is_some() {
+            error!("a Produce has begun before ProduceOrder::end of the previous one");
+            self.is_closed = true;
+        }
+        let mut exchange =
+            ProduceExchange::inspecting(request, context, |it| self.list_batches(it));
+        if self.is_closed {
+            exchange.close();
+        } else if !self.refusals.is_empty() {
+            self.attach_refusals(&mut exchange, now);
+        }
+        exchange
+    }
+
+    fn list_batches(&mut self, topics: &[TopicProduceData]) {
+        self.batches.clear();
+        for (topic_index, data) in topics.iter().enumerate() {
+            let topic = FixedState::default().hash_one((&data.name, data.topic_id));
+            for (index, partition) in data.partition_data.iter().enumerate() {
+                let Some(sequence) = batch_sequence(partition.records.as_ref()) else { continue };
+                let producer_id = sequence.producer_id;
+                let key = Key { topic, partition: partition.index, producer_id };
+                self.batches.push(Batch { position: (topic_index, index), key, sequence });
+            }
+        }
+    }
+
+    /// Only the log can tell whether a refused batch is still missing: it may have come by
+    /// replication, or on another connection.
+    fn attach_refusals(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
+        for Batch { position, key, .. } in &self.batches {
+            if let Some(refused) = self.refusals.retain_of(key, |it| it.holds_at(now))
+                && let Some(write) = exchange.write_at(*position)
+                && let State::New(call) = &mut write.state
+            {
+                call.refused = Some(Box::new(refused));
+            }
+        }
+    }
+
+    /// Ends a request whose batches are appended or refused, and remembers its errors. A batch that
+    /// has not got that far counts as refused. O(n log n) in the partitions.
+    pub fn end(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
+        /// Limits the capacity that an idle connection retains after a large request.
+        const MAX_RETAINED_BATCHES: usize = 64;
+        if self.current.take() != Some(exchange.request_fingerprint) {
+            error!("ProduceOrder::end has got a request that is not the current one");
+            self.is_closed = true;
+        }
+        for Batch { position, key, sequence } in self.batches.drain(..) {
+            let Some(code) = exchange.append_result(position) else { continue };
+            if code == ErrorCode::None {
+                self.refusals.retain_of(&key, |it| !it.batch.is_settled_by(sequence));
+            } else if let Some(refusal) = Refusal::new(sequence, code, now) {
+                if self.refusals.make_room(&key, MAX_REFUSALS, |it| !it.has_ended(now)) {
+                    self.refusals.insert(key, refusal);
+                } else if !core::mem::replace(&mut self.is_closed, true) {
+                    info!(max = MAX_REFUSALS, "too many refused batches: the connection is closed");
+                }
+            }
+        }
+        self.batches.shrink_to(MAX_RETAINED_BATCHES);
+        // This connection now keeps later batches from being stored, whatever the logs remember.
+        exchange.must_close &= self.is_closed;
+    }
+}
+
+impl ProduceExchange {
+    fn write_at(&mut self, position: (usize, usize)) -> Option<&mut super::Write> {
+        let index = self.writes.binary_search_by_key(&position, |it| it.position).ok()?;
+        self.writes.get_mut(index)
+    }
+
+    /// The error of a partition so far: `NONE` for an appended batch that waits for its commit.
+    /// `None` if the batch only waits for an earlier one.
+    fn append_result(&mut self, position: (usize, usize)) -> Option<ErrorCode> {
+        if self.write_at(position).is_some_and(|it| it.is_after_refusal) {
+            return None;
+        }
+        let response = self.topics.get(position.0)?.partition_responses.get(position.1)?;
+        match ErrorCode::from_code(response.error_code)? {
+            ErrorCode::RequestTimedOut if response.base_offset >= 0 => Some(ErrorCode::None),
+            code => Some(code),
+        }
+    }
+
+    /// Stores none of the batches, and closes the connection.
+    fn close(&mut self) {
+        self.writes.clear();
+        self.first_replies_left = 0;
+        self.results_left = 0;
+        self.must_close = true;
+    }
+}

@@ -1,0 +1,191 @@
+//! What a connection remembers of the batches that were refused on it.
+
+use super::OK;
+use super::data_host::{DataHost, NOW, batch, batch_with, idempotent, request, results};
+use super::host::log;
+use super::produce::next_append;
+use kafka_coordination::ErrorCode::{
+    self, NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut, UnknownTopicOrPartition,
+};
+use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::metadata::ImageDelta;
+use kafka_coordination::producer::{ProducerConfig, RecordBatch};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::wire::dispatch::{ProduceExchange, ProduceOrder, ProduceOutcome};
+use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_protocol::messages::ProduceRequest;
+
+fn write(topic: &str, producer_id: i64, sequence: i32) -> ProduceRequest {
+    request([(topic, 0, batch_with(idempotent(ProducerKey::new(producer_id, 0), sequence), 1))])
+}
+
+struct Connection {
+    host: DataHost,
+    order: ProduceOrder,
+    now: Timestamp,
+}
+
+impl Connection {
+    fn new() -> Self {
+        Self { host: DataHost::new(), order: ProduceOrder::default(), now: NOW }
+    }
+
+    fn begin(&mut self, request: ProduceRequest) -> ProduceExchange {
+        self.host.coordinators.with_context(12, |it| self.order.begin(request, it, self.now))
+    }
+
+    fn end(&mut self, mut exchange: ProduceExchange) -> ProduceOutcome {
+        self.order.end(&mut exchange, self.now);
+        self.host.outcome(exchange)
+    }
+
+    fn send(&mut self, request: ProduceRequest) -> ProduceOutcome {
+        let mut exchange = self.begin(request);
+        while let Some((id, call)) = exchange.next_call() {
+            exchange.complete(id, self.host.run(call));
+        }
+        assert!(exchange.is_complete());
+        self.end(exchange)
+    }
+
+    fn produce(&mut self, topic: &str, sequence: i32) -> ErrorCode {
+        results(self.send(write(topic, 7, sequence)))[0].0
+    }
+
+    /// Refuses a batch of `orders-0` while the broker has no log for it.
+    fn refuse_without_log(&mut self, sequence: i32) {
+        let (partition, log) =
+            self.host.logs.remove_entry(&TopicPartition::new("orders", 0)).unwrap();
+        assert_eq!(self.produce("orders", sequence), NotLeaderOrFollower);
+        self.host.logs.insert(partition, log);
+    }
+}
+
+#[test]
+fn no_batch_overtakes_one_that_came_before_its_topic() {
+    let mut connection = Connection::new();
+    assert_eq!(connection.produce("new", 0), UnknownTopicOrPartition);
+    let (id, mut delta) = (TopicId::from_u128(9), ImageDelta::new(2));
+    delta.create_topic(id, "new").add_partition(id, 0, &[1]);
+    connection.host.coordinators.image.apply(&delta).unwrap();
+    connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
+
+    assert_eq!(connection.produce("new", 1), UnknownTopicOrPartition);
+    assert_eq!(connection.produce("orders", 1), OK, "another topic");
+    assert_eq!(results(connection.send(write("new", 8, 1))), [(OK, 0)], "another producer");
+    assert_eq!(
+        [0, 1, 3].map(|it| connection.produce("new", it)),
+        [OK, OK, OutOfOrderSequenceNumber]
+    );
+}
+
+#[test]
+fn each_partition_of_a_request_has_its_own_order() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    let second = || batch_with(idempotent(ProducerKey::new(7, 0), 1), 1);
+    let mixed = request([
+        ("unknown", 0, second()),
+        ("orders", 1, second()),
+        ("orders", 0, batch(1)),
+        ("orders", 0, second()),
+    ]);
+    let expected = [(UnknownTopicOrPartition, -1), (OK, 0), (NotLeaderOrFollower, -1)];
+    assert_eq!(results(connection.send(mixed)), expected);
+}
+
+#[test]
+fn a_connection_holds_back_nothing_for_a_batch_that_has_come_by_replication() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    let first = batch_with(idempotent(ProducerKey::new(7, 0), 0), 1);
+    connection.host.orders(0).replay(&RecordBatch::read(&first).unwrap(), NOW).unwrap();
+    assert_eq!([2, 1].map(|it| connection.produce("orders", it)), [OutOfOrderSequenceNumber, OK]);
+}
+
+#[test]
+fn a_connection_forgets_a_refusal_once_the_batch_is_appended() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    connection.host.commits = false;
+    let mut exchange = connection.begin(write("orders", 7, 0));
+    let (id, call) = next_append(&mut exchange);
+    exchange.complete(id, connection.host.append(call));
+    connection.order.end(&mut exchange, NOW);
+    assert_eq!(results(connection.host.finish(exchange)), [(OK, 0)]);
+    assert_eq!(connection.host.orders(0).expire_producers(NOW.saturating_add(86_400_000)), 1);
+    assert_eq!(connection.produce("orders", 1), OK);
+}
+
+#[test]
+fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    for sequence in 1..=6 {
+        assert_eq!(connection.produce("orders", sequence), NotLeaderOrFollower);
+        connection.now = connection.now.saturating_add(10_000);
+    }
+    assert_eq!(connection.produce("orders", 7), OK);
+}
+
+#[test]
+fn a_connection_remembers_an_unknown_outcome_that_a_new_log_cannot_know() {
+    let mut connection = Connection::new();
+    let mut exchange = connection.begin(write("orders", 7, 0));
+    let (id, call) = next_append(&mut exchange);
+    let log_before = connection.host.orders(0);
+    let mut append = call.validate(&<_>::default(), NOW, &mut |_, _| None);
+    assert!(append.begin_write(log_before, NOW).is_some());
+    exchange.complete(id, append.finish(log_before));
+    let [(code, _)] = results(connection.end(exchange))[..] else { panic!() };
+    *connection.host.orders(0) = log("orders", 0);
+    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [code, OK, OK]);
+}
+
+#[test]
+fn without_an_order_an_append_that_has_timed_out_closes_the_connection() {
+    let host = DataHost::new();
+    for has_reply in [false, true] {
+        let mut exchange = host.begin(12, write("orders", 7, 0));
+        let (id, _) = next_append(&mut exchange);
+        if has_reply {
+            exchange.complete(id, RequestTimedOut.into());
+        }
+        assert!(matches!(host.outcome(exchange), ProduceOutcome::Close(_)));
+    }
+}
+
+#[test]
+fn without_an_order_a_refusal_that_the_log_has_no_room_for_closes_the_connection() {
+    let mut host = DataHost::new();
+    let config = ProducerConfig::default().with_producers_max(1).unwrap();
+    *host.orders(0) = PartitionLog::new(TopicPartition::new("orders", 0), config);
+    assert_eq!(results(host.produce(12, write("orders", 7, 0))), [(NotLeaderOrFollower, -1)]);
+    assert!(matches!(host.produce(12, write("orders", 8, 0)), ProduceOutcome::Close(_)));
+}
+
+#[test]
+fn a_connection_with_too_many_refusals_stores_nothing_more() {
+    let mut connection = Connection::new();
+    let refuse = |connection: &mut Connection, producer_id| {
+        let refused = connection.send(write("unknown", producer_id, 0));
+        assert_eq!(results(refused), [(UnknownTopicOrPartition, -1)]);
+    };
+    (0..1_024).for_each(|it| refuse(&mut connection, it));
+    connection.now = NOW.saturating_add(300_000);
+    (2_000..3_024).for_each(|it| refuse(&mut connection, it));
+    assert_eq!(connection.produce("orders", 0), OK);
+    refuse(&mut connection, 0);
+    assert!(matches!(connection.send(write("orders", 7, 1)), ProduceOutcome::Close(_)));
+    assert_eq!(connection.host.stored.len(), 1);
+}
+
+#[test]
+fn a_request_that_begins_before_the_end_of_the_previous_one_stores_nothing() {
+    let mut connection = Connection::new();
+    let _first = connection.begin(write("orders", 7, 0));
+    for sequence in [1, 2] {
+        assert!(matches!(connection.send(write("orders", 7, sequence)), ProduceOutcome::Close(_)));
+    }
+    assert!(connection.host.stored.is_empty());
+}
