@@ -5,11 +5,16 @@ use futures_util::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode};
-use std::fmt;
+use std::fs::File;
+use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
@@ -70,26 +75,28 @@ impl fmt::Display for Name {
 
 pub(crate) struct Store {
     objects: Arc<dyn ObjectStore>,
+    /// `Some` if the objects are files, whose names are visible before they are durable.
+    pub(crate) directory: Option<PathBuf>,
     gets: Semaphore,
 }
 
 impl Store {
     pub(crate) fn new(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, gets: Semaphore::new(MAX_GETS) }
+        Self { objects, directory: None, gets: Semaphore::new(MAX_GETS) }
     }
 
     /// Opens a directory, or a URL of S3.
     pub(crate) fn open(location: &str) -> Result<Self, Box<dyn std::error::Error>> {
-        let objects = match location.split_once("://") {
-            Some(("s3", bucket_and_prefix)) => s3(bucket_and_prefix)?,
-            Some(_) => return Err("--store takes a directory or s3://BUCKET/PREFIX".into()),
+        match location.split_once("://") {
+            Some(("s3", bucket_and_prefix)) => Ok(Self::new(s3(bucket_and_prefix)?)),
+            Some(_) => Err("--store takes a directory or s3://BUCKET/PREFIX".into()),
             None => {
-                std::fs::create_dir_all(location)
+                let directory = create_directory(location)
                     .map_err(|error| format!("cannot create the directory {location}: {error}"))?;
-                Arc::new(LocalFileSystem::new_with_prefix(location)?.with_fsync(true))
+                let files = LocalFileSystem::new_with_prefix(&directory)?.with_fsync(true);
+                Ok(Self { directory: Some(directory), ..Self::new(Arc::new(files)) })
             }
-        };
-        Ok(Self::new(objects))
+        }
     }
 
     /// Stores an object unless the name is taken. Returns whether the name has these bytes now.
@@ -98,18 +105,38 @@ impl Store {
     /// the same name and bytes, so the object is stored once however many of the attempts arrive.
     pub(crate) async fn create(&self, name: Name, bytes: &Bytes) -> Result<bool, Error> {
         let path = &name.path();
+        let is_repeated = &AtomicBool::new(false);
         let created = retry(name, || async move {
-            match self.objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
+            let is_first = !is_repeated.swap(true, Ordering::Relaxed);
+            let put = self.objects.put_opts(path, bytes.clone().into(), PutMode::Create.into());
+            let has_bytes = match put.await {
+                Ok(_) if is_first => return Ok(true),
+                Ok(_) => true,
                 Err(object_store::Error::AlreadyExists { .. }) => {
-                    Ok(self.objects.get(path).await?.bytes().await? == bytes)
+                    self.objects.get(path).await?.bytes().await? == bytes
                 }
-                result => result.map(|_| true),
-            }
+                Err(error) => return Err(error),
+            };
+            // An earlier put may have created the file or its folder, and then failed to sync.
+            self.sync_names(name.0).await?;
+            Ok(has_bytes)
         });
         created.await.map_err(|error| match error {
             object_store::Error::NotImplemented { .. } => Error::NoConditionalPuts,
             error => error.into(),
         })
+    }
+
+    /// Makes the names of the files of one kind durable. A file has its name only after its bytes are.
+    async fn sync_names(&self, kind: Kind) -> object_store::Result<()> {
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let sync = move || {
+            sync_directory(&directory.join(kind.folder()))?;
+            sync_directory(&directory)
+        };
+        let synced = spawn_blocking(sync).await?;
+        synced
+            .map_err(|error| object_store::Error::Generic { store: "fsync", source: error.into() })
     }
 
     /// Reads an object, or a range of it. `None` if it does not exist.
@@ -156,6 +183,29 @@ impl Store {
         }
         Ok(())
     }
+}
+
+/// Creates a directory durably, and returns its absolute path. What exists already is synced too: an
+/// earlier start may have created it, and then failed.
+fn create_directory(location: &str) -> io::Result<PathBuf> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+    std::fs::create_dir_all(location)?;
+    let directory = std::fs::canonicalize(location)?;
+    sync_directory(&directory)?;
+    for ancestor in directory.ancestors().skip(1) {
+        match sync_directory(ancestor) {
+            // The path may lead through another user's directory, or a file system without fsync.
+            Err(error)
+                if matches!(error.kind(), PermissionDenied | InvalidInput | ReadOnlyFilesystem) => {
+            }
+            result => result?,
+        }
+    }
+    Ok(directory)
+}
+
+fn sync_directory(path: &std::path::Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
 /// Repeats an operation until it succeeds, for about five seconds if the store responds at once.

@@ -4,6 +4,7 @@
 
 mod client;
 mod costs;
+mod durability;
 mod faulty_store;
 mod released;
 mod simulation;
