@@ -14,6 +14,7 @@
 use kafka_coordination::broker::{
     GroupShard, LocalProducerIds, LogBatch, LogValidator, PartitionLog, Shard, TransactionShard,
 };
+use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::log::{CleaningPlan, LogConfig};
 use kafka_coordination::metadata::{ClusterImage, ImageChanges, ImageDelta, MetadataImage};
@@ -29,8 +30,8 @@ use kafka_coordination::wire::dispatch::{
 };
 use kafka_coordination::wire::{Preamble, decode_request, encode_response, kafka_protocol};
 use kafka_coordination::{
-    Clock, ErrorCode, RequestId, SeededRandom, SystemClock, Timestamp, TopicId, TopicName,
-    TopicPartition, TransactionVersion,
+    Clock, ErrorCode, Monotonic, RequestId, SeededRandom, SystemClock, Timestamp, TopicId,
+    TopicName, TopicPartition, TransactionVersion,
 };
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{
@@ -56,6 +57,8 @@ const NODE_ID: i32 = 1;
 const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_PARTITIONS: i32 = 1000;
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
+/// Kafka's `producer.id.expiration.check.interval.ms`.
+const PRODUCER_EXPIRATION_INTERVAL_MS: i64 = 600_000;
 /// The APIs that this broker serves in addition to those of `wire::dispatch`.
 const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
     [(ApiKey::Metadata, 1..=12), (ApiKey::ApiVersions, 0..=4), (ApiKey::CreateTopics, 2..=4)];
@@ -66,6 +69,11 @@ fn or_exit<T>(result: Result<T>) -> T {
         eprintln!("the storage has failed: {error}");
         std::process::exit(1)
     })
+}
+
+/// Clients choose the keys of the crate's hash tables, so each table needs a seed that they cannot guess.
+fn random_seed() -> u64 {
+    RandomState::new().hash_one(0)
 }
 
 /// The data directory, if any. It has a file with the batches of each partition, the file `topics`
@@ -149,7 +157,8 @@ impl Log {
         let mut rest = Bytes::from(disk.read(&file)?);
         let mut storage = Storage { batches: BTreeMap::new(), disk: disk.clone(), file };
         let partition = TopicPartition::new(topic, partition);
-        let mut state = PartitionLog::new(partition, ProducerConfig::default());
+        let config = ProducerConfig::default().with_hash_seed(random_seed());
+        let mut state = PartitionLog::new(partition, config);
         let corrupt = |error: &dyn Error| format!("{} is corrupt: {error}", storage.file);
         while !matches!(RecordBatch::read_first(&rest), Err(RecordBatchError::Incomplete { .. })) {
             let (batch, after) = RecordBatch::read_first(&rest).map_err(|it| corrupt(&it))?;
@@ -257,6 +266,8 @@ struct Broker {
     groups: (GroupShard, Log),
     transactions: (TransactionShard, Log),
     producer_ids: LocalProducerIds,
+    /// When expired producers were last removed.
+    last_expiration: Monotonic,
     /// The next producer id for the transaction coordinator to assign.
     spare_producer_id: ProducerIdSlot,
     last_request: RequestId,
@@ -277,15 +288,19 @@ impl Broker {
         let block_end = if stored.is_empty() { 0 } else { stored.parse()? };
         let logs = topics.logs.values().map(|log| &log.state);
         // No initial rebalance delay, which suits development.
-        let groups = GroupShard::new(GroupConfig::default().with_initial_rebalance_delay_ms(0), 0);
-        let transactions = TransactionShard::new(TransactionConfig::default(), 0);
+        let groups = GroupConfig::default().with_initial_rebalance_delay_ms(0);
+        let groups = GroupShard::new(groups.with_hash_seed(random_seed()), 0);
+        let transactions = TransactionConfig::default().with_hash_seed(random_seed());
+        let transactions = TransactionShard::new(transactions, 0);
+        let sessions = FetchCache::new(CacheConfig::default().with_hash_seed(random_seed()));
         let mut broker = Self {
             groups: Log::load(&disk, groups, clock.timestamp())?,
             transactions: Log::load(&disk, transactions, clock.timestamp())?,
             producer_ids: LocalProducerIds::recover(block_end, logs),
             spare_producer_id: None,
-            random: SeededRandom::new(RandomState::new().hash_one(0)),
-            sessions: FetchSessions::default(),
+            random: SeededRandom::new(random_seed()),
+            sessions: FetchSessions::new(sessions),
+            last_expiration: clock.monotonic(),
             last_request: RequestId(0),
             replies: HashMap::new(),
             markers: HashMap::new(),
@@ -402,7 +417,7 @@ impl Broker {
         }
     }
 
-    /// Handles the deadlines that are due, and compacts the coordinators' logs.
+    /// Handles the deadlines that are due, expires producers, and compacts the coordinators' logs.
     fn tick(&mut self) -> Result<()> {
         let now = self.clock.monotonic();
         while self.groups.0.next_deadline().is_some_and(|at| at <= now) {
@@ -412,6 +427,13 @@ impl Broker {
         while self.transactions.0.next_deadline().is_some_and(|at| at <= now) {
             self.transactions(|shard, _, env| shard.handle_timeout(env));
             self.poll();
+        }
+        if now.millis_since(self.last_expiration) >= PRODUCER_EXPIRATION_INTERVAL_MS {
+            self.last_expiration = now;
+            // Transactional offset commits leave producers in the group coordinator's log too.
+            for log in self.topics.logs.values_mut().chain([&mut self.groups.1]) {
+                log.state.expire_producers(self.clock.timestamp());
+            }
         }
         self.groups.1.compact(self.clock.timestamp())?;
         self.transactions.1.compact(self.clock.timestamp())

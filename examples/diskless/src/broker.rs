@@ -60,7 +60,7 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) async fn take_over(store: Store, config: Config) -> Result<Self, Error> {
         let mut random = StdRng::from_seed(config.seed);
-        let logs = take_over(&store, &*config.clock, random.random()).await?;
+        let logs = take_over(&store, &*config.clock, random.random(), random.random()).await?;
         if logs.epoch > 1 {
             sleep(LEASE).await;
         }

@@ -38,9 +38,9 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    fn new(partition: TopicPartition, checkpoint: Option<&[u8]>) -> Result<Self> {
-        let state =
-            PartitionLog::from_checkpoint(partition, ProducerConfig::default(), checkpoint)?;
+    fn new(partition: TopicPartition, hash_seed: u64, checkpoint: Option<&[u8]>) -> Result<Self> {
+        let config = ProducerConfig::default().with_hash_seed(hash_seed);
+        let state = PartitionLog::from_checkpoint(partition, config, checkpoint)?;
         Ok(Self { state, index: BTreeMap::new() })
     }
 
@@ -81,6 +81,8 @@ pub(crate) struct Logs {
     pub(crate) next_entry: u64,
     /// The epoch of the last entry.
     pub(crate) epoch: i32,
+    /// Of the logs' producer tables, whose keys the clients choose.
+    hash_seed: u64,
 }
 
 /// A checkpoint of all logs, whose batches may still be queued.
@@ -95,18 +97,20 @@ pub(crate) struct NextCheckpoint {
 
 impl Logs {
     /// Starts at the checkpoint that precedes `next_entry`, or at an empty one.
-    pub(crate) fn restore(checkpoint: Checkpoint, next_entry: u64) -> Result<Self> {
+    pub(crate) fn restore(checkpoint: Checkpoint, next_entry: u64, hash_seed: u64) -> Result<Self> {
         let (image, partitions, epoch) = (ClusterImage::new(), BTreeMap::new(), checkpoint.epoch);
-        let mut restored = Self { image, partitions, topics: Vec::new(), next_entry, epoch };
+        let mut restored =
+            Self { image, partitions, topics: Vec::new(), next_entry, epoch, hash_seed };
         for topic in [GroupShard::TOPIC, TransactionShard::TOPIC] {
             let partition = TopicPartition::new(topic, 0);
-            restored.partitions.insert(partition.clone(), Log::new(partition, None)?);
+            restored.partitions.insert(partition.clone(), Log::new(partition, hash_seed, None)?);
         }
         restored.create(&checkpoint.topics)?;
         for LogCheckpoint { topic, partition, state, index } in checkpoint.logs {
             let partition = TopicPartition::new(topic.as_str(), partition);
             let log = restored.get_mut(&partition).or(Err(UNKNOWN_LOG))?;
-            *log = Log { index: index.into_iter().collect(), ..Log::new(partition, Some(&state))? };
+            *log = Log::new(partition, hash_seed, Some(&state))?;
+            log.index = index.into_iter().collect();
         }
         Ok(restored)
     }
@@ -126,7 +130,8 @@ impl Logs {
                 }
                 delta.add_partition(id, index, &[NODE_ID]);
                 let partition = TopicPartition::new(name.as_str(), index);
-                self.partitions.insert(partition.clone(), Log::new(partition, None)?);
+                self.partitions
+                    .insert(partition.clone(), Log::new(partition, self.hash_seed, None)?);
             }
         }
         self.topics.extend_from_slice(topics);

@@ -8,6 +8,7 @@ use kafka_coordination::broker::{
     Appended, GroupShard, LogError, LogValidator, PartitionLog, QueueUpdate, Shard,
     TransactionShard, WriteQueue,
 };
+use kafka_coordination::fetch::{CacheConfig, FetchCache};
 use kafka_coordination::group::{GroupConfig, GroupEnv};
 use kafka_coordination::metadata::{ImageChanges, MetadataImage, TopicView};
 use kafka_coordination::transaction::{
@@ -61,7 +62,9 @@ impl State {
         let (epoch, mut queue) = (logs.epoch, WriteQueue::new(config.queue_bytes));
         let groups = GroupConfig::default().with_initial_rebalance_delay_ms(0);
         let mut groups = GroupShard::new(groups.with_hash_seed(random.random()), epoch);
-        let mut transactions = TransactionShard::new(TransactionConfig::default(), epoch);
+        let transactions = TransactionConfig::default().with_hash_seed(random.random());
+        let mut transactions = TransactionShard::new(transactions, epoch);
+        let sessions = FetchCache::new(CacheConfig::default().with_hash_seed(random.random()));
         for (partition, log) in &mut logs.partitions {
             queue.open(&mut log.state, epoch)?;
             match partition.topic.as_str() {
@@ -74,7 +77,7 @@ impl State {
         let mut state = Self {
             logs,
             queue,
-            sessions: FetchSessions::default(),
+            sessions: FetchSessions::new(sessions),
             random,
             new_topics: BTreeMap::new(),
             partition_room: MAX_PARTITIONS - partitions,

@@ -23,9 +23,10 @@ pub(crate) async fn take_over(
     store: &Store,
     clock: &(dyn Clock + Sync),
     nonce: u128,
+    hash_seed: u64,
 ) -> Result<Logs, Error> {
     // This only reads, so a damaged object leaves the store and a running owner as they are.
-    let mut logs = load_checkpoint(store).await?;
+    let mut logs = load_checkpoint(store, hash_seed).await?;
     replay(store, &mut logs, clock).await?;
 
     let epoch = claim_epoch(store, logs.epoch, nonce).await?;
@@ -43,16 +44,17 @@ pub(crate) async fn take_over(
     Err(Error::Fenced)
 }
 
-async fn load_checkpoint(store: &Store) -> Result<Logs, Error> {
+async fn load_checkpoint(store: &Store, hash_seed: u64) -> Result<Logs, Error> {
     let mut name = Name(Kind::Checkpoint, 0);
     for _ in 0..CHECKPOINT_ATTEMPTS {
         let Some(number) = store.list_after(Name(Kind::Checkpoint, 0)).await?.pop() else {
-            return Logs::restore(format::Checkpoint::default(), 1).map_err(damaged(name));
+            return Logs::restore(format::Checkpoint::default(), 1, hash_seed)
+                .map_err(damaged(name));
         };
         name.1 = number;
         if let Some(object) = store.get(name, None).await? {
             let (checkpoint, _) = format::decode(&object).map_err(damaged(name))?;
-            return Logs::restore(checkpoint, number).map_err(damaged(name));
+            return Logs::restore(checkpoint, number, hash_seed).map_err(damaged(name));
         }
     }
     Err(damaged(name)("it is missing"))
