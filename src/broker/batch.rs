@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::log::PartitionLog;
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, RecordBatch, RecordBatchError, put_record,
-    set_header_length_and_crc,
+    set_header_length_and_crc, stored_checksum,
 };
 use crate::error_code::ErrorCode;
 use crate::producer::{Content, ProducerAppendError, VerificationError};
@@ -138,6 +138,10 @@ impl EncodedHeader {
             Some((&bytes, records)) => (Self { fields, bytes }, records),
             None => (Self::new(fields, &[]), &[]),
         }
+    }
+
+    pub(super) fn checksum(&self) -> u32 {
+        stored_checksum(&self.bytes)
     }
 
     const fn offsets(&self) -> Range<i64> {

@@ -98,6 +98,9 @@ const fn ensure(condition: bool, reason: &'static str) -> Result<(), CheckpointE
 /// [offset](Self::offset), and a coordinator's batches below it may be deleted. The bytes have a
 /// version and a checksum, and every later release reads them.
 ///
+/// Store them under the topic id. They name only the topic, so a later topic of that name would
+/// accept them, with producers and aborted transactions that are not its own.
+///
 /// ```
 /// use kafka_coordination::TopicPartition;
 /// use kafka_coordination::broker::{GroupShard, PartitionLog, Shard, WriteQueue};
@@ -157,7 +160,8 @@ impl PartitionLog {
     ) -> Result<Self, CheckpointError> {
         let mut log = Self::new(partition, config);
         if log.is_coordinators() {
-            log.live_records = Some(LiveRecords::new(!log.is_compacted_coordinators()).into());
+            let keeps_all = !log.is_compacted_coordinators();
+            log.live_records = Some(LiveRecords::new(keeps_all).into());
         }
         if let Some(bytes) = checkpoint {
             log.decode(&mut Reader::new(bytes))?;
@@ -302,24 +306,51 @@ impl PartitionLog {
     ///
     /// Store it only once the batches below its offset are stored: if one is lost and its offset is
     /// used again, the batch's retry counts as a duplicate. [`begin_checkpoint`](Self::begin_checkpoint)
-    /// ensures that. While a [`WriteQueue`](super::WriteQueue) has batches of the log, and
-    /// after a failed truncation, this call logs an error and returns the empty checkpoint at
-    /// offset 0.
-    pub fn checkpoint(&self) -> Checkpoint {
+    /// ensures that.
+    ///
+    /// # Errors
+    /// [`LogError::Invalid`], while a [`WriteQueue`](super::WriteQueue) has batches of the log, and
+    /// after a failed truncation.
+    pub fn try_checkpoint(&self) -> Result<Checkpoint, LogError> {
         if self.is_queued() && self.high_watermark < self.end_offset {
-            let partition = self.partition();
-            error!(%partition, "a checkpoint may have batches that are not stored: use begin_checkpoint");
-            return Checkpoint {
-                offset: 0,
-                producers: Vec::new(),
-                aborted_transactions: Vec::new(),
-            };
+            return Err(LogError::misuse("the storage may lack batches: use begin_checkpoint"));
         }
         let producers = self.producers.producers().map(|(id, entry)| SnapshotEntry::new(id, entry));
-        Checkpoint {
+        Ok(Checkpoint {
             offset: self.end_offset,
             producers: producers.collect(),
             aborted_transactions: self.aborted.iter().copied().collect(),
-        }
+        })
+    }
+
+    /// Like [`try_checkpoint`](Self::try_checkpoint), but logs its error, and returns the empty
+    /// checkpoint at offset 0. If the log start offset is above 0, [`restore`](Self::restore)
+    /// refuses that checkpoint.
+    #[doc(hidden)]
+    #[deprecated(note = "use `try_checkpoint`, which returns its error")]
+    pub fn checkpoint(&self) -> Checkpoint {
+        self.try_checkpoint().unwrap_or_else(|error| {
+            error!(partition = %self.partition(), %error, "a checkpoint may have batches that are not stored");
+            // No replay brings back the state of deleted batches, so the recovery has to fall back
+            // to an older checkpoint.
+            let producers = (self.start_offset() > 0).then_some(INVALID_PRODUCER);
+            Checkpoint {
+                offset: 0,
+                producers: producers.into_iter().collect(),
+                aborted_transactions: Vec::new(),
+            }
+        })
     }
 }
+
+/// An entry that neither a snapshot file nor a checkpoint at offset 0 may have.
+const INVALID_PRODUCER: SnapshotEntry = SnapshotEntry {
+    producer_id: -1,
+    producer_epoch: -1,
+    last_sequence: -1,
+    last_offset: -1,
+    offset_delta: 0,
+    timestamp: -1,
+    coordinator_epoch: -1,
+    current_txn_first_offset: 0,
+};

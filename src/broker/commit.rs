@@ -61,13 +61,15 @@ pub(super) enum Writes {
 }
 
 impl PartitionLog {
-    /// Whether a write has [failed](super::WriteQueue::failed), or [was
-    /// dropped](super::PendingWrite), or a follower's truncation has failed halfway, so that the
-    /// storage may differ from this log. The log then refuses all appends. Replace it with one that
-    /// is recovered from the storage, and load a new shard. O(1).
+    /// Whether a write has [failed](super::WriteQueue::failed), or a
+    /// [queued](super::QueuedWrite) or [pending](super::PendingWrite) one was dropped, or a follower's
+    /// truncation has failed halfway, so that the storage may differ from this log. No further batch
+    /// of the log is then committed. Replace it with one that is recovered from the storage, and load
+    /// a new shard. O(1).
     pub fn needs_recovery(&self) -> bool {
         match &self.writes {
-            Writes::Direct | Writes::Queued => false,
+            Writes::Direct => false,
+            Writes::Queued => self.id.has_failed(),
             Writes::Pending(token) => token.strong_count() == 0,
             Writes::Unknown => true,
         }

@@ -208,9 +208,7 @@ impl GroupShard {
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<GroupOutput> {
         let is_bypassed = self.coordinator.replayed_records() > self.replayed_records;
-        let must_close = |epoch: &mut i32| {
-            is_bypassed || log.leader_epoch() != Some(*epoch) || !self.load.accepts(log)
-        };
+        let must_close = |epoch: &mut i32| is_bypassed || !self.load.accepts(log, *epoch);
         if self.leader_epoch.take_if(must_close).is_some() {
             if is_bypassed {
                 let partition = log.partition().partition;

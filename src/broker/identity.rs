@@ -1,13 +1,26 @@
 //! What ties an offset to the log that it came from.
 
 use alloc::sync::Arc;
+use core::sync::atomic::{AtomicBool, Ordering};
 
 use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
 
 /// Tells a log from one that replaces it, by the address of an allocation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LogId(Arc<()>);
+pub(super) struct LogId(Arc<AtomicBool>);
+
+impl LogId {
+    /// Tells the log that queued batches of it will never be committed. A write that is dropped has
+    /// no other way to reach its logs.
+    pub(super) fn mark_failed(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 impl PartialEq for LogId {
     fn eq(&self, other: &Self) -> bool {

@@ -17,8 +17,10 @@ pub(super) struct Load {
     replayed_end_offset: i64,
     /// How many offsets the replayed batches span together.
     replayed_offsets: i64,
-    /// Whether the shard was loaded from the live records of its log, which are complete.
-    has_live_records: bool,
+    /// The log end offset when the shard was loaded from its live records, if it was. The replayed
+    /// offsets then count from there.
+    live_end_offset: Option<i64>,
+    is_polled: bool,
     /// The log that the shard was loaded for.
     log: Option<LogId>,
     /// The log's offsets when the replay reached its end.
@@ -67,8 +69,21 @@ impl Load {
         self.replayed_end_offset.max(log.start_offset()) >= log.end_offset()
     }
 
-    /// Returns whether the shard may go on with `log`, and logs an error if not. O(1).
-    pub(super) fn accepts(&mut self, log: &PartitionLog) -> bool {
+    /// Returns whether the shard of this epoch may go on with `log`. Logs a mistake of the host. O(1).
+    pub(super) fn accepts(&mut self, log: &PartitionLog, leader_epoch: i32) -> bool {
+        let is_first_poll = !core::mem::replace(&mut self.is_polled, true);
+        if log.leader_epoch() != Some(leader_epoch) {
+            // A leadership may end during a load, and a `Replication` chooses both epochs itself.
+            let has_resigned = log.has_led && log.leader_epoch().is_none();
+            if is_first_poll && !has_resigned && !log.is_replicated() {
+                warn!(
+                    partition = %log.partition(),
+                    leader_epoch,
+                    "coordinator closed at its first poll: its log does not lead in its epoch"
+                );
+            }
+            return false;
+        }
         if self.log.as_ref().is_some_and(|id| *id != log.id) {
             let partition = log.partition();
             error!(%partition, "coordinator closed: its log was replaced, so load a new shard");
@@ -77,15 +92,16 @@ impl Load {
         if self.replayed.is_some() || !self.is_replayed(log) {
             return true;
         }
-        let is_complete = self.has_live_records || self.check_replay(log);
+        let is_complete = self.check_replay(log);
         let is_deletable = self.is_pruned || log.live_records.is_some();
         self.log = Some(log.id.clone());
         self.replayed = Some(ReplayedLog {
             start_offset: (is_complete && !is_deletable).then_some(log.start_offset()),
             end_offset: log.end_offset(),
         });
-        // Without a queue the shard serves, since a host's own compaction can look the same.
-        is_complete || !log.is_queued()
+        // Without a queue the shard serves, since a host's own compaction can look the same. It
+        // cannot explain what is missing after the live records.
+        is_complete || !log.is_queued() && self.live_end_offset.is_none()
     }
 
     /// Returns whether an [accepted](Self::accepts) log is replayed to its end, and logs each
@@ -107,11 +123,14 @@ impl Load {
         let (start_offset, end_offset) = (log.start_offset(), log.end_offset());
         // A replica takes its start offset from the leader, whose compaction may have raised it.
         let is_deleted = start_offset > 0 && (start_offset == end_offset || !log.is_replicated());
-        if is_deleted && !self.is_pruned {
+        if is_deleted && !self.is_pruned && self.live_end_offset.is_none() {
             log_deletion(log);
             return false;
         }
-        let expected = log.stored_offsets.unwrap_or_else(|| (start_offset < end_offset).into());
+        let expected = match self.live_end_offset {
+            Some(loaded) => end_offset.saturating_sub(loaded),
+            None => log.stored_offsets.unwrap_or_else(|| (start_offset < end_offset).into()),
+        };
         if self.replayed_offsets >= expected && self.replayed_end_offset <= end_offset {
             return true;
         }
@@ -148,9 +167,11 @@ impl Load {
     }
 }
 
-/// Replays the live records of `log` into a new shard, whose load `load` returns.
+/// Replays the live records of `log` into a new shard, whose load `load` returns. `leader_epoch` is
+/// the shard's, or `None` if it is closed.
 pub(super) fn load_from<S: Shard>(
     shard: &mut S,
+    leader_epoch: Option<i32>,
     load: fn(&mut S) -> &mut Load,
     log: &PartitionLog,
 ) -> Result<(), LogError> {
@@ -158,12 +179,19 @@ pub(super) fn load_from<S: Shard>(
     if !is_new || log.partition().topic.as_str() != S::TOPIC {
         return Err(LogError::misuse("only a new shard of the log's topic can be loaded"));
     }
+    // Such a shard would respond with `NOT_COORDINATOR` for good.
+    if leader_epoch.is_none() || log.leader_epoch().is_some_and(|it| Some(it) != leader_epoch) {
+        let reason = "the shard is closed, or has another leader epoch than its log";
+        return Err(LogError::misuse(reason));
+    }
     for (offset, record) in log.live_records()?.iter() {
         shard.replay(&RecordBatch::read(&record.to_batch(offset)?)?, &mut |_, _| None)?;
     }
     let load = load(shard);
     load.end_replay(log.end_offset());
-    (load.log, load.has_live_records) = (Some(log.id.clone()), true);
+    load.log = Some(log.id.clone());
+    load.live_end_offset = Some(log.end_offset());
+    load.replayed_offsets = 0;
     Ok(())
 }
 

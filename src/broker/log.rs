@@ -10,8 +10,10 @@ use super::admission::Admitted;
 use super::batch::{EncodedBatch, EncodedHeader, LogBatch, LogError};
 use super::commit::{Appended, Writes};
 use super::identity::LogId;
+use super::late_markers::WrittenMarkers;
 use super::live_records::{LiveBatch, LiveRecords};
 use super::read::ReadLimits;
+use super::stored_batches::StoredBatches;
 use super::validation::ValidBatch;
 use super::{GroupShard, Shard as _, TransactionShard};
 use crate::codec::{BatchHeader, RecordBatch};
@@ -102,9 +104,10 @@ pub struct PartitionLog {
     /// Changes when compaction removes aborted transactions. Batches that were read in an earlier
     /// generation may not match the transaction index.
     pub(crate) generation: u64,
-    /// The offsets that are known to have no gaps: this log has seen their batches, one after the
-    /// other, since the last compaction.
-    pub(crate) gapless: Range<i64>,
+    pub(super) stored_batches: StoredBatches,
+    pub(super) written_markers: WrittenMarkers,
+    /// Whether the log has had a leader epoch.
+    pub(super) has_led: bool,
     pub(super) id: LogId,
     pub(super) writes: Writes,
     /// Whether a batch has started above the log end offset.
@@ -144,7 +147,9 @@ impl PartitionLog {
             replayed_end_offset: 0,
             logged: LoggedMistakes::default(),
             generation: 0,
-            gapless: 0..0,
+            stored_batches: StoredBatches::default(),
+            written_markers: WrittenMarkers::default(),
+            has_led: false,
             id: LogId::default(),
             writes: Writes::Direct,
             has_gap: false,
@@ -170,6 +175,7 @@ impl PartitionLog {
     /// Removes producers that have expired, as [`ProducerStates::expire`] does.
     pub fn expire_producers(&mut self, now: Timestamp) -> usize {
         let expired = self.producers.expire(now);
+        self.written_markers.retain(&self.producers);
         self.check_invariants();
         expired
     }
@@ -195,6 +201,7 @@ impl PartitionLog {
             error!(partition = %self.partition, "a log cannot lead until it is recovered");
             self.require_recovery();
         } else if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
+            self.has_led = true;
             self.producers.clear_verifications();
         }
     }
@@ -297,7 +304,8 @@ impl PartitionLog {
     /// Call this or [`apply_cleaned`](Self::apply_cleaned) whenever batches above the log start offset
     /// are removed. Otherwise a fetch takes their absence for a fault of the storage.
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
-        (self.stored_offsets, self.gapless) = (None, 0..0);
+        self.stored_offsets = None;
+        self.stored_batches.compacted();
         let count = self.aborted.len();
         self.aborted.retain(keep);
         if self.aborted.len() < count {
@@ -317,8 +325,9 @@ impl PartitionLog {
     /// `read` is called with the offsets that the consumer may read, unless there are none. It
     /// returns stored batches within the host's byte limits, starting with the batch that contains
     /// the first offset, or with the next batch after a gap. Batches outside the range and a partial
-    /// last batch are cut off, without a copy. Missing batches count as compacted, unlike in
-    /// `wire::dispatch::FetchExchange::available`.
+    /// last batch are cut off, without a copy. Missing batches count as compacted, with a warning
+    /// if no compaction was [reported](Self::retain_aborted). After
+    /// [`WriteQueue::open`](super::WriteQueue::open) they are a fault.
     ///
     /// O(batches), O(log n) in the aborted transactions, plus O(1) for each aborted transaction that
     /// is scanned. The scan starts at `offset`, and stops once every transaction that overlaps the
@@ -326,7 +335,9 @@ impl PartitionLog {
     ///
     /// # Errors
     /// `OFFSET_OUT_OF_RANGE`. `CORRUPT_MESSAGE` if the first batch is partial or has a damaged
-    /// header, or if the batches are out of order.
+    /// header, or if the batches are out of order. `KAFKA_STORAGE_ERROR` for that fault, and if the
+    /// first batch cannot be this log's: it is in a gap of the [assigned](super::PendingWrite) offsets,
+    /// or was [discarded](super::WriteQueue::failed).
     pub fn fetch_batches(
         &self,
         offset: i64,
@@ -340,10 +351,10 @@ impl PartitionLog {
             max_bytes: usize::MAX,
             min_one_batch: true,
             max_offsets: i64::MAX,
-            gapless: 0..0,
+            is_by_size: false,
         };
         let mut records = Bytes::new();
-        let selection = limits.select(&self.partition, buffer, |kept| records = kept)?;
+        let selection = limits.select(self, buffer, |kept| records = kept)?;
         Ok(self.fetched(records, offset..selection.end_offset, isolation))
     }
 
@@ -510,11 +521,12 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        let &TransactionMarker { producer, commit, coordinator_epoch, transaction_version } =
+        let &TransactionMarker { producer, commit, coordinator_epoch, transaction_version, .. } =
             marker;
         if producer.id < 0 {
             return Err(LogError::invalid("a marker needs a producer id"));
         }
+        self.check_marker_is_current(marker)?;
         let kind = if commit { MarkerKind::Commit } else { MarkerKind::Abort };
         let end_marker = EndMarker { kind, coordinator_epoch, timestamp: now };
         let bytes = encode_marker(0, 0, producer.id, producer.epoch, end_marker);
@@ -522,6 +534,7 @@ impl PartitionLog {
         let append = self.producers.begin(Origin::Coordinator);
         let append = append.with_transaction_version(transaction_version);
         self.append_as_leader(append, batch, Content::Marker(end_marker), now, store)
+            .inspect(|_| self.marker_written(marker))
     }
 
     fn append_as_leader(
@@ -571,6 +584,7 @@ impl PartitionLog {
         let live_batch = self.live_records.as_ref().map(read).transpose()?;
         store(&batch).map_err(|code| LogError::Storage { code })?;
         self.keep_live_records(live_batch);
+        self.stored_batches.add_checksum(offsets.start, encoded_header.checksum());
         self.apply_append(append, header, now);
         Ok(self.appended(offsets, header.max_timestamp, false))
     }
@@ -621,10 +635,7 @@ impl PartitionLog {
             *count = count.saturating_add(i64::from(header.last_offset_delta) + 1);
         }
         self.end_offset = append.end_offset().unwrap_or(self.end_offset);
-        if header.base_offset != self.gapless.end {
-            self.gapless.start = header.base_offset;
-        }
-        self.gapless.end = self.end_offset;
+        self.stored_batches.add(header);
         #[cfg(feature = "cluster")]
         if let Some(compacted) = self.compacted.as_mut().filter(|_| self.leader_epoch.is_some()) {
             compacted.appended(self.end_offset, now);

@@ -127,6 +127,8 @@
 //! | topics change; a marker has its result | [`image_changed`](GroupShard::image_changed); [`marked`](TransactionShard::marked). Then poll the shard |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
 //! | the storage is asynchronous | the calls of [`WriteQueue`], or [`begin_write`](PartitionLog::begin_write) if it assigns the offsets. A [checkpoint](PendingCheckpoint) bounds what a takeover reads |
+//! | every ten minutes | [`expire_producers`](PartitionLog::expire_producers) on each log |
+//! | a config is built | `with_hash_seed` with a random seed, on those of producers, groups, transactions, topologies and fetch sessions: clients choose the keys |
 //! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard |
 #![cfg_attr(
     feature = "cluster",
@@ -152,6 +154,7 @@ mod groups;
 mod identity;
 mod internal_topics;
 mod invariants;
+mod late_markers;
 mod live_records;
 mod load;
 mod log;
@@ -164,6 +167,7 @@ mod shard;
 mod share_groups;
 #[cfg(feature = "share")]
 mod share_shard;
+mod stored_batches;
 mod topic_config;
 mod topology;
 mod transactions;

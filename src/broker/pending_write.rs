@@ -28,7 +28,9 @@ pub enum WriteStart {
 /// A batch that has passed its log's checks, on its way to storage that assigns the offsets.
 ///
 /// Write the [batch](Self::batch), and call [`written`](Self::written). Until then the log refuses
-/// other appends with `NOT_ENOUGH_REPLICAS`, so let them wait, as behind an asynchronous mutex.
+/// other appends with `NOT_ENOUGH_REPLICAS`, so let them wait, as behind an asynchronous mutex. So a
+/// partition stores one batch for each round trip, for all its producers together: 20 a second at
+/// 50 ms. The storage must give the records of a batch consecutive offsets.
 ///
 /// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
@@ -65,6 +67,7 @@ pub struct PendingWrite {
     batch: OwnedBatch,
     content: Content,
     began: Timestamp,
+    marker: Option<TransactionMarker>,
 }
 
 impl PendingWrite {
@@ -76,6 +79,9 @@ impl PendingWrite {
 
     /// Reports that the batch is durable at `base_offset`, which may be above the log end offset.
     /// The batch is then committed. O(1).
+    ///
+    /// The log remembers its 128 newest gaps. A fetch that reads a batch in one of them gets
+    /// `KAFKA_STORAGE_ERROR`: it has its provisional offset, or was given up and arrived later.
     ///
     /// # Errors
     /// [`LogError::NotLeader`], if the log was replaced or its leader epoch has ended, or if the
@@ -102,7 +108,11 @@ impl PendingWrite {
             return Err(LogError::NotLeader);
         }
         log.writes = Writes::Direct;
+        log.stored_batches.add_assigned_gap(log.end_offset..base_offset);
         log.apply_append(append, &header, now);
+        if let Some(marker) = &self.marker {
+            log.marker_written(marker);
+        }
         log.raise_high_watermark(log.end_offset);
         Ok(log.appended(base_offset..log.end_offset, header.max_timestamp, false))
     }
@@ -131,6 +141,9 @@ impl PartitionLog {
     /// The first step of an [append](Self::append) to storage that assigns the offsets: checks the
     /// batch. O(1), plus a copy of records that [lack their buffer](ValidBatch::with_buffer).
     ///
+    /// It commits what the log has replayed. Fetches need that earlier, so [advance the high
+    /// watermark](Self::advance_high_watermark) after a recovery.
+    ///
     /// # Errors
     /// [`LogError`], also if the log is open in a [`WriteQueue`](super::WriteQueue) or a
     /// `Replication`.
@@ -154,7 +167,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<PendingWrite, LogError> {
         match self.begin(|log, store| log.append_marker(marker, now, store))? {
-            WriteStart::New(write) => Ok(write),
+            WriteStart::New(write) => Ok(PendingWrite { marker: Some(*marker), ..write }),
             WriteStart::Duplicate(_) => Err(LogError::misuse("a marker is never a duplicate")),
         }
     }
@@ -172,6 +185,10 @@ impl PartitionLog {
             checked = Some((OwnedBatch::new(batch), batch.content, batch.now));
             Err(ErrorCode::KafkaStorageError)
         });
+        if checked.is_some() || result.is_ok() {
+            // These batches are stored, and the retry of one would wait for good.
+            self.raise_high_watermark(self.replayed_end_offset);
+        }
         let Some((batch, content, began)) = checked else {
             return result.map(WriteStart::Duplicate);
         };
@@ -183,6 +200,7 @@ impl PartitionLog {
             batch,
             content,
             began,
+            marker: None,
         }))
     }
 }

@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use core::ops::Range;
 
-#[cfg(feature = "wire")]
 use super::PartitionLog;
 use crate::codec::RecordBatchError;
 use crate::error_code::ErrorCode;
-use crate::events::error;
+use crate::events::{error, warn};
 use crate::log::BatchSummary;
 use crate::topic::TopicPartition;
 
@@ -21,8 +20,8 @@ pub(crate) struct ReadLimits {
     pub(crate) min_one_batch: bool,
     /// The maximum distance from the first batch's base offset to the end of the last batch.
     pub(crate) max_offsets: i64,
-    /// The offsets that no batch may skip.
-    pub(crate) gapless: Range<i64>,
+    /// Whether the host reads by sizes, and so has to report each compaction.
+    pub(crate) is_by_size: bool,
 }
 
 /// The batches that [`ReadLimits::select`] has kept.
@@ -47,6 +46,8 @@ enum Stop {
     BeyondRange,
     /// The next batch skips offsets that the log has.
     Skipped,
+    /// The log cannot have the next batch.
+    Foreign,
     Limit,
     Unreadable(RecordBatchError),
     OutOfOrder,
@@ -57,16 +58,23 @@ impl ReadLimits {
     /// read, and no buffer is taken after the last batch that fits. O(batches).
     ///
     /// The batches before damaged bytes are kept, so the next fetch starts at the damage and gets
-    /// the error, which is `CORRUPT_MESSAGE`. So are those before missing batches, whose error is
-    /// `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
+    /// the error, which is `CORRUPT_MESSAGE`. So are those before missing or foreign batches, whose
+    /// error is `KAFKA_STORAGE_ERROR`. After an error, discard what was kept.
     pub(crate) fn select(
         &self,
-        partition: &TopicPartition,
+        log: &PartitionLog,
         buffers: impl IntoIterator<Item = Bytes>,
         mut keep: impl FnMut(Bytes),
     ) -> Result<Selection, ErrorCode> {
-        let selection = Selection::empty(self.offsets.start, false);
-        let mut scan = Scan { limits: self, selection, max_end_offset: i64::MAX };
+        let partition = log.partition();
+        let mut scan = Scan {
+            limits: self,
+            log,
+            is_strict: self.is_by_size || log.stored_batches.is_complete,
+            selection: Selection::empty(self.offsets.start, false),
+            max_end_offset: i64::MAX,
+            skipped_offset: None,
+        };
         let stop = buffers.into_iter().find_map(|buffer| {
             let (kept, stop) = scan.scan(&buffer);
             if kept.len() == buffer.len() && !kept.is_empty() {
@@ -86,8 +94,13 @@ impl ReadLimits {
             // for an empty response, the rest of the range is a gap that compaction has left.
             None => has_records,
             Some(Stop::Unreadable(RecordBatchError::Incomplete { .. })) if has_records => true,
-            Some(Stop::Unreadable(_) | Stop::Skipped) if size > 0 => true,
+            Some(Stop::Unreadable(_) | Stop::Skipped | Stop::Foreign) if size > 0 => true,
             Some(Stop::Skipped) => return Err(missing_batch(partition, end_offset)),
+            Some(Stop::Foreign) => {
+                let offset = end_offset;
+                error!(%partition, offset, "the storage has a batch that is not the log's");
+                return Err(ErrorCode::KafkaStorageError);
+            }
             Some(Stop::Unreadable(error)) => {
                 error!(%partition, offset = end_offset, %error, "a stored batch is unreadable");
                 return Err(ErrorCode::CorruptMessage);
@@ -97,6 +110,9 @@ impl ReadLimits {
                 return Err(ErrorCode::CorruptMessage);
             }
         };
+        if let Some(offset) = scan.skipped_offset {
+            warn!(%partition, offset, "a fetch skips a batch, though no compaction was reported");
+        }
         Ok(Selection { size, end_offset, is_full, lacks_batch })
     }
 }
@@ -109,11 +125,13 @@ impl Selection {
 
 #[cfg(feature = "wire")]
 impl PartitionLog {
-    /// Fails if the storage, which has returned no batch from `offset` on, must have one there. A
-    /// batch above the high watermark may still be queued.
-    pub(crate) fn check_gap_at(&self, offset: i64) -> Result<(), ErrorCode> {
-        if self.gapless.contains(&offset) && offset < self.high_watermark {
-            return Err(missing_batch(self.partition(), offset));
+    /// Fails if the storage, which has returned no batch for these offsets, must have one. A batch
+    /// above the high watermark may still be queued.
+    pub(crate) fn check_gap(&self, offsets: &Range<i64>) -> Result<(), ErrorCode> {
+        let committed = offsets.start..offsets.end.min(self.high_watermark);
+        let stored = &self.stored_batches;
+        if stored.is_known(offsets.start) && stored.has_batch_in(committed) {
+            return Err(missing_batch(self.partition(), offsets.start));
         }
         Ok(())
     }
@@ -139,8 +157,13 @@ fn split_first(bytes: &[u8]) -> Result<(BatchSummary, &[u8]), RecordBatchError> 
 
 struct Scan<'a> {
     limits: &'a ReadLimits,
+    log: &'a PartitionLog,
+    /// Whether the log knows of each compaction, so that no other can explain what is read.
+    is_strict: bool,
     selection: Selection,
     max_end_offset: i64,
+    /// Where the selection first skips a batch that the log has seen.
+    skipped_offset: Option<i64>,
 }
 
 impl Scan<'_> {
@@ -153,12 +176,12 @@ impl Scan<'_> {
                 Err(error) => return (kept, Some(Stop::Unreadable(error))),
             };
             let position = buffer.len() - after.len();
-            rest = after;
+            let bytes = core::mem::replace(&mut rest, after);
             if self.selection.size == 0 && batch.last_offset < self.limits.offsets.start {
                 kept = position..position;
                 continue;
             }
-            if let Err(stop) = self.add(&batch) {
+            if let Err(stop) = self.add(&batch, bytes) {
                 return (kept, Some(stop));
             }
             kept.end = position;
@@ -169,7 +192,8 @@ impl Scan<'_> {
         (kept, None)
     }
 
-    fn add(&mut self, batch: &BatchSummary) -> Result<(), Stop> {
+    /// Selects `batch`, which is at the start of `bytes`.
+    fn add(&mut self, batch: &BatchSummary, bytes: &[u8]) -> Result<(), Stop> {
         let (limits, base_offset) = (self.limits, batch.base_offset.unwrap_or(batch.last_offset));
         let is_first = self.selection.size == 0;
         let end_offset = batch.last_offset.saturating_add(1);
@@ -179,11 +203,9 @@ impl Scan<'_> {
         } else if base_offset < self.selection.end_offset {
             return Err(Stop::OutOfOrder);
         }
-        let skipped = self.selection.end_offset.max(limits.gapless.start)
-            ..base_offset.min(limits.gapless.end).min(limits.offsets.end);
-        // A message of the formats 0 and 1 does not tell its first offset.
-        if !skipped.is_empty() && batch.base_offset.is_some() {
-            return Err(Stop::Skipped);
+        // A message of the formats 0 and 1 tells neither its first offset nor its leader epoch.
+        if batch.base_offset.is_some() {
+            self.check(base_offset..end_offset, bytes)?;
         }
         if end_offset > limits.offsets.end {
             let is_beyond = batch.base_offset.is_some_and(|it| it >= limits.offsets.end);
@@ -195,5 +217,23 @@ impl Scan<'_> {
         }
         (self.selection.size, self.selection.end_offset) = (size, end_offset);
         Ok(())
+    }
+
+    /// Compares the next batch with what the log knows.
+    fn check(&mut self, offsets: Range<i64>, bytes: &[u8]) -> Result<(), Stop> {
+        let stored = &self.log.stored_batches;
+        let skipped = self.selection.end_offset..offsets.start.min(self.limits.offsets.end);
+        if stored.has_batch_in(skipped) {
+            if self.is_strict {
+                return Err(Stop::Skipped);
+            }
+            self.skipped_offset.get_or_insert(self.selection.end_offset);
+        }
+        // Such a batch has a provisional offset, or its write was given up and arrived later. Its
+        // records would be read twice, outside of their transaction, or in place of others.
+        let is_foreign = stored.overlaps_assigned_gap(&offsets)
+            || self.log.is_queued() && stored.has_older_epoch(offsets.end, bytes)
+            || self.is_strict && stored.is_discarded(offsets.start, bytes);
+        if is_foreign { Err(Stop::Foreign) } else { Ok(()) }
     }
 }

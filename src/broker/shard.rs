@@ -28,6 +28,7 @@ use crate::transaction::{TransactionEnv, TransactionOutput, TransactionResponse}
 /// | `ERROR` | raised the log start offset: these logs are never deleted by time or size. Before the load, that closes the same shards. Only [`load_from`](Self::load_from) needs no old batches |
 /// | `ERROR` | replaced the log of a loaded shard, which closes. A recovered log needs a new shard, even in the same leader epoch |
 /// | `ERROR` | replayed records into the [coordinator](GroupShard::coordinator) of a `GroupShard`, which closes |
+/// | `WARN` | polled a shard before its log leads, or in another leader epoch. The shard closes |
 /// | `WARN` | neither replayed a batch nor raised the high watermark for 30 seconds of a load |
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// The internal topic.
@@ -58,11 +59,15 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
 
     /// Loads a new shard from the live records of a log that was created [from a
     /// checkpoint](PartitionLog::from_checkpoint) and then replayed. It takes the place of `replay`
-    /// and `end_replay`, reads no storage, and cannot miss a batch. Poll afterwards. O(live records).
+    /// and `end_replay`, and reads no storage. Poll afterwards. O(live records).
+    ///
+    /// The shard has all that the log has replayed so far, and closes if it misses a later batch. It
+    /// cannot tell that the replay lacks its last batches, or any batch after
+    /// [`open_compacted`](super::WriteQueue::open_compacted).
     ///
     /// # Errors
     /// [`LogError::Invalid`], if the log was created in another way, its replay has skipped offsets,
-    /// or the shard is not new.
+    /// it leads in another epoch than the shard's, or the shard is not new.
     fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError>;
 
     /// Appends the coordinator's writes to `log`, and returns the next output. Poll until `None`
@@ -118,7 +123,7 @@ impl Shard for GroupShard {
     }
 
     fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
-        load_from(self, |shard| &mut shard.load, log)
+        load_from(self, self.leader_epoch, |shard| &mut shard.load, log)
     }
 
     fn poll(
@@ -173,7 +178,7 @@ impl Shard for TransactionShard {
     }
 
     fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
-        load_from(self, |shard| &mut shard.load, log)
+        load_from(self, self.leader_epoch, |shard| &mut shard.load, log)
     }
 
     fn poll(

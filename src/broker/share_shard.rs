@@ -133,7 +133,7 @@ impl Shard for ShareShard {
     }
 
     fn load_from(&mut self, log: &PartitionLog) -> Result<(), LogError> {
-        load_from(self, |shard| &mut shard.load, log)
+        load_from(self, self.leader_epoch, |shard| &mut shard.load, log)
     }
 
     fn poll(
@@ -142,7 +142,7 @@ impl Shard for ShareShard {
         env: &mut GroupEnv<'_>,
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<ShareOutput> {
-        let must_close = |it: &mut i32| log.leader_epoch() != Some(*it) || !self.load.accepts(log);
+        let must_close = |it: &mut i32| !self.load.accepts(log, *it);
         if self.leader_epoch.take_if(must_close).is_some() {
             self.coordinator.close();
         }

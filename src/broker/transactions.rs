@@ -21,12 +21,17 @@ use crate::transaction::{
 /// [poll](Self::poll). Pass marker results to [`marked`](Self::marked) and requests to the
 /// [`coordinator`](Self::coordinator), and poll after each call. Timeouts go through
 /// [`Shard`](super::Shard), and queries through `as_ref()`.
+///
+/// Below transaction version 2, a delayed copy of a marker could end the producer's next transaction.
+/// A log refuses the copy if it gets the markers as the shard has returned them, and has not been
+/// recovered since it wrote the original. A marker that was sent in `WriteTxnMarkers` is fenced only by
+/// a higher coordinator epoch, as in Kafka. So in a cluster, give each new shard a higher leader epoch.
 #[doc(alias = "TransactionStateManager")]
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) coordinator: TransactionCoordinator,
     /// `None` once the coordinator is closed.
-    leader_epoch: Option<i32>,
+    pub(super) leader_epoch: Option<i32>,
     pub(super) load: Load,
     encoder: BatchEncoder,
 }
@@ -122,7 +127,7 @@ impl TransactionShard {
         env: &mut TransactionEnv<'_>,
         mut store: impl FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<TransactionOutput> {
-        let must_close = |it: &mut i32| log.leader_epoch() != Some(*it) || !self.load.accepts(log);
+        let must_close = |it: &mut i32| !self.load.accepts(log, *it);
         if self.leader_epoch.take_if(must_close).is_some() {
             self.coordinator.close();
         }
@@ -148,7 +153,10 @@ impl TransactionShard {
                 TransactionEffect::Answer { request, answer } => {
                     return Some(TransactionOutput::Respond { request, response: answer.into() });
                 }
-                TransactionEffect::Mark { mark, marker, partition } => {
+                TransactionEffect::Mark { mark, mut marker, partition } => {
+                    if !marker.transaction_version.raises_epoch() {
+                        marker.issued_at = Some(log.high_watermark());
+                    }
                     return Some(TransactionOutput::WriteMarker { mark, marker, partition });
                 }
             }

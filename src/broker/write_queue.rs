@@ -68,6 +68,8 @@ pub struct WriteQueue {
     queued: VecDeque<OwnedBatch>,
     /// The writes that are not committed, in order. The first is not stored.
     in_flight: VecDeque<InFlight>,
+    /// The updates from a dropped write that `open` has found. The next result returns them.
+    unreported: Vec<QueueUpdate>,
 }
 
 /// The size of batches. The two kinds are limited separately, so that producers cannot keep a
@@ -90,10 +92,18 @@ struct OpenLog {
     /// The end of the batches that are committed, and of those that were pushed.
     stored_offset: i64,
     end_offset: i64,
+    /// The end of the partition's batches that were ever discarded.
+    discarded_end_offset: i64,
     state: LogState,
     /// The producers' batches above `stored_offset`, with their end offsets and append times. If they
     /// are discarded, the next log takes them for refused.
     uncommitted: VecDeque<(i64, BatchSequence, Timestamp)>,
+}
+
+impl OpenLog {
+    const fn has_uncommitted(&self) -> bool {
+        self.stored_offset < self.end_offset
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,12 +126,21 @@ struct InFlight {
 
 /// Batches of a [`WriteQueue`] that the host stores together. Pass it back to
 /// [`stored`](WriteQueue::stored) or [`failed`](WriteQueue::failed). A write that is dropped counts
-/// as failed, once a later write is reported.
+/// as failed: its logs [need recovery](PartitionLog::needs_recovery) at once. The queue discards its
+/// batches when one of these logs is replaced, or a later write is reported.
 #[derive(Debug)]
 #[must_use = "no later batch is committed until this write is reported"]
 pub struct QueuedWrite {
     token: Arc<()>,
     batches: Vec<OwnedBatch>,
+    /// The logs of the batches, until the write is reported.
+    logs: Vec<LogId>,
+}
+
+impl Drop for QueuedWrite {
+    fn drop(&mut self) {
+        self.logs.iter().for_each(LogId::mark_failed);
+    }
 }
 
 impl QueuedWrite {
@@ -178,6 +197,7 @@ impl WriteQueue {
             logs: BTreeMap::new(),
             queued: VecDeque::new(),
             in_flight: VecDeque::new(),
+            unreported: Vec::new(),
         }
     }
 
@@ -189,26 +209,31 @@ impl WriteQueue {
     /// batch from that offset on, also below a checkpoint: a fetch that misses one fails. Otherwise
     /// use [`open_compacted`](Self::open_compacted).
     ///
+    /// A replay that lacks its last batches looks complete, unless this queue has committed them.
+    /// The host must know where its storage ends.
+    ///
     /// # Errors
     /// [`LogError::Invalid`], and nothing changes, if:
     /// - the replay has skipped offsets, as after a lost write whose successor was stored,
+    /// - the leader epochs of the replay fall, as when it has a discarded write, or exceed `leader_epoch`,
     /// - the log lacks batches that this queue has committed,
     /// - the partition's previous log still has batches in this queue, or
     /// - the log has been opened before.
     pub fn open(&mut self, log: &mut PartitionLog, leader_epoch: i32) -> Result<(), LogError> {
         log.check_no_gap()?;
+        log.stored_batches.check_epochs(leader_epoch)?;
         self.open_compacted(log, leader_epoch)?;
         let count = log.end_offset - log.start_offset();
         log.stored_offsets.get_or_insert(count);
-        log.gapless = log.start_offset()..log.end_offset;
+        log.stored_batches.set_complete(log.start_offset()..log.end_offset);
         Ok(())
     }
 
     /// Like [`open`](Self::open), for a log in which compaction may have left gaps. The host must
-    /// then know by itself that no write is missing.
+    /// then know by itself that no write is missing, and that none is a discarded one.
     ///
     /// # Errors
-    /// As for `open`, except that the replay may have skipped offsets.
+    /// As for `open`, except that neither the offsets nor the leader epochs of the replay are checked.
     pub fn open_compacted(
         &mut self,
         log: &mut PartitionLog,
@@ -218,20 +243,28 @@ impl WriteQueue {
             return Err(LogError::misuse("only a new or recovered log can be opened"));
         }
         if let Some(previous) = self.logs.get(log.partition()) {
-            if previous.stored_offset < previous.end_offset {
+            if previous.has_uncommitted() && !previous.id.has_failed() {
                 return Err(LogError::misuse("the partition's previous log has queued batches"));
             } else if log.end_offset() < previous.stored_offset {
                 return Err(LogError::misuse("the log lacks committed batches"));
+            } else if previous.has_uncommitted() {
+                // The dropped write's offsets are used again, so nothing behind it may be committed.
+                let updates = self.discard_dropped();
+                self.unreported.extend(updates);
             }
         }
-        let (id, end_offset) = (log.id.clone(), log.end_offset());
+        let end_offset = log.end_offset();
+        let discarded_end_offset =
+            self.logs.get(log.partition()).map_or(0, |it| it.discarded_end_offset);
         let open = OpenLog {
-            id,
+            id: log.id.clone(),
             stored_offset: end_offset,
             end_offset,
+            discarded_end_offset,
             state: LogState::Open,
             uncommitted: VecDeque::new(),
         };
+        log.stored_batches.set_discarded(discarded_end_offset);
         let previous = self.logs.insert(log.partition().clone(), open);
         for (_, batch, appended) in previous.into_iter().flat_map(|it| it.uncommitted) {
             // Beyond its limit, the log holds back each batch that may follow a gap.
@@ -250,7 +283,7 @@ impl WriteQueue {
             return;
         };
         open.state = LogState::Closing;
-        if open.stored_offset == open.end_offset {
+        if !open.has_uncommitted() {
             self.logs.remove(log.partition());
         }
         log.set_leader_epoch(None);
@@ -322,23 +355,32 @@ impl WriteQueue {
         let by_log = batches.chunk_by(|a, b| a.partition() == b.partition());
         let last_batches = by_log.filter_map(<[_]>::last);
         let end_offsets = last_batches.map(|it| (it.partition().clone(), it.offsets().end));
+        let end_offsets: Vec<_> = end_offsets.collect();
+        let logs = end_offsets.iter().filter_map(|(partition, _)| self.logs.get(partition));
+        let logs = logs.map(|it| it.id.clone()).collect();
         let token = Arc::new(());
         self.in_flight.push_back(InFlight {
             token: Arc::downgrade(&token),
             is_stored: false,
             size,
-            end_offsets: end_offsets.collect(),
+            end_offsets,
         });
-        Some(QueuedWrite { token, batches })
+        Some(QueuedWrite { token, batches, logs })
     }
 
     /// Reports that a write is durable, and that fetches can read its batches. Returns the updates
     /// of the logs whose batches are now committed: none while an earlier write is in flight.
     /// O(writes in flight), plus O(log logs) for each update.
+    ///
+    /// A write that was [discarded](Self::failed) meanwhile commits nothing, and logs a warning.
+    /// Other batches may have its offsets by now, so do not index it for fetches.
     #[must_use = "the logs' requests wait until the updates are applied"]
-    #[allow(clippy::needless_pass_by_value, reason = "a write is reported once")]
     pub fn stored(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
-        let Some(in_flight) = self.find(&write) else { return Vec::new() };
+        let mut updates = core::mem::take(&mut self.unreported);
+        let Some(in_flight) = self.report(write) else {
+            warn!("a discarded write was stored: do not index its batches");
+            return updates;
+        };
         in_flight.is_stored = true;
         let count = self.in_flight.iter().take_while(|it| it.is_stored).count();
         let mut end_offsets = BTreeMap::new();
@@ -347,11 +389,9 @@ impl WriteQueue {
             self.size.coordinator_bytes -= committed.size.coordinator_bytes;
             end_offsets.extend(committed.end_offsets);
         }
-        let mut updates: Vec<_> =
-            end_offsets.into_iter().filter_map(|(it, offset)| self.commit(it, offset)).collect();
+        updates.extend(end_offsets.into_iter().filter_map(|(it, offset)| self.commit(it, offset)));
         if self.in_flight.front().is_some_and(|it| it.token.strong_count() == 0) {
-            error!("a write was dropped: pass it to WriteQueue::stored or WriteQueue::failed");
-            updates.extend(self.discard());
+            updates.extend(self.discard_dropped());
         }
         updates
     }
@@ -364,13 +404,22 @@ impl WriteQueue {
     /// write may appear after the recovery has read. The recovery may include discarded writes, up
     /// to the first that is missing. No later one may be replayed, then or ever. A log that is then
     /// opened in this queue takes the batches that it lacks for [refused](crate::producer#refusals).
+    ///
+    /// If a fetch reads a discarded batch in place of a later one, it gets `KAFKA_STORAGE_ERROR`.
+    /// Within one leader epoch that is noticed only for the first 1,024 batches after the recovery,
+    /// and not by the next recovery. So prefer a higher epoch.
     #[must_use = "the logs' requests wait until the updates are applied"]
-    #[allow(clippy::needless_pass_by_value, reason = "a write is reported once")]
     pub fn failed(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
-        if self.find(&write).is_some() { self.discard() } else { Vec::new() }
+        let mut updates = core::mem::take(&mut self.unreported);
+        if self.report(write).is_some() {
+            updates.extend(self.discard());
+        }
+        updates
     }
 
-    fn find(&mut self, write: &QueuedWrite) -> Option<&mut InFlight> {
+    /// Takes a write back from the host. `None` if it was discarded.
+    fn report(&mut self, mut write: QueuedWrite) -> Option<&mut InFlight> {
+        write.logs.clear();
         self.in_flight.iter_mut().find(|it| it.token.as_ptr() == Arc::as_ptr(&write.token))
     }
 
@@ -385,14 +434,21 @@ impl WriteQueue {
         Some(QueueUpdate { partition, log, high_watermark: Some(offset) })
     }
 
+    fn discard_dropped(&mut self) -> Vec<QueueUpdate> {
+        error!("a write was dropped: pass it to WriteQueue::stored or WriteQueue::failed");
+        self.discard()
+    }
+
     fn discard(&mut self) -> Vec<QueueUpdate> {
         let mut updates = Vec::new();
         self.logs.retain(|partition, open| {
-            if open.stored_offset == open.end_offset {
+            if !open.has_uncommitted() {
                 return true;
             }
+            open.id.mark_failed();
             let (partition, log) = (partition.clone(), open.id.clone());
             updates.push(QueueUpdate { partition, log, high_watermark: None });
+            open.discarded_end_offset = open.discarded_end_offset.max(open.end_offset);
             open.end_offset = open.stored_offset;
             core::mem::replace(&mut open.state, LogState::Failed) != LogState::Closing
         });

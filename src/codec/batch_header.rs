@@ -272,9 +272,19 @@ pub(crate) fn set_header_length_and_crc(header: &mut [u8; BATCH_HEADER_SIZE], re
 
 /// Returns the stored CRC and the computed CRC of a batch.
 pub(crate) fn checksums(batch: &[u8]) -> (u32, u32) {
-    let stored_crc = batch.get(CRC_POSITION..).and_then(<[u8]>::first_chunk);
-    let stored_crc = stored_crc.map_or(0, |bytes| u32::from_be_bytes(*bytes));
-    (stored_crc, crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
+    (stored_checksum(batch), crc32c(&[batch.get(CRC_COVERAGE_START..).unwrap_or_default()]))
+}
+
+/// The CRC in the header of a batch, or 0 if the header is incomplete.
+pub(crate) fn stored_checksum(batch: &[u8]) -> u32 {
+    let field = batch.get(CRC_POSITION..).and_then(<[u8]>::first_chunk);
+    field.map_or(0, |bytes| u32::from_be_bytes(*bytes))
+}
+
+/// The partition leader epoch in the header of a batch, or -1 if the header is incomplete.
+pub(crate) fn stored_leader_epoch(batch: &[u8]) -> i32 {
+    let field = batch.get(LOG_OVERHEAD..).and_then(<[u8]>::first_chunk);
+    field.map_or(-1, |bytes| i32::from_be_bytes(*bytes))
 }
 
 fn put_at(batch: &mut [u8], position: usize, field: [u8; 4]) {

@@ -1,6 +1,7 @@
 //! The outputs that the host (the embedding broker) executes: writes, responses and markers.
 
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 
 use super::entry::ProducerKey;
 use super::generational_slab::Key;
@@ -152,7 +153,7 @@ pub enum TransactionAnswer {
 }
 
 /// A commit or abort marker, which is written to the log of each partition of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 #[doc(alias = "TxnMarkerEntry")]
 pub struct TransactionMarker {
@@ -165,6 +166,24 @@ pub struct TransactionMarker {
     /// The level of `transaction.version` at which the marker is written. `WriteTxnMarkers` has
     /// this field from version 2 on.
     pub transaction_version: TransactionVersion,
+    /// The high watermark of the coordinator's log when its shard issued the marker, if the producer
+    /// epoch does not identify the transaction. `WriteTxnMarkers` does not carry it.
+    pub(crate) issued_at: Option<i64>,
+}
+
+/// Compares the public fields.
+impl PartialEq for TransactionMarker {
+    fn eq(&self, other: &Self) -> bool {
+        self.public_fields() == other.public_fields()
+    }
+}
+
+impl Eq for TransactionMarker {}
+
+impl Hash for TransactionMarker {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.public_fields().hash(state);
+    }
 }
 
 impl TransactionMarker {
@@ -176,7 +195,11 @@ impl TransactionMarker {
         coordinator_epoch: i32,
         transaction_version: TransactionVersion,
     ) -> Self {
-        Self { producer, commit, coordinator_epoch, transaction_version }
+        Self { producer, commit, coordinator_epoch, transaction_version, issued_at: None }
+    }
+
+    const fn public_fields(&self) -> (ProducerKey, bool, i32, TransactionVersion) {
+        (self.producer, self.commit, self.coordinator_epoch, self.transaction_version)
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) type Response = Result<Reply, ErrorCode>;
 pub(crate) struct SentMarker {
     id: MarkId,
     pub(crate) marker: TransactionMarker,
-    topic: &'static str,
+    pub(crate) topic: &'static str,
 }
 
 #[derive(Debug)]
@@ -372,7 +372,11 @@ impl Cluster {
     /// Elects a new leader for the partition. The new leader's log ends at `end_offset`.
     pub(crate) fn fail_over(&mut self, topic: &str, end_offset: i64) {
         self.last_id += 1;
-        let epoch = self.last_id as i32;
+        self.recover(topic, end_offset, self.last_id as i32);
+    }
+
+    /// Replaces the partition's log and its shard, in this leader epoch.
+    pub(crate) fn recover(&mut self, topic: &str, end_offset: i64, epoch: i32) {
         self.replica(topic).fail_over(end_offset, epoch);
         if topic == OUTPUT {
             let waiters = self.purgatory.drain(..);

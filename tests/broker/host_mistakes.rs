@@ -19,7 +19,7 @@ use crate::replica::{NOW, Replica, batch, validated};
 use kafka_coordination::broker::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use kafka_coordination::broker::{Checkpoint, CheckpointError, PartitionLog};
 use kafka_coordination::producer::ProducerConfig;
-use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::transaction::{MarkOutcome, ProducerKey};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
 const FETCH_STABLE_OFFSET: Request = Request::FetchOffset { require_stable: true };
@@ -145,7 +145,7 @@ fn consumers_see_committed_transactions_only() {
     assert_eq!(cluster.output.consume(ReadCommitted), [0, 2]);
 
     let (checkpoint, partition) =
-        (cluster.output.log.checkpoint(), cluster.output.log.partition().clone());
+        (cluster.output.log.try_checkpoint().unwrap(), cluster.output.log.partition().clone());
     let restore = |checkpoint: &Checkpoint, high_watermark| {
         PartitionLog::restore(
             partition.clone(),
@@ -164,7 +164,7 @@ fn consumers_see_committed_transactions_only() {
     cluster.output.log.advance_start_offset(2);
     assert_eq!(cluster.output.consume(ReadCommitted), [2]);
     cluster.output.log.advance_start_offset(4);
-    assert_eq!(cluster.output.log.checkpoint().aborted_transactions, []);
+    assert_eq!(cluster.output.log.try_checkpoint().unwrap().aborted_transactions, []);
 
     cluster.fail_over(OUTPUT, i64::MAX);
     cluster.call(Request::EndTxn(producer, true)).unwrap();
@@ -183,6 +183,60 @@ fn only_the_group_shard_writes_its_markers() {
     assert_eq!(rejected.unwrap_err().code(), ErrorCode::InvalidTopicException);
     cluster.run_until_idle();
     assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Ok(Reply::Offset(1)));
+}
+
+#[test]
+fn a_marker_from_before_a_recovery_in_the_same_epoch_does_not_end_the_next_transaction() {
+    let (mut cluster, producer) = cluster_with_producer();
+    produce_and_commit_offset(&mut cluster, producer, 0);
+    cluster.deliver(Message::Request(Request::EndTxn(producer, true)));
+    cluster.transaction_state.replicate();
+    cluster.poll();
+    let delayed: Vec<_> =
+        cluster.network.extract_if(.., |it| matches!(it, Message::Marker(_))).collect();
+    assert_eq!(delayed.len(), 2);
+    cluster.recover(TRANSACTION_STATE, i64::MAX, 0);
+    cluster.run_until_idle();
+
+    produce_and_commit_offset(&mut cluster, producer, 1);
+    cluster.network.extend(delayed);
+    cluster.run_until_idle();
+    cluster.call(Request::EndTxn(producer, false)).unwrap();
+    assert_eq!(cluster.output.consume(ReadCommitted), [0]);
+    assert_eq!(cluster.call(FETCH_STABLE_OFFSET), Ok(Reply::Offset(1)));
+
+    produce_and_commit_offset(&mut cluster, producer, 2);
+    cluster.call(Request::EndTxn(producer, true)).unwrap();
+    assert_eq!(cluster.output.consume(ReadCommitted), [0, 2]);
+}
+
+#[test]
+fn a_marker_fences_its_copies_only_once_it_is_written() {
+    let (mut cluster, producer) = cluster_with_producer();
+    produce_and_commit_offset(&mut cluster, producer, 0);
+    cluster.deliver(Message::Request(Request::EndTxn(producer, true)));
+    cluster.transaction_state.replicate();
+    cluster.poll();
+    let Some(Message::Marker(sent)) = cluster.network.last() else { panic!() };
+    let marker = sent.marker;
+    let log = &mut cluster.output.log;
+    log.begin_marker_write(&marker, NOW).unwrap().refused(log);
+    // Without an open transaction a copy is harmless, and is written.
+    for offset in [1, 2] {
+        log.begin_marker_write(&marker, NOW).unwrap().written(log, offset, NOW).unwrap();
+    }
+    // The coordinator learns that its marker is written.
+    for message in &mut cluster.network {
+        if let Message::Marker(sent) = *message
+            && sent.topic == OUTPUT
+        {
+            *message = Message::MarkerResult(sent, MarkOutcome::Answered(ErrorCode::None));
+        }
+    }
+    cluster.run_until_idle();
+    produce_and_commit_offset(&mut cluster, producer, 1);
+    let refused = cluster.output.log.begin_marker_write(&marker, NOW).unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::TransactionCoordinatorFenced);
 }
 
 #[test]

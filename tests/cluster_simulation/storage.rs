@@ -238,7 +238,7 @@ impl LogStorage for Storage {
         self.push(batch.bytes().to_vec())?;
         // Simulates the checkpoint that is written when a segment rolls.
         if checksum(batch.bytes()).is_multiple_of(4) {
-            self.checkpoints.push(log.checkpoint());
+            self.checkpoints.push(log.try_checkpoint().unwrap());
         }
         Ok(())
     }

@@ -168,6 +168,7 @@ pub fn markers(
             commit: it.transaction_result,
             coordinator_epoch: it.coordinator_epoch,
             transaction_version: TransactionVersion::new(version),
+            issued_at: None,
         };
         it.topics.iter().flat_map(move |topic| {
             let partitions = topic.partition_indexes.iter();

@@ -1,8 +1,6 @@
 //! A takeover from a checkpoint and the later batches equals one from all batches.
 
-use super::host::{
-    Host, OFFSETS, ORDERS, ROOM, group_shard, image, record, with_commit, with_context, with_env,
-};
+use super::host::{Host, OFFSETS, ORDERS, ROOM, group_shard, image, record, with_commit, with_env};
 use crate::assert_logs;
 use crate::cluster::{Cluster, OUTPUT, Reply, Request, TRANSACTION_STATE};
 use crate::replica::{NOW, batch};
@@ -17,10 +15,7 @@ use kafka_coordination::group::{ConsumerHeartbeat, GroupProtocol, JoinGroup};
 use kafka_coordination::group_record::{StreamsTopology, Subtopology};
 use kafka_coordination::producer::ProducerConfig;
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
-use kafka_coordination::wire::dispatch::{AvailableBytes, FetchExchange, FetchSessions};
-use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicPartition, TransactionVersion};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{FetchRequest, TopicName};
+use kafka_coordination::{ErrorCode, TopicPartition, TransactionVersion};
 use proptest::prelude::*;
 
 const GROUPS: [&str; 2] = ["a", "b"];
@@ -36,10 +31,6 @@ fn a_checkpoint_with_a_lost_batch_is_never_released() {
     host.produce(-1, record(1, 0));
     let checkpoint = host.log(ORDERS).begin_checkpoint().unwrap();
     assert_eq!((checkpoint.offset(), checkpoint.poll(host.log(ORDERS))), (1, None));
-    assert_logs(&["ERROR a checkpoint may have batches that are not stored"], || {
-        let empty = host.log(ORDERS).checkpoint();
-        assert_eq!((empty.offset, empty.producers.len()), (0, 0));
-    });
     host.lose();
     host.produce(-1, record(2, 0));
     host.flush();
@@ -47,6 +38,26 @@ fn a_checkpoint_with_a_lost_batch_is_never_released() {
     let retry = host.produce(-1, record(1, 0));
     host.flush();
     assert_eq!(retry.result(host.log(ORDERS)), Some(Ok(1)));
+}
+
+#[test]
+#[allow(deprecated, reason = "it tests the call that cannot fail")]
+fn an_empty_checkpoint_is_restored_only_if_a_replay_can_take_its_place() {
+    for start_offset in [0, 1] {
+        let mut host = Host::new(ROOM);
+        host.produce(-1, record(1, 0));
+        host.flush();
+        host.produce(-1, record(2, 0));
+        let log = host.log(ORDERS);
+        log.advance_start_offset(start_offset);
+        assert!(log.try_checkpoint().is_err());
+        assert_logs(&["ERROR a checkpoint may have batches that are not stored"], || {
+            let partition = log.partition().clone();
+            let restored =
+                PartitionLog::restore(partition, <_>::default(), log.checkpoint(), 1, NOW);
+            assert_eq!(restored.ok().map(|it| it.end_offset()), (start_offset == 0).then_some(0));
+        });
+    }
 }
 
 #[test]
@@ -69,9 +80,9 @@ fn transactions_go_on_through_takeovers_from_checkpoints() {
     const FETCH: Request = Request::FetchOffset { require_stable: true };
     let take_over = |cluster: &mut Cluster| {
         for topic in [OUTPUT, OFFSETS, TRANSACTION_STATE] {
-            let before = cluster.replica(topic).log.checkpoint();
+            let before = cluster.replica(topic).log.try_checkpoint().unwrap();
             cluster.take_over(topic);
-            assert_eq!(cluster.replica(topic).log.checkpoint(), before);
+            assert_eq!(cluster.replica(topic).log.try_checkpoint().unwrap(), before);
         }
     };
     let mut cluster = Cluster::new(TransactionVersion::V0);
@@ -182,42 +193,6 @@ fn a_checkpoint_does_not_commit_offsets_that_are_pending_without_a_producer_id()
 
 fn committed_offsets(host: &mut Host) -> usize {
     host.groups.coordinator().inspect().offsets().committed.len()
-}
-
-/// The error code of a fetch of `orders` from offset 0, whose read returns `stored`.
-fn fetch_error(log: &PartitionLog, stored: &[u8]) -> i16 {
-    let partition = FetchPartition::default().with_partition_max_bytes(1000);
-    let topic = FetchTopic::default().with_topic(TopicName(ORDERS.into()));
-    let request = FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
-    let (sessions, now) = (&mut FetchSessions::default(), Monotonic::from_millis(0));
-    let response = with_context(12, |context| {
-        let mut fetch = FetchExchange::new(&request, 0, &context, sessions, now);
-        let call = fetch.next_call().unwrap();
-        assert!(fetch.start(&call, log).is_some());
-        fetch.available(&call, log, AvailableBytes::UNKNOWN);
-        let (call, _) = fetch.next_read(now).unwrap();
-        fetch.complete(&call, log, [Bytes::copy_from_slice(stored)]);
-        fetch.finish(&context, sessions, &mut SeededRandom::new(0), 0, now).into_response()
-    });
-    response.responses[0].partitions[0].error_code
-}
-
-#[test]
-fn a_fetch_skips_a_missing_batch_below_a_checkpoint_only_in_a_compacted_log() {
-    let mut host = Host::new(ROOM);
-    for sequence in 0..2 {
-        host.produce(-1, record(1, sequence));
-    }
-    host.checkpoint(ORDERS);
-    host.recover(ORDERS);
-    let (log, second) = (&host.logs[ORDERS], &host.batches[1].1);
-    assert_eq!(fetch_error(log, &host.batches[0].1), 0);
-    assert_logs(&["ERROR the storage lacks a batch"], || {
-        assert_eq!(fetch_error(log, second), ErrorCode::KafkaStorageError.code());
-    });
-    let mut compacted = host.read_log(ORDERS).0;
-    host.queue.open_compacted(&mut compacted, 0).unwrap();
-    assert_eq!(fetch_error(&compacted, second), 0);
 }
 
 #[test]

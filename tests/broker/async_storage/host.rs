@@ -197,14 +197,19 @@ impl Host {
 
     /// Replaces a log and its shard, in the same leader epoch.
     pub(super) fn recover(&mut self, topic: &'static str) {
-        let mut log = self.read_log(topic).0;
-        self.queue.open(&mut log, 0).unwrap();
-        self.logs.insert(topic, log);
+        self.recover_in(topic, 0);
         if topic == OFFSETS {
             self.groups = group_shard();
             self.groups.load_from(&self.logs[topic]).unwrap();
             self.poll();
         }
+    }
+
+    /// Replaces a log.
+    pub(super) fn recover_in(&mut self, topic: &'static str, leader_epoch: i32) {
+        let mut log = self.read_log(topic).0;
+        self.queue.open(&mut log, leader_epoch).unwrap();
+        self.logs.insert(topic, log);
     }
 
     pub(super) fn poll(&mut self) {

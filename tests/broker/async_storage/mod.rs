@@ -3,6 +3,8 @@
 mod checkpoints;
 mod host;
 mod metadata;
+mod reads;
+mod recoveries;
 mod refusals;
 mod two_steps;
 mod write_queue;

@@ -70,10 +70,10 @@ fn a_transaction_is_verified_and_aborted_at_the_assigned_offsets() {
     let appended = write.written(&mut replica.log, 600, NOW).unwrap();
     assert_eq!(appended.poll(&replica.log), Some(Ok(())));
     assert_eq!(produce(&mut replica, 1, 700), Ok(700));
-    let checkpoint = replica.log.checkpoint();
+    let checkpoint = replica.log.try_checkpoint().unwrap();
     assert_eq!(replica.consume(ReadCommitted), [1]);
     replica.fail_over(i64::MAX, 1);
-    assert_eq!(replica.log.checkpoint(), checkpoint);
+    assert_eq!(replica.log.try_checkpoint().unwrap(), checkpoint);
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn no_checkpoint_has_the_removed_batches() {
     for high_watermark in [2, 3] {
         let log = &mut failed_follower(high_watermark).broker.logs[0];
         log.advance_high_watermark(3);
-        assert_eq!(log.checkpoint().producers, []);
+        assert!(log.try_checkpoint().is_err());
         assert_eq!(log.begin_checkpoint().unwrap().poll(log), None);
     }
 }
@@ -48,7 +48,7 @@ fn the_log_is_not_opened_until_it_is_recovered() {
     storage.is_readable = true;
     log.recover(&mut storage, 0, 2, TIME).unwrap();
     assert_eq!(replication.open(change.clone(), log, LeaderEpochs::new(), NOW), Ok(()));
-    assert_eq!((log.leader_epoch(), log.checkpoint().offset), (Some(1), 2));
+    assert_eq!((log.leader_epoch(), log.try_checkpoint().unwrap().offset), (Some(1), 2));
 }
 
 /// The follower fetches a refused batch again, and would store it each time.

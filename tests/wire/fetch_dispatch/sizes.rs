@@ -228,7 +228,7 @@ fn the_gaps_of_compaction_of_a_replay_and_below_a_checkpoint_are_no_fault() {
         |host| {
             host.fill(ORDERS, 0, 5, 200);
             let log = &mut host.log(ORDERS, 0).state;
-            let (partition, checkpoint) = (log.partition().clone(), log.checkpoint());
+            let (partition, checkpoint) = (log.partition().clone(), log.try_checkpoint().unwrap());
             *log = PartitionLog::restore(partition, <_>::default(), checkpoint, 5, TIME).unwrap();
             log.set_leader_epoch(Some(LEADER_EPOCH));
         },

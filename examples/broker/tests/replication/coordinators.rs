@@ -131,7 +131,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let lso_and_aborted_count = cluster.nodes[1].replica().with_log(|log| {
             (
                 log.latest_offset(IsolationLevel::ReadCommitted),
-                log.checkpoint().aborted_transactions.len(),
+                log.try_checkpoint().unwrap().aborted_transactions.len(),
             )
         });
         assert_eq!(lso_and_aborted_count, (3, usize::from(!is_commit)));

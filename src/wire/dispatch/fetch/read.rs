@@ -259,8 +259,9 @@ impl FetchExchange {
     /// have stayed locked since the start. O(batches + aborted transactions listed).
     ///
     /// It also answers a call right after its start. Then each pass of a waiting fetch reads again,
-    /// concurrent reads each get the whole response's room, and skipped offsets always count as
-    /// compacted. [`available`](Self::available) avoids all three.
+    /// concurrent reads each get the whole response's room, and skipped offsets count as compacted,
+    /// with a warning, unless the log was [opened](crate::broker::WriteQueue::open) as complete.
+    /// [`available`](Self::available) avoids all three.
     ///
     /// A buffer holds any number of whole batches, and the last buffer may end in a partial one.
     /// The response shares the buffers. Their headers decide what it contains:
@@ -271,6 +272,7 @@ impl FetchExchange {
     /// | fewer batches than there are, as at the end of a segment | The fetch is ready, and the client asks for the rest. |
     /// | a damaged header or a partial batch | The batches before it are returned. If there are none, or if batches are out of order, the partition gets `CORRUPT_MESSAGE` and an error is logged. A partial first batch is no error without [`min_one_batch`](BatchRead::min_one_batch). |
     /// | no batch for the first offset, or in a read by size a batch that skips offsets | The batches before the gap are returned. If there are none, and the log is [known to have no gap](Self::available) there, the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. |
+    /// | a batch in a gap of the [assigned](crate::broker::PendingWrite) offsets, or a [discarded](crate::broker::WriteQueue::failed) one | The same. |
     ///
     /// Checksums are left to the fetcher. If the log has been truncated or replaced or has lost
     /// aborted transactions since the start, or has another leader epoch, the batches are dropped
@@ -287,17 +289,16 @@ impl FetchExchange {
         if reading.reserved_bytes.is_some() {
             // A first batch of unknown size may have taken some of the reserved room.
             let max_bytes = max_bytes.min(limits.max_bytes);
-            limits =
-                ReadLimits { max_bytes, min_one_batch, gapless: log.gapless.clone(), ..limits };
+            limits = ReadLimits { max_bytes, min_one_batch, is_by_size: true, ..limits };
         } else if self.sizes.has_size_before(call.index) {
             // Only the first batch of the response may exceed a limit.
             limits.min_one_batch = false;
         }
         let first = self.buffers.len();
-        let selection = limits.select(&call.partition, buffers, |buffer| self.buffers.push(buffer));
+        let selection = limits.select(log, buffers, |buffer| self.buffers.push(buffer));
         let selection = selection.and_then(|selection| {
             if selection.lacks_batch && min_one_batch {
-                log.check_gap_at(offsets.start)?;
+                log.check_gap(offsets)?;
             }
             Ok(selection)
         });
@@ -463,7 +464,7 @@ impl FetchExchange {
             max_bytes: if is_from_follower { max_bytes.min(segment_bytes) } else { max_bytes },
             min_one_batch: self.record_bytes == 0,
             max_offsets: if is_from_follower { SEGMENT_OFFSETS } else { i64::MAX },
-            gapless: 0..0,
+            is_by_size: false,
         }
     }
 

@@ -59,8 +59,8 @@ impl FetchExchange {
     /// Answers a started call with the size of its batches. They are read only if
     /// [`next_read`](Self::next_read) asks for them. O(1).
     ///
-    /// A log is known to have no gaps in the batches that it has appended or replayed since its last
-    /// gap or compaction. If committed ones of these have no size, or their read lacks or skips one,
+    /// A log knows the batches that it has appended or replayed since its last compaction, back to
+    /// its 128 newest gaps. If committed ones of these have no size, or their read lacks or skips one,
     /// the partition gets `KAFKA_STORAGE_ERROR` and an error is logged. So report each compaction,
     /// with [`apply_cleaned`](PartitionLog::apply_cleaned) or
     /// [`retain_aborted`](PartitionLog::retain_aborted). Batches below a restored checkpoint are
@@ -70,7 +70,7 @@ impl FetchExchange {
         let Some(reading) = reading.filter(|it| it.reserved_bytes.is_none()) else { return };
         let total = bytes.total.max(bytes.first_batch);
         if total == 0
-            && let Err(error) = log.check_gap_at(reading.batches.offsets.start)
+            && let Err(error) = log.check_gap(&reading.batches.offsets)
         {
             return self.fail(call, error);
         }

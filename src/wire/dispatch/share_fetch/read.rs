@@ -119,7 +119,7 @@ impl ShareRead {
             max_bytes: partition_max_bytes.saturating_sub(read.size()),
             min_one_batch: self.record_bytes == 0,
             max_offsets: i64::MAX,
-            gapless: 0..0,
+            is_by_size: false,
         };
         if limits.offsets.is_empty() || !wants_more {
             self.advance(None);
@@ -199,8 +199,9 @@ impl ShareRead {
     /// [`FetchExchange::complete`](crate::wire::dispatch::FetchExchange::complete), and the
     /// response shares the buffers. O(batches + aborted transactions among them).
     ///
-    /// Offsets that the batches skip count as compacted, and are never delivered. Only with
-    /// [`needs_batches`](Self::needs_batches) does that fail in a log that has no gaps.
+    /// Offsets that the batches skip count as compacted, and are never delivered. That fails for a
+    /// batch that the log has seen, with [`needs_batches`](Self::needs_batches) or after
+    /// [`WriteQueue::open`](crate::broker::WriteQueue::open).
     pub fn complete(&mut self, log: &PartitionLog, buffers: impl IntoIterator<Item = Bytes>) {
         let Some((mut limits, is_partial)) = self.step.take() else { return };
         if let Err(interruption) = self.check(log, true) {
@@ -208,16 +209,14 @@ impl ShareRead {
         }
         let Some(read) = self.reads.partitions.get_mut(self.index) else { return };
         let mut kept = Vec::new();
-        if self.sizes != Sizes::Unused {
-            limits.gapless = log.gapless.clone();
-        }
-        let selection = match limits.select(&read.partition, buffers, |buffer| kept.push(buffer)) {
+        limits.is_by_size = self.sizes != Sizes::Unused;
+        let selection = match limits.select(log, buffers, |buffer| kept.push(buffer)) {
             Ok(selection) => selection,
             Err(error) => return self.fail(error),
         };
         if selection.lacks_batch
             && limits.min_one_batch
-            && let Err(error) = log.check_gap_at(limits.offsets.start)
+            && let Err(error) = log.check_gap(&limits.offsets)
         {
             return self.fail(error);
         }
