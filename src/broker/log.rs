@@ -506,11 +506,7 @@ impl PartitionLog {
         let header = &batch.0.fields;
         let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
         let guard = admitted.and_then(|admitted| self.verification_guard(&admitted, producer));
-        let content = Content::Data {
-            base_sequence: header.base_sequence,
-            max_timestamp: header.max_timestamp,
-            is_transactional: header.is_transactional,
-        };
+        let content = data_content(header);
         let append = self.producers.begin(origin).with_guard(guard);
         self.append_as_leader(append, batch, content, now, store)
     }
@@ -655,6 +651,11 @@ impl PartitionLog {
         }
         self.check_invariants();
     }
+}
+
+pub(super) const fn data_content(header: &BatchHeader) -> Content {
+    let &BatchHeader { base_sequence, max_timestamp, is_transactional, .. } = header;
+    Content::Data { base_sequence, max_timestamp, is_transactional }
 }
 
 pub(super) const fn producer_batch(header: &BatchHeader, content: Content) -> ProducerBatch {

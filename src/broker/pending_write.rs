@@ -35,7 +35,8 @@ pub enum WriteStart {
 /// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
 /// write can no longer reach the storage. If the batch is there, its retry is a duplicate. The new
-/// log does not know of the write, so [close the client's connection](crate::producer#refusals).
+/// log knows neither of the write nor of the old log's [refusals](crate::producer#refusals). So close
+/// the connections of the partition's producers, unless each has a `wire::dispatch::ProduceOrder`.
 ///
 /// The coordinators assign their offsets themselves, so their logs cannot be written in this way.
 ///

@@ -2,6 +2,8 @@
 
 use super::batch::LogError;
 use super::log::PartitionLog;
+#[cfg(feature = "wire")]
+use super::log::{data_content, producer_batch};
 use super::validation::ValidBatch;
 use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
@@ -13,6 +15,11 @@ impl LogError {
     /// batch would otherwise extend the wait of a client that has given the earlier one up.
     pub(crate) const fn is_after_refusal(&self) -> bool {
         matches!(self, Self::Producer(ProducerAppendError::AfterRefusal { .. }))
+    }
+
+    /// Whether the log has no room to remember the refusal.
+    pub(crate) const fn is_too_many_refusals(&self) -> bool {
+        matches!(self, Self::Producer(ProducerAppendError::TooManyRefusals { .. }))
     }
 }
 
@@ -27,6 +34,20 @@ impl PartitionLog {
         self.refused(batch.header(), LogError::Storage { code }, now)
     }
 
+    /// Fails if a produced batch would overtake one that was `refused` on its connection.
+    #[cfg(feature = "wire")]
+    pub(crate) fn check_order(
+        &mut self,
+        header: &BatchHeader,
+        refused: &crate::producer::RefusedBatches,
+        now: Timestamp,
+    ) -> Result<(), LogError> {
+        let Some(sequence) = BatchSequence::of_header(header) else { return Ok(()) };
+        // The log may have the same refusal. Its time must not begin only when the connection's ends.
+        self.producers.check_order(&producer_batch(header, data_content(header)), now)?;
+        Ok(refused.check(sequence, self.producers.producer(sequence.producer_id))?)
+    }
+
     /// Remembers that a produced batch gets this error. Returns the error for the response.
     #[cold]
     pub(crate) fn refused(
@@ -35,7 +56,8 @@ impl PartitionLog {
         error: LogError,
         now: Timestamp,
     ) -> LogError {
-        let batch = BatchSequence::of_header(header).filter(|_| !error.is_after_refusal());
+        let is_own = !error.is_after_refusal() && !error.is_too_many_refusals();
+        let batch = BatchSequence::of_header(header).filter(|_| is_own);
         let remembered =
             batch.map_or(Ok(()), |it| self.producers.remember_refusal(it, error.code(), now));
         remembered.map_or_else(LogError::Producer, |()| error)

@@ -10,7 +10,7 @@ use super::identity::LogId;
 use super::log::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
-use crate::producer::BatchSequence;
+use crate::producer::{BatchSequence, Refusal, Refusals};
 use crate::sort::sort_by;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
@@ -98,6 +98,8 @@ struct OpenLog {
     /// The producers' batches above `stored_offset`, with their end offsets and append times. If they
     /// are discarded, the next log takes them for refused.
     uncommitted: VecDeque<(i64, BatchSequence, Timestamp)>,
+    /// The batches that the full queue has refused, by producer id. The next log takes them over.
+    refused: Refusals<i64>,
 }
 
 impl OpenLog {
@@ -113,6 +115,29 @@ enum LogState {
     Closing,
     /// Batches of the log were discarded. It stays, so that its successor can be checked.
     Failed,
+}
+
+impl OpenLog {
+    /// Refuses a batch for which the queue has no room.
+    fn refuse(&mut self, batch: &LogBatch<'_>) -> ErrorCode {
+        let code = ErrorCode::NotEnoughReplicas;
+        if let Some(sequence) = BatchSequence::of_header(batch.header())
+            && let Some(refusal) = Refusal::new(sequence, code, batch.now)
+        {
+            // Without room here the log has none either, and closes the connection.
+            self.refused.try_insert(sequence.producer_id, refusal, batch.now);
+        }
+        code
+    }
+
+    /// Keeps later batches from overtaking, in the next log, those that this one has not stored.
+    fn pass_refusals_to(self, log: &mut PartitionLog) {
+        log.producers.inherit_refusals(self.refused);
+        for (_, batch, appended) in self.uncommitted {
+            // Beyond its limit, the log holds back each batch that may follow a gap.
+            let _ = log.producers.remember_refusal(batch, ErrorCode::NotLeaderOrFollower, appended);
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -263,12 +288,12 @@ impl WriteQueue {
             discarded_end_offset,
             state: LogState::Open,
             uncommitted: VecDeque::new(),
+            refused: Refusals::default(),
         };
         log.stored_batches.set_discarded(discarded_end_offset);
         let previous = self.logs.insert(log.partition().clone(), open);
-        for (_, batch, appended) in previous.into_iter().flat_map(|it| it.uncommitted) {
-            // Beyond its limit, the log holds back each batch that may follow a gap.
-            let _ = log.producers.remember_refusal(batch, ErrorCode::NotLeaderOrFollower, appended);
+        if let Some(previous) = previous {
+            previous.pass_refusals_to(log);
         }
         log.raise_high_watermark(end_offset);
         log.set_leader_epoch(Some(leader_epoch));
@@ -314,10 +339,12 @@ impl WriteQueue {
         }
         let bytes = self.size.of_kind(batch.is_produced);
         if *bytes >= self.max_bytes {
-            return Err(ErrorCode::NotEnoughReplicas);
+            return Err(open.refuse(batch));
         }
-        let sequence = BatchSequence::of_header(batch.header());
-        open.uncommitted.extend(sequence.map(|it| (offsets.end, it, batch.now)));
+        if let Some(sequence) = BatchSequence::of_header(batch.header()) {
+            open.refused.settle(&sequence.producer_id, sequence);
+            open.uncommitted.push_back((offsets.end, sequence, batch.now));
+        }
         let batch = OwnedBatch::new(batch);
         *bytes += batch.size_bytes();
         open.end_offset = offsets.end;

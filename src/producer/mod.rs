@@ -170,9 +170,13 @@
 //! - a minute after the producer's next batch, and at the latest after five minutes. Only another
 //!   refusal of the same batch renews it, so a client that gives the batch up gets on.
 //!
-//! It never holds back a batch of another epoch. A log remembers the refusals of 1,024 producers, or
-//! of [as many as it may have](ProducerConfig::with_producers_max). Beyond that the host closes the
-//! connection, and for the same time each batch that may follow a gap gets the retriable error.
+//! It never holds back a batch of another epoch. `CORRUPT_MESSAGE` is no refusal, since librdkafka does
+//! not retry it.
+//!
+//! A log remembers the refusals of 1,024 producers, or of [as many as it may
+//! have](ProducerConfig::with_producers_max). Beyond that the error is
+//! [`TooManyRefusals`](ProducerAppendError::TooManyRefusals), and the host closes the connection. For
+//! as long as such a refusal would have lasted, each batch that may follow a gap gets that error too.
 //!
 //! Refusals are not in snapshots or exported states. If there is no state for the partition, or it is
 //! replaced after a write with an unknown outcome, close the connection and serve none of its later
@@ -399,9 +403,9 @@ pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };
-pub(crate) use refusals::BatchSequence;
 #[cfg(feature = "wire")]
-pub(crate) use refusals::{MAX_REFUSALS, Refusal, Refusals, RefusedBatches};
+pub(crate) use refusals::RefusedBatches;
+pub(crate) use refusals::{BatchSequence, Refusal, Refusals};
 pub use snapshot::{
     ProducerSnapshotError, Snapshot, SnapshotEntry, deleted_snapshot_file_name, encode_snapshot,
     snapshot_file_name, snapshot_offset,

@@ -21,7 +21,7 @@ const HOLD_MS: i64 = 60_000;
 /// When a refusal ends at the latest. Its time may be that of the start of a slow write.
 const MAX_AGE_MS: i64 = 300_000;
 /// For how many producers a log or a connection remembers refusals.
-pub(crate) const MAX_REFUSALS: usize = 1024;
+const MAX_REFUSALS: usize = 1024;
 /// The key of the refusals that a log had no room for. No producer has this id.
 const ANY_PRODUCER: i64 = -1;
 
@@ -55,7 +55,7 @@ impl BatchSequence {
     }
 
     /// Whether a log that has `stored` has this batch too, or will never take it.
-    pub(crate) fn is_settled_by(self, stored: Self) -> bool {
+    fn is_settled_by(self, stored: Self) -> bool {
         self.epoch < stored.epoch || self == stored || self.precedes(stored)
     }
 
@@ -69,7 +69,7 @@ impl BatchSequence {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal {
-    pub(crate) batch: BatchSequence,
+    batch: BatchSequence,
     code: ErrorCode,
     deadline: Timestamp,
 }
@@ -89,7 +89,7 @@ impl Refusal {
         now < self.deadline
     }
 
-    pub(crate) fn has_ended(&self, now: Timestamp) -> bool {
+    fn has_ended(&self, now: Timestamp) -> bool {
         self.deadline <= now
     }
 
@@ -98,8 +98,8 @@ impl Refusal {
     }
 }
 
-/// The first and the last of a producer's refused batches in one partition. The last matters if
-/// another broker has stored the first meanwhile.
+/// The first of a producer's refused batches in one partition, and of the others the one that was
+/// refused last. That one matters if another broker has stored the first meanwhile.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RefusedBatches(ArrayVec<Refusal, 2>);
 
@@ -112,8 +112,7 @@ impl RefusedBatches {
         self.0.retain(|it| it.batch.epoch == new.batch.epoch && it.batch != new.batch);
         match &mut *self.0 {
             [first, _] if new.batch.precedes(first.batch) => *first = new,
-            [_, last] if last.batch.precedes(new.batch) => *last = new,
-            [_, _] => {}
+            [_, last] => *last = new,
             [only] if new.batch.precedes(only.batch) => self.0.insert(0, new),
             _ => self.0.push(new),
         }
@@ -126,14 +125,11 @@ impl RefusedBatches {
         entry: Option<&ProducerEntry>,
     ) -> Result<(), ProducerAppendError> {
         let mut missing = self.0.iter().filter(|it| !it.batch.is_settled_in(entry));
-        missing.find(|it| it.batch.precedes(batch)).map_or(Ok(()), |it| Err(held_back(batch, it)))
+        let Some(refusal) = missing.find(|it| it.batch.precedes(batch)) else { return Ok(()) };
+        let BatchSequence { producer_id, sequence: base_sequence, .. } = batch;
+        debug!(producer_id, base_sequence, "a batch waits for the retry of an earlier one");
+        Err(ProducerAppendError::AfterRefusal { producer_id, base_sequence, code: refusal.code })
     }
-}
-
-fn held_back(batch: BatchSequence, refusal: &Refusal) -> ProducerAppendError {
-    let BatchSequence { producer_id, sequence: base_sequence, .. } = batch;
-    debug!(producer_id, base_sequence, "a batch waits for the retry of an earlier one");
-    ProducerAppendError::AfterRefusal { producer_id, base_sequence, code: refusal.code }
 }
 
 /// Refused batches, by a key that names their producer.
@@ -152,12 +148,7 @@ impl<K: Ord> Refusals<K> {
     }
 
     /// Returns whether `key` fits among `max` keys. If not at once, keeps only the live refusals.
-    pub(crate) fn make_room(
-        &mut self,
-        key: &K,
-        max: usize,
-        is_live: impl Fn(&Refusal) -> bool,
-    ) -> bool {
+    fn make_room(&mut self, key: &K, max: usize, is_live: impl Fn(&Refusal) -> bool) -> bool {
         if self.0.len() < max || self.0.contains_key(key) {
             return true;
         }
@@ -165,7 +156,7 @@ impl<K: Ord> Refusals<K> {
         self.0.len() < max
     }
 
-    pub(crate) fn insert(&mut self, key: K, refusal: Refusal) {
+    fn insert(&mut self, key: K, refusal: Refusal) {
         self.0.entry(key).or_default().insert(refusal);
     }
 
@@ -183,6 +174,20 @@ impl<K: Ord> Refusals<K> {
         self.0.remove(key);
         self.release_if_empty();
         None
+    }
+
+    /// Forgets the refusals that an appended batch has settled.
+    pub(crate) fn settle(&mut self, key: &K, appended: BatchSequence) {
+        self.retain_of(key, |it| !it.batch.is_settled_by(appended));
+    }
+
+    /// Inserts a refusal if there is room, and returns whether there was.
+    pub(crate) fn try_insert(&mut self, key: K, refusal: Refusal, now: Timestamp) -> bool {
+        let has_room = self.make_room(&key, MAX_REFUSALS, |it| !it.has_ended(now));
+        if has_room {
+            self.insert(key, refusal);
+        }
+        has_room
     }
 
     fn retain(&mut self, keep: impl Fn(&Refusal) -> bool) {
@@ -210,7 +215,8 @@ impl ProducerStates {
     /// responds with `OUT_OF_ORDER_SEQUENCE_NUMBER` to that of a known one.
     ///
     /// # Errors
-    /// [`ProducerAppendError::AfterRefusal`]. Do not pass that batch to `refuse`.
+    /// [`AfterRefusal`](ProducerAppendError::AfterRefusal) or
+    /// [`TooManyRefusals`](ProducerAppendError::TooManyRefusals). Do not pass that batch to `refuse`.
     #[inline]
     pub fn check_order(
         &mut self,
@@ -229,12 +235,14 @@ impl ProducerStates {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
         let entry = self.table.get(batch.producer_id);
         if let Some(refused) = self.refusals.retain_of(&batch.producer_id, |it| it.holds_at(now)) {
-            refused.check(sequence, entry)?;
+            return refused.check(sequence, entry);
         }
         let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
         match unremembered.as_ref().and_then(|it| it.0.first()) {
             // Any gap may be a batch that was refused beyond the limit.
-            Some(refusal) if leaves_gap(entry, batch) => Err(held_back(sequence, refusal)),
+            Some(&Refusal { code, .. }) if leaves_gap(entry, batch) => {
+                Err(ProducerAppendError::TooManyRefusals { code })
+            }
             _ => Ok(()),
         }
     }
@@ -256,6 +264,15 @@ impl ProducerStates {
         remembered.err().unwrap_or(ProducerAppendError::Refused { code })
     }
 
+    /// Takes over the refusals of a log that this one replaces.
+    pub(crate) fn inherit_refusals(&mut self, refusals: Refusals<i64>) {
+        for refusal in refusals.0.into_values().flat_map(|it| it.0) {
+            if !refusal.batch.is_settled_in(self.table.get(refusal.batch.producer_id)) {
+                self.refusals.insert(refusal.batch.producer_id, refusal);
+            }
+        }
+    }
+
     /// Fails with `TooManyRefusals` at the limit.
     pub(crate) fn remember_refusal(
         &mut self,
@@ -274,7 +291,7 @@ impl ProducerStates {
             return Ok(());
         }
         if !self.refusals.0.contains_key(&ANY_PRODUCER) {
-            warn!(max, "batches of too many producers are refused: their connections are closed");
+            warn!(max, "batches of too many producers are refused");
         }
         let batch = BatchSequence { producer_id: ANY_PRODUCER, epoch: 0, sequence: 0 };
         self.refusals.insert(ANY_PRODUCER, Refusal { batch, ..refusal });

@@ -454,7 +454,8 @@ pub enum ProducerAppendError {
     /// An earlier batch of the producer was refused with `code`, and has to be stored first.
     #[error("producer {producer_id} sent {base_sequence} after a batch that was refused: {code}")]
     AfterRefusal { producer_id: i64, base_sequence: i32, code: ErrorCode },
-    /// The batch is refused, and there is no room to remember that. Close the connection.
+    /// The batch is refused, and there is no room to remember that, or it may follow such a batch.
+    /// Close the connection.
     #[error("the batch was not stored, like those of too many other producers: {code}")]
     TooManyRefusals { code: ErrorCode },
 }

@@ -68,9 +68,16 @@ fn the_earliest_refusal_counts_in_whatever_order_they_came() {
         sequences.into_iter().for_each(|it| log.refuse(1, 0, it));
         assert_eq!(log.produce(1, 0, 4), HELD_BACK, "{sequences:?}");
         assert_eq!(log.produce(1, 0, 3), Accepted);
-        assert_eq!(log.produce(1, 0, 4), Accepted);
-        assert_eq!(log.produce(1, 0, 6), HELD_BACK, "{sequences:?}");
     }
+}
+
+/// The state is that of a follower that lags, so it cannot tell which batches are stored elsewhere.
+#[test]
+fn the_latest_refusal_counts_once_the_earliest_is_stored() {
+    let mut log = Log::without_verification();
+    [0, 1, 2, 3, 4, 2].into_iter().for_each(|it| log.refuse(1, 0, it));
+    assert_eq!(log.append_as_follower(&data_batch(1, 0, 0, 1, 0)), Accepted);
+    assert_eq!(log.produce(1, 0, 3), HELD_BACK);
 }
 
 #[test]
@@ -178,12 +185,14 @@ fn beyond_the_limit_of_refusals_no_batch_may_follow_a_gap() {
         (1..=max).for_each(|producer| log.refuse(producer, 0, 0));
         let error = log.refuse_with(FULL, (5_000, 0, 0));
         assert_eq!(error, ProducerAppendError::TooManyRefusals { code: FULL });
-        log.refuse(1, 0, 0);
-        assert_eq!(log.produce(5_000, 0, 1), HELD_BACK);
+        log.refuse(1, 0, 7);
+        let after_gap = log.next_batch(5_000, 0, 1);
+        assert_eq!(log.states.check_order(&after_gap, Timestamp::from_millis(0)), Err(error));
         assert_eq!(log.produce(0, 0, 2), HELD_BACK);
         assert_eq!(log.produce(0, 0, 0), Duplicate(0, 0));
         assert_eq!(log.produce(0, 0, 1), Accepted);
         assert_eq!(log.produce(5_000, 0, 0), Accepted);
+        assert_eq!(log.produce(2, 0, 0), Accepted, "the retry of a batch that is remembered");
 
         log.now += MINUTE;
         assert_eq!(log.produce(0, 0, 3), OUT_OF_ORDER);

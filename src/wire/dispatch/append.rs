@@ -13,7 +13,7 @@ use crate::broker::{
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::{BatchSequence, ProducerAppendError, RefusedBatches};
+use crate::producer::RefusedBatches;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -161,13 +161,6 @@ impl AppendCall {
             );
         let log_start_offset = if has_start_offset { log.start_offset() } else { -1 };
         Rejection { log_start_offset, ..error.into() }
-    }
-
-    /// Fails if the batch would overtake one that was refused on its connection.
-    fn check_order(&self, batch: &ValidBatch<'_>, log: &PartitionLog) -> Result<(), LogError> {
-        let Some(refused) = &self.refused else { return Ok(()) };
-        let Some(sequence) = BatchSequence::of_header(batch.header()) else { return Ok(()) };
-        Ok(refused.check(sequence, log.producers().producer(sequence.producer_id))?)
     }
 }
 
@@ -360,8 +353,9 @@ impl PreparedAppend {
                 return Err(call.reject(leader_error.unwrap_or_else(|| error.clone()), log));
             }
         };
-        if leader_check.is_ok() {
-            call.check_order(&batch, log).map_err(|error| call.reject(error, log))?;
+        if let Some(refused) = call.refused.as_ref().filter(|_| leader_check.is_ok()) {
+            let order = log.check_order(batch.header(), refused, now);
+            order.map_err(|error| call.reject(error, log))?;
         }
         if admitted.is_none()
             && let Some(admission) = log.admission(&batch, now)?
@@ -403,10 +397,8 @@ impl PreparedAppend {
                 AppendResult::Rejected(Rejection { is_forgotten: true, ..error.into() })
             }
             Some(Err(mut rejection)) => {
-                rejection.is_forgotten = match rejection.error {
-                    LogError::Producer(ProducerAppendError::TooManyRefusals { .. }) => true,
-                    ref error => log.needs_recovery() && error.code().is_retriable(),
-                };
+                let is_replaced = log.needs_recovery() && rejection.error.code().is_retriable();
+                rejection.is_forgotten = is_replaced || rejection.error.is_too_many_refusals();
                 AppendResult::Rejected(rejection)
             }
             None => {

@@ -59,6 +59,19 @@ fn a_recovered_log_waits_for_the_batches_that_its_queue_has_discarded() {
 }
 
 #[test]
+fn a_recovered_log_waits_for_the_batches_that_its_queue_has_refused() {
+    let mut host = Host::new(1);
+    let _queued = host.produce(-1, record(1, 0));
+    assert_eq!(
+        host.produce(-1, record(7, 0)).result(host.log(ORDERS)),
+        Some(Err(NotEnoughReplicas))
+    );
+    host.lose();
+    let results = [1, 0, 1].map(|sequence| host.produce_and_flush(7, sequence));
+    assert_eq!(results, [Err(NotEnoughReplicas), Ok(0), Ok(1)]);
+}
+
+#[test]
 fn a_log_that_needs_recovery_closes_the_connections_of_idempotent_producers() {
     let mut host = Host::new(ROOM);
     let without_producer = || batch(ProducerKey::new(-1, -1), -1, false, 0);

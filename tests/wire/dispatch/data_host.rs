@@ -22,6 +22,7 @@ pub(super) struct DataHost {
     /// The partitions of `orders` and `secret`.
     pub(super) logs: HashMap<TopicPartition, PartitionLog>,
     pub(super) validator: LogValidator,
+    pub(super) now: Timestamp,
     /// Whether a stored batch is committed at once.
     pub(super) commits: bool,
     /// The header of each stored batch, and the address of its records.
@@ -37,6 +38,7 @@ impl DataHost {
             coordinators: Host::new(),
             logs: logs.map(|it| (it.partition().clone(), it)).collect(),
             validator: LogValidator::default(),
+            now: NOW,
             commits: true,
             stored: Vec::new(),
             calls: Vec::new(),
@@ -55,8 +57,8 @@ impl DataHost {
         let Some(log) = self.logs.get_mut(call.partition()) else {
             return ErrorCode::NotLeaderOrFollower.into();
         };
-        let mut append = call.validate(&self.validator, NOW, &mut |_, _| None);
-        append.append(log, NOW, |batch| {
+        let mut append = call.validate(&self.validator, self.now, &mut |_, _| None);
+        append.append(log, self.now, |batch| {
             self.stored.push((*batch.header(), batch.parts()[1].as_ptr()));
             Ok(())
         });

@@ -12,7 +12,7 @@ use kafka_coordination::metadata::ImageDelta;
 use kafka_coordination::producer::{ProducerConfig, RecordBatch};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{ProduceExchange, ProduceOrder, ProduceOutcome};
-use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_coordination::{TopicId, TopicPartition};
 use kafka_protocol::messages::ProduceRequest;
 
 fn write(topic: &str, producer_id: i64, sequence: i32) -> ProduceRequest {
@@ -22,20 +22,19 @@ fn write(topic: &str, producer_id: i64, sequence: i32) -> ProduceRequest {
 struct Connection {
     host: DataHost,
     order: ProduceOrder,
-    now: Timestamp,
 }
 
 impl Connection {
     fn new() -> Self {
-        Self { host: DataHost::new(), order: ProduceOrder::default(), now: NOW }
+        Self { host: DataHost::new(), order: ProduceOrder::default() }
     }
 
     fn begin(&mut self, request: ProduceRequest) -> ProduceExchange {
-        self.host.coordinators.with_context(12, |it| self.order.begin(request, it, self.now))
+        self.host.coordinators.with_context(12, |it| self.order.begin(request, it, self.host.now))
     }
 
     fn end(&mut self, mut exchange: ProduceExchange) -> ProduceOutcome {
-        self.order.end(&mut exchange, self.now);
+        self.order.end(&mut exchange, self.host.now);
         self.host.outcome(exchange)
     }
 
@@ -119,13 +118,28 @@ fn a_connection_forgets_a_refusal_once_the_batch_is_appended() {
 
 #[test]
 fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
-    let mut connection = Connection::new();
-    connection.refuse_without_log(0);
-    for sequence in 1..=6 {
-        assert_eq!(connection.produce("orders", sequence), NotLeaderOrFollower);
-        connection.now = connection.now.saturating_add(10_000);
+    for has_log in [false, true] {
+        let mut connection = Connection::new();
+        if has_log {
+            connection.host.orders(0).set_leader_epoch(None);
+            assert_eq!(connection.produce("orders", 0), NotLeaderOrFollower);
+            connection.host.orders(0).set_leader_epoch(Some(1));
+        } else {
+            connection.refuse_without_log(0);
+        }
+        for sequence in 1..=6 {
+            assert_eq!(connection.produce("orders", sequence), NotLeaderOrFollower);
+            connection.host.now = connection.host.now.saturating_add(10_000);
+        }
+        // These may have been in flight with the refused batch, if the broker has hung.
+        for sequence in [7, 8] {
+            let outcome = connection.send(write("orders", 7, sequence));
+            assert!(matches!(outcome, ProduceOutcome::Close(_)));
+        }
+        assert!(connection.host.stored.is_empty());
+        connection.order = ProduceOrder::default();
+        assert_eq!(connection.produce("orders", 7), OK);
     }
-    assert_eq!(connection.produce("orders", 7), OK);
 }
 
 #[test]
@@ -172,7 +186,7 @@ fn a_connection_with_too_many_refusals_stores_nothing_more() {
         assert_eq!(results(refused), [(UnknownTopicOrPartition, -1)]);
     };
     (0..1_024).for_each(|it| refuse(&mut connection, it));
-    connection.now = NOW.saturating_add(300_000);
+    connection.host.now = NOW.saturating_add(300_000);
     (2_000..3_024).for_each(|it| refuse(&mut connection, it));
     assert_eq!(connection.produce("orders", 0), OK);
     refuse(&mut connection, 0);

@@ -205,9 +205,9 @@ pub enum ProduceOutcome {
     /// Close the connection, and start none of its later requests. The client then refreshes its
     /// metadata, and sends its batches again in order. The response is for the host's log and metrics.
     ///
-    /// That is the only way to report an error with `acks=0`. It also follows if an idempotent
-    /// producer's batch may be missing, and neither its log nor a [`ProduceOrder`] remembers that: as
-    /// after a write whose outcome is unknown.
+    /// That is the only way to report an error with `acks=0`. For an idempotent producer it also
+    /// follows a write whose outcome is unknown, and a refusal that the log has no room for, unless a
+    /// [`ProduceOrder`] remembers these. That type has two more cases.
     Close(ProduceResponse),
 }
 
@@ -222,7 +222,7 @@ impl ProduceExchange {
     /// with at most three allocations for each topic and none for each partition.
     ///
     /// For a client's request use [`ProduceOrder::begin`]. Without it, an idempotent producer can
-    /// lose a batch that came before this broker had the partition's log.
+    /// lose a batch that was refused before this broker had the partition's current log.
     pub fn new(request: ProduceRequest, context: &Context<'_>) -> Self {
         Self::inspecting(request, context, |_| {})
     }

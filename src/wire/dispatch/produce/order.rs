@@ -10,7 +10,7 @@ use kafka_protocol::messages::produce_request::TopicProduceData;
 use super::{ProduceExchange, State, batch_sequence};
 use crate::error_code::ErrorCode;
 use crate::events::{error, info};
-use crate::producer::{BatchSequence, MAX_REFUSALS, Refusal, Refusals};
+use crate::producer::{BatchSequence, Refusal, Refusals};
 use crate::time::Timestamp;
 use crate::wire::dispatch::Context;
 
@@ -28,7 +28,8 @@ use crate::wire::dispatch::Context;
 /// after the end. [`ProduceExchange`] has an example.
 ///
 /// It holds the refusals of 1,024 partitions and producers. After one more, the next request stores
-/// nothing, and [closes](super::ProduceOutcome::Close) the connection.
+/// nothing, and [closes](super::ProduceOutcome::Close) the connection. So does a batch that follows a
+/// missing one when the time of that refusal has ended, since the request may have waited to be read.
 #[derive(Debug, Default)]
 pub struct ProduceOrder {
     refusals: Refusals<Key>,
@@ -55,6 +56,8 @@ struct Batch {
     position: (usize, usize),
     key: Key,
     sequence: BatchSequence,
+    /// Whether the time of one of its producer's refusals has ended.
+    has_old_refusal: bool,
 }
 
 impl ProduceOrder {
@@ -89,7 +92,8 @@ impl ProduceOrder {
                 let Some(sequence) = batch_sequence(partition.records.as_ref()) else { continue };
                 let producer_id = sequence.producer_id;
                 let key = Key { topic, partition: partition.index, producer_id };
-                self.batches.push(Batch { position: (topic_index, index), key, sequence });
+                let position = (topic_index, index);
+                self.batches.push(Batch { position, key, sequence, has_old_refusal: false });
             }
         }
     }
@@ -97,8 +101,12 @@ impl ProduceOrder {
     /// Only the log can tell whether a refused batch is still missing: it may have come by
     /// replication, or on another connection.
     fn attach_refusals(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
-        for Batch { position, key, .. } in &self.batches {
-            if let Some(refused) = self.refusals.retain_of(key, |it| it.holds_at(now))
+        for Batch { position, key, has_old_refusal, .. } in &mut self.batches {
+            let refused = self.refusals.retain_of(key, |it| {
+                *has_old_refusal |= !it.holds_at(now);
+                true
+            });
+            if let Some(refused) = refused
                 && let Some(write) = exchange.write_at(*position)
                 && let State::New(call) = &mut write.state
             {
@@ -116,16 +124,26 @@ impl ProduceOrder {
             error!("ProduceOrder::end has got a request that is not the current one");
             self.is_closed = true;
         }
-        for Batch { position, key, sequence } in self.batches.drain(..) {
+        for Batch { position, key, sequence, has_old_refusal } in self.batches.drain(..) {
+            // Nothing is stored any more, and each further refusal would search for room again.
+            if self.is_closed {
+                break;
+            }
+            if exchange.write_at(position).is_some_and(|it| it.is_after_refusal) {
+                // The client has given the earlier batch up, or this request has waited that long to
+                // be read. In both cases it gets on with a new connection, and loses nothing.
+                self.is_closed = has_old_refusal;
+                exchange.must_close |= has_old_refusal;
+                continue;
+            }
             let Some(code) = exchange.append_result(position) else { continue };
             if code == ErrorCode::None {
-                self.refusals.retain_of(&key, |it| !it.batch.is_settled_by(sequence));
-            } else if let Some(refusal) = Refusal::new(sequence, code, now) {
-                if self.refusals.make_room(&key, MAX_REFUSALS, |it| !it.has_ended(now)) {
-                    self.refusals.insert(key, refusal);
-                } else if !core::mem::replace(&mut self.is_closed, true) {
-                    info!(max = MAX_REFUSALS, "too many refused batches: the connection is closed");
-                }
+                self.refusals.settle(&key, sequence);
+            } else if let Some(refusal) = Refusal::new(sequence, code, now)
+                && !self.refusals.try_insert(key, refusal, now)
+            {
+                info!("too many batches are refused: the connection is closed");
+                self.is_closed = true;
             }
         }
         self.batches.shrink_to(MAX_RETAINED_BATCHES);
@@ -141,11 +159,7 @@ impl ProduceExchange {
     }
 
     /// The error of a partition so far: `NONE` for an appended batch that waits for its commit.
-    /// `None` if the batch only waits for an earlier one.
-    fn append_result(&mut self, position: (usize, usize)) -> Option<ErrorCode> {
-        if self.write_at(position).is_some_and(|it| it.is_after_refusal) {
-            return None;
-        }
+    fn append_result(&self, position: (usize, usize)) -> Option<ErrorCode> {
         let response = self.topics.get(position.0)?.partition_responses.get(position.1)?;
         match ErrorCode::from_code(response.error_code)? {
             ErrorCode::RequestTimedOut if response.base_offset >= 0 => Some(ErrorCode::None),
