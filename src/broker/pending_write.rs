@@ -1,5 +1,6 @@
 //! Appends in two steps, for storage that assigns the offsets.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::admission::Admitted;
@@ -68,7 +69,7 @@ pub struct PendingWrite {
     batch: OwnedBatch,
     content: Content,
     began: Timestamp,
-    marker: Option<TransactionMarker>,
+    marker: Option<Box<TransactionMarker>>,
 }
 
 impl PendingWrite {
@@ -168,7 +169,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<PendingWrite, LogError> {
         match self.begin(|log, store| log.append_marker(marker, now, store))? {
-            WriteStart::New(write) => Ok(PendingWrite { marker: Some(*marker), ..write }),
+            WriteStart::New(write) => Ok(PendingWrite { marker: Some(Box::new(*marker)), ..write }),
             WriteStart::Duplicate(_) => Err(LogError::misuse("a marker is never a duplicate")),
         }
     }
