@@ -71,9 +71,9 @@ struct Host {
     /// Each with the number of recoveries that its log has had before.
     updates: Vec<(usize, QueueUpdate)>,
     recoveries: [usize; 2],
-    delays_updates: bool,
+    /// What may still happen.
+    bounds: Bounds,
     has_failed: bool,
-    may_close: bool,
     is_closed: bool,
 }
 
@@ -91,7 +91,7 @@ fn hash_batches(batches: &[OwnedBatch], state: &mut impl Hasher) {
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.partitions, &self.queued, self.queue.size_bytes()).hash(state);
-        (self.has_failed, self.may_close, self.is_closed).hash(state);
+        (self.has_failed, self.bounds.may_close, self.is_closed).hash(state);
         for put in &self.puts {
             put.outcome.hash(state);
             hash_batches(&put.batches, state);
@@ -245,9 +245,8 @@ impl World for Host {
             next_id: 0,
             updates: Vec::new(),
             recoveries: [0; 2],
-            delays_updates: bounds.delays_updates,
+            bounds,
             has_failed: false,
-            may_close: bounds.may_close,
             is_closed: false,
         }
     }
@@ -272,7 +271,7 @@ impl World for Host {
             }
         }
         actions.extend((0..self.updates.len()).map(Action::Apply));
-        actions.extend(self.may_close.then_some(Action::Close));
+        actions.extend(self.bounds.may_close.then_some(Action::Close));
         actions.extend(self.recoverable().into_iter().map(Action::Recover));
         actions
     }
@@ -297,12 +296,12 @@ impl World for Host {
             Action::Apply(index) => self.apply_update(index)?,
             Action::Close => {
                 self.queue.close(&mut self.partitions[0].log);
-                self.may_close = false;
+                self.bounds.may_close = false;
                 self.is_closed = true;
             }
             Action::Recover(log) => self.recover(log)?,
         }
-        if !self.delays_updates && !self.updates.is_empty() {
+        if !self.bounds.delays_updates && !self.updates.is_empty() {
             return self.apply(Action::Apply(0));
         }
         ensure(self.queue.has_write() != self.queued.is_empty(), "the queue has other batches")
