@@ -99,7 +99,7 @@ impl Refusal {
 }
 
 /// The first of a producer's refused batches in one partition, and of the others the one that was
-/// refused last. That one matters if another broker has stored the first meanwhile.
+/// refused or held back last. That one matters if another broker has stored the first meanwhile.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RefusedBatches(ArrayVec<Refusal, 2>);
 
@@ -158,6 +158,16 @@ impl<K: Ord> Refusals<K> {
 
     fn insert(&mut self, key: K, refusal: Refusal) {
         self.0.entry(key).or_default().insert(refusal);
+    }
+
+    /// Remembers a batch that was held back, since the next one must not overtake it either once the
+    /// refused batch has come by replication. It ends with that refusal, so it renews nothing.
+    pub(crate) fn insert_held_back(&mut self, key: &K, batch: BatchSequence) {
+        let Some(batches) = self.0.get_mut(key) else { return };
+        let earlier = batches.0.iter().filter(|it| it.batch.precedes(batch));
+        if let Some(&cause) = earlier.max_by_key(|it| it.deadline) {
+            batches.insert(Refusal { batch, ..cause });
+        }
     }
 
     /// Keeps the refusals of one key for which `keep` is true, and returns them.
@@ -235,7 +245,9 @@ impl ProducerStates {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
         let entry = self.table.get(batch.producer_id);
         if let Some(refused) = self.refusals.retain_of(&batch.producer_id, |it| it.holds_at(now)) {
-            return refused.check(sequence, entry);
+            let order = refused.check(sequence, entry);
+            return order
+                .inspect_err(|_| self.refusals.insert_held_back(&batch.producer_id, sequence));
         }
         let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
         match unremembered.as_ref().and_then(|it| it.0.first()) {

@@ -81,6 +81,16 @@ fn the_latest_refusal_counts_once_the_earliest_is_stored() {
 }
 
 #[test]
+fn no_batch_overtakes_one_that_was_held_back() {
+    let mut log = Log::without_verification();
+    log.refuse(1, 0, 0);
+    assert_eq!(log.produce(1, 0, 1), HELD_BACK);
+    assert_eq!(log.append_as_follower(&data_batch(1, 0, 0, 0, 0)), Accepted);
+    assert_eq!(log.produce(1, 0, 2), HELD_BACK);
+    assert_eq!([1, 2, 4].map(|it| log.produce(1, 0, it)), [Accepted, Accepted, OUT_OF_ORDER]);
+}
+
+#[test]
 fn a_refusal_holds_across_the_end_of_the_sequences() {
     let mut log = Log::without_verification();
     log.refuse(1, 0, MAX_SEQUENCE);

@@ -103,6 +103,16 @@ fn a_connection_holds_back_nothing_for_a_batch_that_has_come_by_replication() {
 }
 
 #[test]
+fn no_batch_overtakes_one_that_its_connection_has_held_back() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    assert_eq!(connection.produce("orders", 1), NotLeaderOrFollower);
+    let first = batch_with(idempotent(ProducerKey::new(7, 0), 0), 1);
+    connection.host.orders(0).replay(&RecordBatch::read(&first).unwrap(), NOW).unwrap();
+    assert_eq!([2, 1, 2].map(|it| connection.produce("orders", it)), [NotLeaderOrFollower, OK, OK]);
+}
+
+#[test]
 fn a_connection_forgets_a_refusal_once_the_batch_is_appended() {
     let mut connection = Connection::new();
     connection.refuse_without_log(0);

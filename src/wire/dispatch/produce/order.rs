@@ -130,6 +130,7 @@ impl ProduceOrder {
                 break;
             }
             if exchange.write_at(position).is_some_and(|it| it.is_after_refusal) {
+                self.refusals.insert_held_back(&key, sequence);
                 // The client has given the earlier batch up, or this request has waited that long to
                 // be read. In both cases it gets on with a new connection, and loses nothing.
                 self.is_closed = has_old_refusal;
