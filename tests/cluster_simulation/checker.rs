@@ -4,7 +4,7 @@ use crate::broker::Broker;
 use crate::committed_log::CommittedLog;
 use crate::controller::{Controller, Partition};
 use crate::network::Member;
-use crate::scenario::{Workload, topic_name};
+use crate::scenario::{ORDERS_TOPIC, Workload, topic_name};
 use crate::share_ledger::ShareLedger;
 use crate::storage::Storage;
 use kafka_coordination::TopicIdPartition;
@@ -50,6 +50,8 @@ pub(crate) enum Invariant {
     NoDuplicate,
     /// No acknowledged transaction or offset is lost, and no input is skipped.
     NoLoss,
+    /// The records that a producer has reported as delivered are in the order of their sending.
+    RecordsKeepTheirOrder,
     /// A `read_committed` consumer gets no record of a transaction that was not committed.
     NoAbortedRecord,
     /// No partition has two consumers.
@@ -241,7 +243,10 @@ impl Checker {
                 format!("{id:?} on broker {broker} differs at {offset} < {high_watermark}");
             return self.fail(invariant, detail);
         }
-        if let Some(first) = log.extend(disk, high_watermark) {
+        // The producers of the orders know which of their records may be there twice.
+        if let Some(first) = log.extend(disk, high_watermark)
+            && id.topic_id != ORDERS_TOPIC
+        {
             self.fail(Invariant::NoDuplicate, format!("{id:?} has the batch at {first} twice"));
         }
     }

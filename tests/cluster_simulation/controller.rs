@@ -7,8 +7,9 @@ use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response, START_TIME};
 use crate::scenario::{
     BROKER_SESSION_TIMEOUT_MS, DEAD_LETTER_TOPIC, INPUT_PARTITIONS, INPUT_TOPIC, LISTENER, MIN_ISR,
-    OFFSETS_PARTITION, OUTPUT_PARTITION, SEGMENT_BYTES, SHARE_PARTITIONS, SHARE_STATE_TOPIC,
-    TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload, endpoint, topic_name,
+    OFFSETS_PARTITION, ORDERS_PARTITIONS, ORDERS_TOPIC, OUTPUT_PARTITION, SEGMENT_BYTES,
+    SHARE_PARTITIONS, SHARE_STATE_TOPIC, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload,
+    endpoint, topic_name,
 };
 use kafka_coordination::kraft::log::encode_data_batch;
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
@@ -102,6 +103,9 @@ impl Controller {
                     if self.brokers.get(&id).is_some_and(|it| !it.has_session(cx.now)) {
                         self.fence(id, cx);
                     }
+                }
+                if cx.scenario.workload == Workload::Pipelining && cx.now.as_millis() == 1_000 {
+                    self.create_topic(ORDERS_TOPIC, ORDERS_PARTITIONS as i32, cx);
                 }
                 cx.schedule(cx.now.saturating_add(200), Node::Controller, Event::Timer);
             }

@@ -35,6 +35,8 @@ mod contents;
 mod controller;
 mod coverage;
 mod fault_injector;
+#[path = "../support/idempotent_producer.rs"]
+mod idempotent_producer;
 mod network;
 mod protocol;
 mod scenario;

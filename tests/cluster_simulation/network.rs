@@ -39,6 +39,12 @@ pub(crate) enum Request {
     AlterPartition(AlterPartitionRequest),
     /// A request in Kafka's format that needs no connection.
     Encoded(EncodedRequest),
+    /// A `Produce`, and how many requests precede it on its connection.
+    Pipelined {
+        connection: u64,
+        number: u32,
+        request: EncodedRequest,
+    },
     /// `ShareFetch` or `ShareAcknowledge`.
     Share {
         connection: u64,

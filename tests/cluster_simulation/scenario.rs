@@ -29,6 +29,8 @@ pub(crate) const OUTPUT_PARTITION: TopicIdPartition =
 pub(crate) const SHARE_STATE_TOPIC: TopicId = TopicId::from_u128(5);
 pub(crate) const SHARE_PARTITIONS: u32 = 2;
 pub(crate) const DEAD_LETTER_TOPIC: TopicId = TopicId::from_u128(6);
+pub(crate) const ORDERS_TOPIC: TopicId = TopicId::from_u128(7);
+pub(crate) const ORDERS_PARTITIONS: usize = 3;
 pub(crate) const RECORD_LOCK_MS: u32 = 1_000;
 pub(crate) const DELIVERY_LIMIT: u16 = 4;
 /// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
@@ -42,6 +44,7 @@ pub(crate) fn topic_name(topic_id: TopicId) -> &'static str {
         4 => "output",
         5 => "__share_group_state",
         6 => "dlq.workers",
+        7 => "orders",
         _ => EVENTS_TOPIC,
     }
 }
@@ -138,6 +141,9 @@ const FAULTS: [(Fault, usize); 19] = [
 pub(crate) enum Workload {
     /// Producers and a consumer on [`EVENTS_TOPIC`].
     Producers,
+    /// Like `Producers`, plus producers that behave as librdkafka and Java's client do, with five
+    /// requests in flight. Their topic is created during the run, and some of its writes fail.
+    Pipelining,
     /// Like `Producers`, with a few batches of about [`SEGMENT_BYTES`].
     LargeBatches,
     /// Like `Producers`, on a partition that starts with the compacted log of an earlier cluster.
@@ -210,12 +216,19 @@ pub(crate) struct ScenarioConfig {
 impl ScenarioConfig {
     pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
         use Workload::{
-            CompactedLog, Compaction, ExactlyOnce, LargeBatches, Producers, ShareGroups,
-            UncleanElections,
+            CompactedLog, Compaction, ExactlyOnce, LargeBatches, Pipelining, Producers,
+            ShareGroups, UncleanElections,
         };
         let other = rng.pick(&[LargeBatches, CompactedLog]);
-        let picked =
-            rng.pick(&[Producers, other, UncleanElections, ExactlyOnce, ShareGroups, Compaction]);
+        let picked = rng.pick(&[
+            Producers,
+            Pipelining,
+            other,
+            UncleanElections,
+            ExactlyOnce,
+            ShareGroups,
+            Compaction,
+        ]);
         let workload = workload.unwrap_or(picked);
         let mut faults = vec![Fault::ElectLeader];
         for (fault, weight) in FAULTS {

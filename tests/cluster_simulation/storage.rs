@@ -261,12 +261,14 @@ impl LogStorage for Storage {
         self.checkpoints.iter().rfind(|it| it.offset <= at_most).cloned()
     }
 
+    /// Begins at the first batch, so that each producer's last five are known, as in the example
+    /// broker.
     fn read_from(
         &mut self,
-        offset: i64,
+        _: i64,
         each: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
-        for (_, bytes) in self.batches_from(offset) {
+        for (_, bytes) in &self.batches {
             each(&RecordBatch::read(bytes).unwrap());
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 mod bugs;
 mod compaction;
+mod connections;
 mod coordinators;
 mod fetch;
 mod follower;
@@ -18,6 +19,7 @@ use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, OffsetCommit, Reply, ReplyTo, Request, Response};
 use crate::scenario::{LISTENER, REPLICA_LAG_MAX_MS, WRITE_TIMEOUT_MS, endpoint};
 use crate::storage::{BatchId, Storage};
+use connections::Connections;
 use coordinators::Coordinators;
 use fetch::DelayedFetch;
 use kafka_coordination::broker::{
@@ -130,6 +132,7 @@ pub(crate) struct Broker {
     share_partitions: SharePartitions,
     in_flight: BTreeMap<u64, InFlightRequest>,
     delayed_writes: BTreeMap<RequestId, DelayedWrite>,
+    connections: Connections,
     produces: Produces,
     delayed_fetches: BTreeMap<RequestId, DelayedFetch>,
     /// The earliest timer that is scheduled.
@@ -186,6 +189,7 @@ impl Broker {
             share_partitions: SharePartitions::new(),
             in_flight: BTreeMap::new(),
             delayed_writes: BTreeMap::new(),
+            connections: Connections::default(),
             produces: Produces::default(),
             delayed_fetches: BTreeMap::new(),
             timer: None,
@@ -406,7 +410,10 @@ impl Broker {
 
     fn serve(&mut self, reply_to: ReplyTo, request: Request, cx: &mut Context) {
         let served = match request {
-            Request::Encoded(request) => return self.serve_encoded(reply_to, request, cx),
+            Request::Encoded(request) => return self.serve_encoded(reply_to, None, request, cx),
+            Request::Pipelined { connection, number, request } => {
+                return self.connections.receive((connection, number), reply_to, request);
+            }
             Request::Share { connection, request } => {
                 return self.serve_share(reply_to, connection, request, cx);
             }
@@ -564,6 +571,7 @@ impl Broker {
             } else if let Some(effect) = self.replication.poll_effect() {
                 self.execute_replication_effect(effect, cx);
             } else if !self.resume_fetch(cx)
+                && !self.serve_pipelined(cx)
                 && !self.send_verification(cx)
                 && !self.poll_share_state(cx)
                 && !self.poll_share_partitions(cx)

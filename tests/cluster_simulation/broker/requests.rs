@@ -4,7 +4,9 @@ use super::{Broker, InFlightRequest, Waiter};
 use crate::coverage::RareState;
 use crate::network::{Context, Reply, ReplyTo};
 use crate::protocol::{EncodedRequest, EncodedResponse};
-use crate::scenario::{LISTENER, SEGMENT_BYTES, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
+use crate::scenario::{
+    LISTENER, ORDERS_TOPIC, SEGMENT_BYTES, SHARE_PARTITIONS, TRANSACTION_PARTITIONS,
+};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{AdmissionOutcome, LogValidator};
 use kafka_coordination::metadata::MetadataLoader;
@@ -31,7 +33,8 @@ pub(super) struct ProduceCallId(RequestId, CallId);
 /// The `Produce` requests that wait for a transaction verification or for replication.
 #[derive(Default)]
 pub(super) struct Produces {
-    exchanges: BTreeMap<RequestId, (Origin, ProduceExchange)>,
+    /// Each has the id of its connection, if its client pipelines.
+    exchanges: BTreeMap<RequestId, (Origin, Option<u64>, ProduceExchange)>,
     /// The verifications that wait for their backoff.
     verifications: Vec<(Monotonic, ProduceCallId, AdmissionCall)>,
 }
@@ -64,6 +67,7 @@ impl Broker {
     pub(super) fn serve_encoded(
         &mut self,
         reply_to: ReplyTo,
+        connection: Option<u64>,
         request: EncodedRequest,
         cx: &mut Context,
     ) {
@@ -71,9 +75,13 @@ impl Broker {
         self.inject_request_bug(&mut request, cx);
         match request {
             RequestKind::Produce(request) => {
-                let exchange = ProduceExchange::new(request, &origin.context(&self.loader));
+                let context = origin.context(&self.loader);
+                let exchange = match connection.map(|it| self.connections.get_mut(it)) {
+                    Some(connection) => connection.order.begin(request, &context, cx.time()),
+                    None => ProduceExchange::new(request, &context),
+                };
                 let id = RequestId(cx.unique_id());
-                self.produces.exchanges.insert(id, (origin, exchange));
+                self.produces.exchanges.insert(id, (origin, connection, exchange));
                 self.run_produce(id, cx);
             }
             RequestKind::Fetch(request) => self.serve_fetch(origin, &request, cx),
@@ -121,10 +129,16 @@ impl Broker {
         if !self.produce_exchange(id).is_complete() {
             return;
         }
-        let (origin, exchange) = self.produces.exchanges.remove(&id).unwrap();
+        let (origin, connection, mut exchange) = self.produces.exchanges.remove(&id).unwrap();
+        if let Some(connection) = connection {
+            self.connections.get_mut(connection).order.end(&mut exchange, cx.time());
+        }
         match exchange.into_response(&origin.context(&self.loader), 0) {
             ProduceOutcome::Respond(response) => {
                 self.respond_encoded(&origin, encode(origin.preamble, response), cx);
+                if let Some(connection) = connection {
+                    self.connections.get_mut(connection).responses += 1;
+                }
             }
             ProduceOutcome::NoResponse => {}
             ProduceOutcome::Close(_) => {
@@ -134,7 +148,7 @@ impl Broker {
     }
 
     fn produce_exchange(&mut self, id: RequestId) -> &mut ProduceExchange {
-        &mut self.produces.exchanges.get_mut(&id).unwrap().1
+        &mut self.produces.exchanges.get_mut(&id).unwrap().2
     }
 
     fn append(
@@ -153,7 +167,14 @@ impl Broker {
         };
         let (storage, request) = (self.disk.logs.get_mut(&id).unwrap(), RequestId(cx.unique_id()));
         call.begin_replicated(&self.replication, log, request);
-        let appended = call.append(log, cx.time(), |batch| storage.push(batch.parts().concat()));
+        let fails = id.topic_id == ORDERS_TOPIC && cx.injects_faults() && cx.rng.percent(5);
+        let appended = call.append(log, cx.time(), |batch| {
+            if fails {
+                Err(ErrorCode::KafkaStorageError)
+            } else {
+                storage.push(batch.parts().concat())
+            }
+        });
         let (reply, waits) = call.finish_replicated(&mut self.replication, log, cx.now);
         if waits {
             self.delay_write(request, Waiter::Produce(call_id), id, &appended.unwrap(), cx);

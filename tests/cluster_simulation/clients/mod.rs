@@ -2,6 +2,7 @@
 
 mod consumer;
 mod fetcher;
+mod pipelining;
 mod processor;
 mod producer;
 mod sender;
@@ -12,12 +13,13 @@ use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::coverage::RareState;
 use crate::network::{Context, Event, Node, Request};
-use crate::scenario::INPUT_PARTITIONS;
+use crate::scenario::{INPUT_PARTITIONS, Workload};
 use bytes::Bytes;
 use consumer::Consumer;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{Timestamp, TopicIdPartition};
+use pipelining::PipeliningClient;
 use processor::TransactionalClient;
 use producer::Producer;
 use share_consumer::ShareConsumer;
@@ -39,6 +41,8 @@ struct TransactionHistory {
 pub(crate) struct Clients {
     consumer: Consumer,
     producers: Vec<Producer>,
+    /// Only a workload without transactions has any.
+    pipelining: Vec<PipeliningClient>,
     transactional: Vec<TransactionalClient>,
     verifier: Option<Verifier>,
     share_consumers: Vec<ShareConsumer>,
@@ -58,6 +62,8 @@ impl Clients {
         let consumer = Consumer::new(client(cx), cx);
         let mut producers: Vec<_> =
             [-1, 1].map(|acks| Producer::for_events_topic(client(cx), acks, cx)).into();
+        let applications = if cx.scenario.workload == Workload::Pipelining { 3 } else { 0 };
+        let pipelining = (0..applications).map(|_| PipeliningClient::new(client(cx), cx)).collect();
         let (mut transactional, mut verifier) = (Vec::new(), None);
         if cx.scenario.workload.has_transactions() {
             producers.extend(
@@ -70,7 +76,7 @@ impl Clients {
         let members = if cx.scenario.shares.is_some() { 3 } else { 0 };
         let share_consumers = (0..members).map(|_| ShareConsumer::new(client(cx), cx)).collect();
         let history = TransactionHistory::default();
-        Self { consumer, producers, transactional, verifier, share_consumers, history }
+        Self { consumer, producers, pipelining, transactional, verifier, share_consumers, history }
     }
 
     pub(crate) fn handle(
@@ -85,6 +91,8 @@ impl Clients {
         };
         if let Some(producer) = self.producers.get_mut(index) {
             producer.handle(event, controller, cx);
+        } else if let Some(client) = self.pipelining.get_mut(index - self.producers.len()) {
+            client.handle(event, controller, cx);
         } else if let Some(txn_client) = self.transactional.get_mut(index - self.producers.len()) {
             txn_client.handle(event, controller, &mut self.history, cx);
         } else if let Some(index) =
@@ -116,19 +124,32 @@ impl Clients {
         for producer in &mut self.producers {
             producer.write_one_more_batch(cx);
         }
+        for client in &mut self.pipelining {
+            client.write_one_more_batch(cx);
+        }
     }
 
     /// Describes the work that is left, if any.
     pub(crate) fn remaining_work(&self, cx: &Context) -> Option<String> {
         let producer = self.producers.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
+        let pipelining =
+            self.pipelining.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let txn_client =
             self.transactional.iter().find(|it| !it.is_done()).map(|it| format!("{it:?}"));
         let verifier = self.verifier.as_ref().and_then(Verifier::remaining_work);
-        producer.or(txn_client).or(verifier).or_else(|| self.consumer.remaining_work(cx))
+        producer
+            .or(pipelining)
+            .or(txn_client)
+            .or(verifier)
+            .or_else(|| self.consumer.remaining_work(cx))
     }
 
-    /// Checks, once all work is finished, that each acknowledged transaction is in the output.
+    /// Checks, once all work is finished, that each acknowledged transaction is in the output,
+    /// and each delivered order in its log.
     pub(crate) fn check_final_output(&self, cx: &mut Context) {
+        for client in &self.pipelining {
+            client.check_reports(cx);
+        }
         if let Some(verifier) = &self.verifier
             && let Some(lost) =
                 self.history.commit_acknowledged.difference(&verifier.consumed_transactions).next()

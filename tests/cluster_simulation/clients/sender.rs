@@ -36,7 +36,11 @@ impl Sender {
             None if cx.rng.percent(50) => 13,
             None => cx.rng.between(3, 12),
         };
-        Self { version: version as i16, transactional_id, acks: 0, in_flight: Vec::new() }
+        Self::of_version(version as i16, transactional_id)
+    }
+
+    pub(super) const fn of_version(version: i16, transactional_id: Option<&'static str>) -> Self {
+        Self { version, transactional_id, acks: 0, in_flight: Vec::new() }
     }
 
     pub(super) const fn is_by_name(&self) -> bool {

@@ -32,20 +32,36 @@ pub(super) fn name<T: From<StrBytes>>(name: &str) -> T {
     StrBytes::from_string(name.to_owned()).into()
 }
 
+pub(super) fn batch(
+    (producer, sequence): (Producer, i32),
+    is_transactional: bool,
+    values: &[impl AsRef<[u8]>],
+) -> Bytes {
+    let mut header = BatchHeader::new(START);
+    ((header.producer_id, header.producer_epoch), header.base_sequence) = (producer, sequence);
+    header.is_transactional = is_transactional;
+    let records = values.iter().map(|it| (&b"key"[..], Some(it.as_ref())));
+    encode_records(header, records).unwrap().into()
+}
+
 /// A request with one record for each of these partitions.
 pub(super) fn produce_request(
-    (producer, sequence): (Producer, i32),
+    sequence: (Producer, i32),
     transactional_id: Option<&str>,
     partitions: impl IntoIterator<Item = i32>,
     value: &str,
 ) -> ProduceRequest {
-    let mut header = BatchHeader::new(START);
-    ((header.producer_id, header.producer_epoch), header.base_sequence) = (producer, sequence);
-    header.is_transactional = transactional_id.is_some();
-    let batch =
-        Bytes::from(encode_records(header, [(&b"key"[..], Some(value.as_bytes()))]).unwrap());
-    let data = PartitionProduceData::default().with_records(Some(batch));
-    let partitions = partitions.into_iter().map(|index| data.clone().with_index(index));
+    let batch = batch(sequence, transactional_id.is_some(), &[value]);
+    request_with_batches(transactional_id, partitions.into_iter().map(|it| (it, batch.clone())))
+}
+
+pub(super) fn request_with_batches(
+    transactional_id: Option<&str>,
+    batches: impl Iterator<Item = (i32, Bytes)>,
+) -> ProduceRequest {
+    let partitions = batches.map(|(index, batch)| {
+        PartitionProduceData::default().with_index(index).with_records(Some(batch))
+    });
     let topic = TopicProduceData::default()
         .with_name(name(TOPIC))
         .with_partition_data(partitions.collect());
@@ -54,6 +70,23 @@ pub(super) fn produce_request(
         .with_acks(-1)
         .with_timeout_ms(2_000)
         .with_topic_data(vec![topic])
+}
+
+/// A request with its length.
+pub(super) fn encode_request<R: Request>(version: i16, request: &R) -> Vec<u8> {
+    let header = RequestHeader::default().with_request_api_key(R::KEY);
+    let mut frame = BytesMut::new();
+    header
+        .with_request_api_version(version)
+        .encode(&mut frame, R::header_version(version))
+        .unwrap();
+    request.encode(&mut frame, version).unwrap();
+    [&u32::try_from(frame.len()).unwrap().to_be_bytes(), &*frame].concat()
+}
+
+pub(super) fn decode_response<R: Request>(version: i16, mut frame: Bytes) -> R::Response {
+    ResponseHeader::decode(&mut frame, R::Response::header_version(version)).unwrap();
+    R::Response::decode(&mut frame, version).unwrap()
 }
 
 /// Whether a request has succeeded. Any error must be one that a client retries.
@@ -98,22 +131,12 @@ impl Client {
         let mut responses = Vec::new();
         let exchange = async {
             for request in requests {
-                let header = RequestHeader::default().with_request_api_key(R::KEY);
-                let mut frame = BytesMut::new();
-                header
-                    .with_request_api_version(version)
-                    .encode(&mut frame, R::header_version(version))
-                    .unwrap();
-                request.encode(&mut frame, version).unwrap();
-                let length = u32::try_from(frame.len()).unwrap().to_be_bytes();
-                stream.write_all(&[&length, &*frame].concat()).await?;
+                stream.write_all(&encode_request(version, request)).await?;
             }
             for _ in requests {
                 let mut frame = vec![0; stream.read_u32().await? as usize];
                 stream.read_exact(&mut frame).await?;
-                let mut frame = Bytes::from(frame);
-                ResponseHeader::decode(&mut frame, R::Response::header_version(version)).unwrap();
-                responses.push(R::Response::decode(&mut frame, version).unwrap());
+                responses.push(decode_response::<R>(version, frame.into()));
             }
             std::io::Result::Ok(())
         };

@@ -6,6 +6,9 @@ mod client;
 mod costs;
 mod durability;
 mod faulty_store;
+#[path = "../../../../tests/support/idempotent_producer.rs"]
+mod idempotent_producer;
+mod producer;
 mod released;
 mod simulation;
 mod takeovers;

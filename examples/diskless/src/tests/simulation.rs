@@ -4,6 +4,8 @@
 //! `DISKLESS_SEEDS` sets the number of seeds, and `PROPTEST_RNG_SEED` the first.
 
 use super::client::{BY_NAME, Client, Producer, Records, TOPIC, name, produce_request, succeeded};
+use super::idempotent_producer::Library;
+use super::producer::{self, DeliveryTimeout, Reports};
 use super::world::{Exit, Limits, World, run};
 use crate::store::Error;
 use futures_util::future::{join_all, select};
@@ -21,14 +23,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const PARTITIONS: [i32; 2] = [0, 1];
+const LIBRARIES: [Library; 2] = [Library::Librdkafka, Library::Java];
 const TRANSACTIONAL_IDS: [&str; 2] = ["first", "second"];
 
 /// What the clients have seen.
 #[derive(Debug, Default, PartialEq)]
 struct History {
     producers: BTreeSet<Producer>,
-    /// The records of partition 0 that were acknowledged outside of transactions.
-    acknowledged: Records,
+    /// Of the producers without transactions.
+    reports: Vec<Reports>,
     /// Whether each transaction has committed, by id and number. `None` if its client does not know.
     transactions: BTreeMap<(&'static str, i64), Option<bool>>,
     /// Each acknowledged commit has a group of its own.
@@ -41,25 +44,12 @@ fn issued(history: &RefCell<History>, producer: Producer) -> Producer {
     producer
 }
 
-/// Has up to three batches in flight, and repeats all from the first that is not acknowledged.
-async fn produce(mut client: Client, history: &RefCell<History>, acks: i16, count: i32) {
-    let (producer, mut next) = (issued(history, client.init_producer(None).await), 0);
-    let value = |sequence| format!("acks={acks} {sequence}");
-    while next < count {
-        let sequences = next..count.min(next + 1 + i32::try_from(client.world.below(3)).unwrap());
-        let request = |it| produce_request((producer, it), None, [0], &value(it)).with_acks(acks);
-        let requests: Vec<_> = sequences.map(request).collect();
-        // A batch after a refused one is out of order, so its response says nothing.
-        for response in client.pipeline(BY_NAME, &requests).await {
-            let result = &response.responses[0].partition_responses[0];
-            if !succeeded(result.error_code) {
-                break;
-            }
-            history.borrow_mut().acknowledged.push((result.base_offset, value(next)));
-            next += 1;
-        }
-        client.world.pause(60).await;
-    }
+/// Takeovers may keep the brokers from serving for minutes.
+async fn produce(world: &Rc<World>, history: &RefCell<History>, acks: i16, batches: usize) {
+    let mut producer = producer::Producer::new(world, LIBRARIES[world.below(2)], acks).await;
+    issued(history, (producer.reports.id, 0));
+    producer.write(batches, DeliveryTimeout::Seconds(3_000)).await;
+    history.borrow_mut().reports.push(producer.reports);
 }
 
 /// Writes a record to each partition and the transaction's number as an offset. Returns the next
@@ -157,11 +147,12 @@ async fn run_clients(
     supervisor: impl Future<Output = Infallible>,
 ) -> History {
     let (history, client) = (RefCell::default(), || Client::new(world));
+    let batches = 3 * usize::try_from(size).unwrap();
     let clients = async {
         client().create_topic(2).await;
         let writers = async {
             tokio::join!(
-                join_all([1, -1].map(|acks| produce(client(), &history, acks, 3 * size))),
+                join_all([1, -1].map(|acks| produce(world, &history, acks, batches))),
                 join_all(TRANSACTIONAL_IDS.map(|id| run_transactions(
                     client(),
                     &history,
@@ -205,10 +196,9 @@ async fn check(world: &Rc<World>, history: &History) {
         history.consumed
     );
 
-    let mut acknowledged = history.acknowledged.clone();
-    acknowledged.sort();
-    let stored = logs[0].iter().filter(|(_, value)| value.starts_with("acks"));
-    assert_eq!(stored.cloned().collect::<Vec<_>>(), acknowledged);
+    for reports in &history.reports {
+        assert_eq!(reports.check(&logs), Ok(()));
+    }
 
     let mut last_visible = BTreeMap::new();
     for (&(id, number), is_committed) in &history.transactions {
@@ -273,6 +263,94 @@ fn nothing_acknowledged_is_lost_or_stored_twice() {
     }
     println!("{takeovers} takeovers");
     assert!(count < 40 || (outcomes.len() >= 2 && takeovers > 3 * count), "{outcomes:?}");
+}
+
+/// Six producers write to one broker with a small queue, from before their topic exists. The broker
+/// keeps what it remembers of them, unless its store fails. Returns whether it did, too.
+fn simulate_load(seed: u64) -> (Vec<Reports>, [Records; 2], bool) {
+    run(seed, async |world| {
+        world.store.behaviour().fault_rate = [0.0, 0.05, 0.2][world.below(3)];
+        world.cancel_rate.set(0.5);
+        world.limits.set(Limits { queue_bytes: [200, 600][world.below(2)], ..world.limits.get() });
+        let mut has_store_failed = false;
+        let supervisor = async {
+            loop {
+                let error = stopped(world.spawn(usize::MAX)).await;
+                has_store_failed |= matches!(error, Some(Error::Store(_)));
+            }
+        };
+        let mut client = Client::new(&world);
+        let faults = async {
+            world.pause(50).await;
+            client.create_topic(2).await;
+            if world.chance(0.4) {
+                world.pause(300).await;
+                world.store.behaviour().is_down = true;
+                tokio::time::sleep(Duration::from_secs(6)).await;
+                world.store.behaviour().is_down = false;
+            }
+        };
+        let write = async |library| {
+            let mut producer = producer::Producer::new(&world, library, -1).await;
+            let is_impatient = world.chance(0.2);
+            let timeout =
+                if is_impatient { DeliveryTimeout::Short } else { DeliveryTimeout::Seconds(600) };
+            producer.write(16, timeout).await;
+            producer
+        };
+        let clients = async {
+            world.connect().await;
+            let writers = join_all(LIBRARIES.repeat(3).into_iter().map(write));
+            let (mut producers, ()) = tokio::join!(writers, faults);
+            world.store.behaviour().fault_rate = 0.0;
+            world.cancel_rate.set(0.0);
+            // Java's default, which is the shorter one.
+            let timeout = DeliveryTimeout::Seconds(120);
+            join_all(producers.iter_mut().map(|it| it.write(4, timeout))).await;
+            let mut reader = Client::new(&world);
+            let logs = [reader.read_all(0).await, reader.read_all(1).await];
+            (producers.into_iter().map(|it| it.reports).collect(), logs)
+        };
+        let (reports, logs) = tokio::select! {
+            biased;
+            result = clients => result,
+            never = supervisor => never,
+        };
+        (reports, logs, has_store_failed)
+    })
+}
+
+#[test]
+fn a_record_that_a_client_reports_as_delivered_is_stored_once_and_in_order() {
+    let (first, count) = (variable("PROPTEST_RNG_SEED", 0), variable("DISKLESS_SEEDS", 40));
+    let (mut reached, mut failed) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
+    for seed in first..first + count {
+        println!("PROPTEST_RNG_SEED={seed} DISKLESS_SEEDS=1");
+        let (reports, logs, has_store_failed) = simulate_load(seed);
+        for violation in reports.iter().filter_map(|it| it.check(&logs).err()) {
+            println!("{violation:?}");
+            failed.insert(seed);
+        }
+        let errors = reports.iter().flat_map(|it| &it.errors);
+        let mut states: BTreeSet<_> =
+            errors.map(|it| format!("{:?}", ErrorCode::from_code(*it).unwrap())).collect();
+        states.extend(has_store_failed.then(|| "FailedWrite".to_owned()));
+        let has_new_epoch = reports.iter().any(|it| it.model.new_epochs() > 0);
+        states.extend(has_new_epoch.then(|| "NewEpoch".to_owned()));
+        for state in states {
+            *reached.entry(state).or_default() += 1;
+        }
+    }
+    println!("the seeds that have reached each state: {reached:?}");
+    assert!(failed.is_empty(), "{failed:?}");
+    let states = [
+        "FailedWrite",
+        "NetworkException",
+        "NewEpoch",
+        "NotEnoughReplicas",
+        "UnknownTopicOrPartition",
+    ];
+    assert!(count < 40 || states.iter().all(|it| reached.contains_key(*it)));
 }
 
 #[test]

@@ -143,6 +143,10 @@ impl World {
         self.random.borrow_mut().random_range(0..limit)
     }
 
+    pub(super) fn now_ms(&self) -> i64 {
+        self.clock.monotonic().as_millis()
+    }
+
     pub(super) async fn pause(&self, longest_ms: usize) {
         sleep(Duration::from_millis(1 + self.below(longest_ms) as u64)).await;
     }
@@ -210,9 +214,10 @@ impl World {
     }
 }
 
-/// The clients send only valid requests, but may disconnect before a response.
+/// The clients send only valid requests, but may disconnect before a response. The broker closes
+/// a connection after a write whose outcome is unknown.
 fn check_closed(result: Option<Result<(), Box<dyn std::error::Error + Send + Sync>>>) {
     if let Some(Err(error)) = result {
-        assert!(error.is::<io::Error>(), "{error}");
+        assert!(error.is::<io::Error>() || error.to_string() == "a write has failed", "{error}");
     }
 }

@@ -1,0 +1,182 @@
+//! An [`IdempotentProducer`] and its connection.
+
+use super::client::{
+    BY_NAME, Client, Records, batch, decode_response, encode_request, request_with_batches,
+};
+use super::idempotent_producer::{Attempt, IdempotentProducer, Library, Violation};
+use super::world::World;
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::FutureExt;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+const BROKER: i32 = 1;
+const PARTITIONS: usize = 2;
+const REQUEST_TIMEOUT_MS: i64 = 30_000;
+
+/// When a batch is given up.
+#[derive(Clone, Copy)]
+pub(super) enum DeliveryTimeout {
+    /// After 300 ms, which faults exceed.
+    Short,
+    /// After this many seconds, which must not happen.
+    Seconds(i64),
+}
+
+/// What a producer has seen.
+#[derive(Debug, PartialEq)]
+pub(super) struct Reports {
+    pub(super) id: i64,
+    pub(super) model: IdempotentProducer,
+    /// The partition, the base offset and the first value of each batch whose response was a success.
+    offsets: Vec<(usize, i64, String)>,
+    /// The errors that had later requests behind them.
+    pub(super) errors: BTreeSet<i16>,
+}
+
+impl Reports {
+    fn value(&self, record: usize) -> String {
+        format!("{}/{record}", self.id)
+    }
+
+    /// Compares the reports with the partitions' records.
+    pub(super) fn check(&self, logs: &[Records; PARTITIONS]) -> Result<(), Violation> {
+        for (partition, offset, value) in &self.offsets {
+            assert!(logs[*partition].contains(&(*offset, value.clone())), "{value} at {offset}");
+        }
+        let prefix = format!("{}/", self.id);
+        logs.iter().enumerate().try_for_each(|(partition, log)| {
+            let own = log.iter().filter_map(|(_, value)| value.strip_prefix(&prefix));
+            self.model.check(partition, &own.map(|it| it.parse().unwrap()).collect::<Vec<_>>())
+        })
+    }
+}
+
+struct Connection {
+    stream: DuplexStream,
+    unread: BytesMut,
+    /// When each request in flight times out.
+    deadlines: VecDeque<i64>,
+}
+
+impl Connection {
+    /// Reads what has arrived. Returns whether the connection is still open.
+    fn read(&mut self) -> bool {
+        while let Some(read) = self.stream.read_buf(&mut self.unread).now_or_never() {
+            if read.unwrap() == 0 {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn next_frame(&mut self) -> Option<Bytes> {
+        let length = u32::from_be_bytes(*self.unread.first_chunk()?) as usize;
+        (self.unread.len() >= 4 + length).then(|| {
+            self.unread.advance(4);
+            self.unread.split_to(length).freeze()
+        })
+    }
+}
+
+pub(super) struct Producer {
+    world: Rc<World>,
+    acks: i16,
+    connection: Option<Connection>,
+    pub(super) reports: Reports,
+}
+
+impl Producer {
+    pub(super) async fn new(world: &Rc<World>, library: Library, acks: i16) -> Self {
+        let (id, _) = Client::new(world).init_producer(None).await;
+        let model = IdempotentProducer::new(library, PARTITIONS);
+        let reports = Reports { id, model, offsets: Vec::new(), errors: BTreeSet::new() };
+        Self { world: Rc::clone(world), acks, connection: None, reports }
+    }
+
+    /// Writes batches to random partitions, and waits until each has its report.
+    pub(super) async fn write(&mut self, mut batches: usize, timeout: DeliveryTimeout) {
+        let world = Rc::clone(&self.world);
+        let (timeout_ms, may_expire) = match timeout {
+            DeliveryTimeout::Short => (300, true),
+            DeliveryTimeout::Seconds(seconds) => (1_000 * seconds, false),
+        };
+        while batches > 0 || !self.reports.model.is_flushed() {
+            for _ in 0..world.below(3).min(batches) {
+                let (partition, count) = (world.below(PARTITIONS), 1 + world.below(3));
+                self.reports.model.send(partition, count, world.now_ms() + timeout_ms, may_expire);
+                batches -= 1;
+            }
+            self.send().await;
+            // Responses take their time, in which more requests follow.
+            if world.chance(0.3) {
+                self.receive();
+            }
+            world.pause(20).await;
+        }
+    }
+
+    async fn send(&mut self) {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => {
+                let stream = self.world.connect().await;
+                none.insert(Connection { stream, unread: BytesMut::new(), deadlines: [].into() })
+            }
+        };
+        let (reports, now) = (&mut self.reports, self.world.now_ms());
+        let leaders = [Some(BROKER); PARTITIONS];
+        let Some((_, attempts)) = reports.model.next_request(&leaders, now) else { return };
+        let batches =
+            attempts.into_iter().map(|Attempt { partition, records, epoch, sequence }| {
+                let values: Vec<_> = records.map(|it| reports.value(it)).collect();
+                (
+                    partition.try_into().unwrap(),
+                    batch(((reports.id, epoch), sequence), false, &values),
+                )
+            });
+        let request = request_with_batches(None, batches).with_acks(self.acks);
+        connection.deadlines.push_back(now + REQUEST_TIMEOUT_MS);
+        if connection.stream.write_all(&encode_request(BY_NAME, &request)).await.is_err() {
+            self.disconnect();
+        }
+    }
+
+    fn receive(&mut self) {
+        let Some(connection) = &mut self.connection else { return };
+        let (is_open, now) = (connection.read(), self.world.now_ms());
+        while let Some(frame) = connection.next_frame() {
+            connection.deadlines.pop_front();
+            let response = decode_response::<ProduceRequest>(BY_NAME, frame);
+            let mut results = Vec::new();
+            let result = |attempt: &Attempt| {
+                let mut partitions = response.responses[0].partition_responses.iter();
+                let data = partitions.find(|it| it.index.try_into() == Ok(attempt.partition));
+                results.push((attempt.clone(), data.unwrap()));
+                ErrorCode::from_code(data.unwrap().error_code).unwrap()
+            };
+            self.reports.model.handle_response(BROKER, result, now);
+            for (Attempt { partition, records, .. }, data) in results {
+                if data.error_code == 0 {
+                    let value = self.reports.value(records.start);
+                    self.reports.offsets.push((partition, data.base_offset, value));
+                } else if !connection.deadlines.is_empty() {
+                    self.reports.errors.insert(data.error_code);
+                }
+            }
+        }
+        if !is_open || connection.deadlines.front().is_some_and(|it| *it <= now) {
+            self.disconnect();
+        }
+    }
+
+    fn disconnect(&mut self) {
+        if self.connection.take().is_some_and(|it| it.deadlines.len() > 1) {
+            self.reports.errors.insert(ErrorCode::NetworkException.code());
+        }
+        self.reports.model.handle_disconnect(BROKER, self.world.now_ms());
+    }
+}
