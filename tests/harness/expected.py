@@ -299,6 +299,9 @@ LOST_CONNECTIONS = [
 # Kafka Streams drops the tasks of a transaction that a kill has ended, and restores them.
 KILLED_STREAMS = [*LOST_CONNECTIONS, r"org\.apache\.kafka\.streams\.errors\.Task(Migrated|Corrupted)Exception"]
 
+# The diskless broker exits after a put that is fenced, or keeps failing.
+FAILED_PUTS = [*LOST_CONNECTIONS, r"^WARN .*a write has failed: queued batches are discarded"]
+
 # What a scenario of `tests/clients` provokes, and checks itself.
 PROVOKED_BY_CLIENTS = {
     # The transcripts have each error that a tool prints, and `--timeout-ms` ends a consumer with one.
@@ -316,10 +319,19 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
-    "diskless-s3": [*LOST_CONNECTIONS, r"^WARN .*a write has failed: queued batches are discarded"],
+    "diskless-s3": FAILED_PUTS,
+    "refusals-node": [*LOST_CONNECTIONS, r"new records are refused, for there is no more room"],
+    "refusals-cluster": [
+        *LOST_CONNECTIONS,
+        *METADATA_CHANGES,
+        *STOPPED_BROKERS,
+        # The controller's JVM has just started, beside other scenarios.
+        r'api="BrokerHeartbeat" error=REQUEST_TIMED_OUT',
+    ],
+    "refusals-diskless": FAILED_PUTS,
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
 }
 
 
-def of_clients(scenario: str) -> list[str]:
+def of_clients(scenario: str) -> list[str | After]:
     return [*CLIENTS, *PROVOKED_BY_CLIENTS.get(scenario, [])]

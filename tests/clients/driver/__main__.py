@@ -20,6 +20,7 @@ import killed
 import large_batches
 import own_tests
 import pattern
+import refusals
 import restart
 import rolling
 import scenarios
@@ -84,7 +85,7 @@ def main():
             kill_all()
             forget_logs()
 
-    memory = partial(in_memory, run_scenario, commands, options.record, is_example)
+    memory = partial(in_memory, run_scenario, commands, options.record, program)
     files = partial(with_files, run_scenario, kinds, options, program)
     # Kafka's node has one directory, and an external broker one set of topics.
     if is_example:
@@ -118,8 +119,9 @@ def side_by_side(report, first, second):
     print(output.read_text(), end="", flush=True)
 
 
-def in_memory(run_scenario, commands, record, is_example):
-    """The scenarios whose broker has no data directory."""
+def in_memory(run_scenario, commands, record, program):
+    """The scenarios that share no files with others. Most of their brokers have no data directory."""
+    is_example = program is not None
     kinds = [kind for kind in commands if kind in KINDS]
     for kind in kinds:
         run_scenario(f"life-{kind.name}", scenarios.life, kind)
@@ -145,6 +147,12 @@ def in_memory(run_scenario, commands, record, is_example):
     if kinds and is_example:
         for code in (71, 70):
             run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])
+    if is_example and (producers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]):
+        node = partial(refusals.ProxiedBroker, program)
+        run_scenario("refusals-node", refusals.of_single_node, producers, flags=["--memory-bytes=64M"], start=node)
+        # Java's jars have the controller and the tools.
+        if JAVA in kinds:
+            run_scenario("refusals-cluster", refusals.of_cluster, producers, start=partial(refusals.Cluster, program))
 
 
 def with_files(run_scenario, kinds, options, program):
@@ -195,11 +203,15 @@ def with_files(run_scenario, kinds, options, program):
             def on_directory(log: Path) -> diskless.Brokers:
                 return diskless.Brokers(build("diskless", "s3"), log, on_s3=False)
 
-            def on_s3(log: Path) -> diskless.Brokers:
-                return diskless.Brokers(build("diskless", "s3"), log, on_s3=True)
+            def on_s3(log: Path, proxy: hosts.LossyProxy | None = None) -> diskless.Brokers:
+                return diskless.Brokers(build("diskless", "s3"), log, on_s3=True, proxy=proxy)
+
+            def holding(log: Path) -> diskless.Brokers:
+                return on_s3(log, refusals.HoldingProxy())
 
             run_scenario("diskless-directory", transform.transform, transformers, start=on_directory)
             run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
+            run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
 
 
 def arguments():

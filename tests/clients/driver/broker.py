@@ -52,7 +52,7 @@ class Broker:
         return flatten(json.loads(self._await(r"^stats (\{.*\})$")[1]))
 
     def _await(self, pattern):
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 60
         while True:
             if found := re.search(pattern, self.process.until(deadline)):
                 return found

@@ -8,8 +8,9 @@ import subprocess
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -36,7 +37,10 @@ class S3:
         """One in `failing_put` puts gets an error. Every second of those has been stored."""
         if not shutil.which("minio"):
             raise Missing("minio is not installed; conda-forge has it as minio-server")
-        self._latency, self._failing_put, self._lock = latency, failing_put, threading.Lock()
+        self._latency, self.failing_put, self._lock = latency, failing_put, threading.Lock()
+        # While it is clear, puts wait.
+        self.accepts_puts = threading.Event()
+        self.accepts_puts.set()
         self.requests: Counter[str] = Counter()
         (self._port,), data = free_ports(1), Path(directory(WORK, "minio"))
         (data / BUCKET).mkdir(parents=True)
@@ -69,17 +73,21 @@ class S3:
     def _forward(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, list, bytes]:
         connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=WAIT_SECONDS)
         try:
-            connection.request(method, path, body, headers)
+            # MinIO rejects a large put of an existing object before it has read the body.
+            with suppress(BrokenPipeError, ConnectionResetError):
+                connection.request(method, path, body, headers)
             response = connection.getresponse()
             return response.status, response.getheaders(), response.read()
         finally:
             connection.close()
 
     def _respond(self, method: str, path: str, headers: dict[str, str], body: bytes) -> tuple[int, list, bytes]:
+        if method == "PUT":
+            self.accepts_puts.wait()
         start = time.monotonic()
         with self._lock:
             self.requests[method] += 1
-            failures, rest = divmod(self.requests[method], self._failing_put or 1 << 62)
+            failures, rest = divmod(self.requests[method], self.failing_put or 1 << 62)
             is_failing = method == "PUT" and rest == 0
             self.requests["failed"] += is_failing
         response = None if is_failing and failures % 2 else self._forward(method, path, headers, body)
@@ -121,9 +129,9 @@ def listen_port(broker: Process) -> int:
 class Brokers:
     """The brokers of one store. A proxy sends new connections to the newest, and loses some of its responses."""
 
-    def __init__(self, program: Path, log: Path, on_s3: bool) -> None:
-        self.program, self._log, self._proxy = program, log, LossyProxy(0)
-        self.address = f"127.0.0.1:{self._proxy.port}"
+    def __init__(self, program: Path, log: Path, on_s3: bool, proxy: LossyProxy | None = None) -> None:
+        self.program, self._log, self.proxy = program, log, proxy or LossyProxy(0)
+        self.address = f"127.0.0.1:{self.proxy.port}"
         self.s3 = S3(log.with_suffix(".minio.log"), failing_put=10) if on_s3 else None
         environment, store = (self.s3.environment, f"s3://{BUCKET}/a/b") if self.s3 else ({}, directory(WORK, BUCKET))
         self._command = command(program, environment, store, "--advertised", self.address)
@@ -131,7 +139,7 @@ class Brokers:
 
     def _start(self) -> Process:
         process = Process("the diskless broker", self._command, self._log, is_server=True)
-        self._proxy.host_port = listen_port(process)
+        self.proxy.host_port = listen_port(process)
         return process
 
     def take_over(self, is_killed: bool) -> bool:
@@ -142,6 +150,16 @@ class Brokers:
         self._owner = self._start()
         code = previous.ended(WAIT_SECONDS)
         return is_killed or (code == 1 and self._log.read_text().count("has taken over") == messages + 1)
+
+    @contextmanager
+    def failing_write(self) -> Iterator[None]:
+        """The block's first put is stored, but each attempt gets an error. A successor starts once the owner exits."""
+        usual, self.s3.failing_put = self.s3.failing_put, 1
+        yield
+        if (code := self._owner.ended(WAIT_SECONDS)) != 1:
+            raise Failed(f"the broker has ended with {code} after a failed write")
+        self.s3.failing_put = usual
+        self._owner = self._start()
 
     def stop(self) -> None:
         """Does nothing: the broker has no counters, and is killed when the scenario ends."""

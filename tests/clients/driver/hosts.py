@@ -81,11 +81,15 @@ class LossyProxy:
                     host.sendall(request)
                     # The host handles one request at a time.
                     response = frame(host)
-                    if not response or self._drops_response(request):
+                    if not response or not (response := self._forwarded(request, response)):
                         return
                     client.sendall(response)
         except OSError:
             pass
+
+    def _forwarded(self, request: bytes, response: bytes) -> bytes:
+        """What the client gets of a response. Nothing closes the connection."""
+        return b"" if self._drops_response(request) else response
 
     def _drops_response(self, request):
         """Counts the request. Returns whether its response is dropped."""

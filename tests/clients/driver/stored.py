@@ -1,14 +1,16 @@
 """Reads what a broker has stored, without a client library: with raw requests in old, simple versions."""
 
 import socket
+import time
+from functools import cache
 from pathlib import Path
 from struct import calcsize, pack, unpack_from
 from typing import NamedTuple
 
 from client import Failed
-from hosts import frame
+from hosts import PRODUCE, frame
 
-FETCH, METADATA, CREATE_TOPICS = 1, 3, 19
+FETCH, METADATA, API_VERSIONS, CREATE_TOPICS = 1, 3, 18, 19
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
@@ -47,6 +49,12 @@ def batches(address: str, topic: str) -> list[StoredBatch]:
     return found
 
 
+def leads(address: str, topic: str, partition: int) -> bool:
+    """Whether the broker serves a fetch of this partition."""
+    body = pack(">iiiibi", -1, 0, 0, 1, 0, 1) + _string(topic) + pack(">iiqi", 1, partition, 0, 1)
+    return unpack_from(">h", _call(address, FETCH, 4, body), 16 + len(_string(topic))) == (0,)
+
+
 def file_records(file: Path) -> tuple[int, int]:
     """The number of records in a file of batches, and the offset after its last batch."""
     content, at, count, end_offset = file.read_bytes(), 0, 0, 0
@@ -70,14 +78,58 @@ def open_session(address: str) -> None:
     _call(address, FETCH, 7, body)
 
 
+def accepts(address: str, topic: str, size: int) -> bool:
+    """Writes a record to partition 0 with `acks=0`, so a refusal closes the connection before the next response."""
+    batch = _batch(size)
+    body = pack(">hhii", -1, 0, 0, 1) + _string(topic) + pack(">iii", 1, 0, len(batch)) + batch
+    try:
+        return bool(_exchange(address, _request(PRODUCE, 3, body) + _request(API_VERSIONS, 0, b"")))
+    except ConnectionResetError:
+        return False
+
+
+@cache
+def _batch(size: int) -> bytes:
+    """A batch without a producer id. Its one record has a value of this size."""
+    record = bytes([0, 0, 0, 1]) + _varint(size) + bytes(size + 1)
+    now = int(time.time() * 1000)
+    checked = pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + _varint(len(record)) + record
+    return pack(">qiibI", 0, calcsize(">ibI") + len(checked), -1, 2, _crc32c(checked)) + checked
+
+
+def _varint(count: int) -> bytes:
+    groups = [2 * count >> shift & 0x7F for shift in range(0, (2 * count).bit_length(), 7)]
+    return bytes([*(group | 0x80 for group in groups[:-1]), groups[-1]])
+
+
+def _crc32c(content: bytes) -> int:
+    """The drivers use only the standard library, which lacks this checksum."""
+    table = list(range(256))
+    for _ in range(8):
+        table = [it >> 1 ^ 0x82F63B78 * (it & 1) for it in table]
+    crc = 0xFFFFFFFF
+    for byte in content:
+        crc = table[crc & 0xFF ^ byte] ^ crc >> 8
+    return crc ^ 0xFFFFFFFF
+
+
 def _string(text: str) -> bytes:
     return pack(">h", len(text)) + text.encode()
 
 
 def _call(address: str, api: int, version: int, body: bytes) -> bytes:
     """Sends a request, and returns the body of the response."""
-    host, _, port = address.rpartition(":")
+    return _exchange(address, _request(api, version, body))
+
+
+def _request(api: int, version: int, body: bytes) -> bytes:
     request = pack(">hhih", api, version, 0, -1) + body
+    return pack(">i", len(request)) + request
+
+
+def _exchange(address: str, requests: bytes) -> bytes:
+    """Returns the body of the first response, or nothing if the connection is closed."""
+    host, _, port = address.rpartition(":")
     with socket.create_connection((host, int(port)), timeout=60) as broker:
-        broker.sendall(pack(">i", len(request)) + request)
+        broker.sendall(requests)
         return frame(broker)[8:]
