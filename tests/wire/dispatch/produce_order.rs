@@ -127,6 +127,21 @@ fn a_connection_forgets_a_refusal_once_the_batch_is_appended() {
 }
 
 #[test]
+fn a_connection_remembers_a_batch_whose_commit_has_timed_out() {
+    let mut connection = Connection::new();
+    connection.host.commits = false;
+    let mut exchange = connection.begin(write("orders", 7, 0));
+    let (id, call) = next_append(&mut exchange);
+    exchange.complete(id, connection.host.append(call));
+    let (commit, _) = exchange.next_call().unwrap();
+    exchange.complete(commit, RequestTimedOut.into());
+    assert_eq!(results(connection.end(exchange))[0].0, RequestTimedOut);
+    *connection.host.orders(0) = log("orders", 0);
+    connection.host.commits = true;
+    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [RequestTimedOut, OK, OK]);
+}
+
+#[test]
 fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
     for has_log in [false, true] {
         let mut connection = Connection::new();

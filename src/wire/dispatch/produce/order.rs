@@ -160,10 +160,14 @@ impl ProduceExchange {
     }
 
     /// The error of a partition so far: `NONE` for an appended batch that waits for its commit.
-    fn append_result(&self, position: (usize, usize)) -> Option<ErrorCode> {
+    fn append_result(&mut self, position: (usize, usize)) -> Option<ErrorCode> {
+        // A batch whose wait has timed out may be truncated before the next one is read.
+        let waits = self.write_at(position).is_some_and(|it| !matches!(it.state, State::Done));
         let response = self.topics.get(position.0)?.partition_responses.get(position.1)?;
         match ErrorCode::from_code(response.error_code)? {
-            ErrorCode::RequestTimedOut if response.base_offset >= 0 => Some(ErrorCode::None),
+            ErrorCode::RequestTimedOut if waits && response.base_offset >= 0 => {
+                Some(ErrorCode::None)
+            }
             code => Some(code),
         }
     }
