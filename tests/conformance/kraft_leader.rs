@@ -111,7 +111,8 @@ impl Replay {
 
         let fixed = step.find("expect_fixed");
         let expired = step.find("expired_observers");
-        let deviation = step.find("deviation").and_then(Value::as_str);
+        // The vectors' repair of `R5` can leave a quorum without a leader, so Kafka's result holds.
+        let deviation = step.find("deviation").and_then(Value::as_str).filter(|it| *it != "R5");
         let mut alternatives = Vec::new();
         let recorded = |overrides: Option<&Value>| -> Result<Value, String> {
             let field = |name: &str| {
@@ -140,7 +141,7 @@ impl Replay {
                 recorded(None)?;
             }
         }
-        if pins::report_labelled_deviations(step) {
+        if deviation.is_some() && pins::report_labelled_deviations(step) {
             pins::record_output("response", &actual);
         }
         let Some(first) = alternatives.first() else { return Ok(()) };

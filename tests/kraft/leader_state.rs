@@ -7,21 +7,19 @@ use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 use kafka_coordination::{ErrorCode, Monotonic, Timestamp};
 
 #[test]
-fn check_quorum_is_skipped_only_if_the_leader_is_the_only_voter() {
+fn check_quorum_is_skipped_with_one_voter() {
     let quorum = Quorum::new([1]);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), i64::MAX);
     assert_eq!(quorum.leader.next_deadline(), None);
 
     let mut quorum = Quorum::caught_up([1, 2]);
-    quorum.advance(1_000);
     quorum.remove_replica(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
-    // Kafka checks only the voter count, so its leader would keep leading without any fetch.
-    assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_000);
-    quorum.fetch(key(2), 3);
-    assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);
-    quorum.advance(3_000);
-    assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 0);
+    quorum.advance(10_000);
+    assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), i64::MAX);
+    // The other voter still gets `BeginQuorumEpoch`.
+    quorum.leader.restart_begin_quorum(quorum.now);
+    assert_eq!(quorum.leader.next_deadline(), Some(quorum.now.saturating_add(1_000)));
 }
 
 /// etcd PR 10864 has the same rule: a removed voter does not count for check quorum.

@@ -106,6 +106,28 @@ fn a_removal_is_refused_unless_a_majority_of_the_new_voters_is_alive() {
     }
 }
 
+/// With auto-join, each of the two would remove the other as soon as that is a voter.
+#[test]
+fn a_voter_is_not_removed_while_it_and_another_replica_of_its_id_fetch() {
+    let (voter, other) = (key(3), key_with_directory(3, 2));
+    for stopped in [voter, other] {
+        let mut quorum = Quorum::caught_up([1, 2, 3]);
+        quorum.catch_up(other);
+        let refused = quorum.remove_replica(voter);
+        assert_eq!((quorum.voter_ids(), quorum.has_pending_change()), (vec![1, 2, 3], false));
+        let error = quorum.response_to(refused).result.clone().unwrap_err();
+        assert_eq!(error.code(), ErrorCode::RequestTimedOut);
+        assert!([voter, other].iter().all(|it| error.to_string().contains(&it.to_string())));
+
+        quorum.advance(CHECK_QUORUM_MS);
+        for replica in [key(2), voter, other].into_iter().filter(|it| *it != stopped) {
+            quorum.catch_up(replica);
+        }
+        quorum.remove_replica(voter);
+        assert_eq!(quorum.voter_ids(), [1, 2]);
+    }
+}
+
 #[test]
 fn a_voter_is_alive_for_one_check_quorum_interval_after_its_fetch() {
     for (ms, voters) in [(CHECK_QUORUM_MS - 1, 2), (CHECK_QUORUM_MS, 3)] {

@@ -217,6 +217,26 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
     }
 }
 
+/// Without the removal in its log, the other voter needs the leader's vote, and cannot get it.
+#[test]
+fn a_leader_that_has_removed_itself_waits_for_the_last_voter() {
+    let mut host = Host::leader();
+    for (removed, end_offset) in [(3, 13), (1, 14)] {
+        host.serve_fetch(&fetch_request(2, (end_offset, 6), 6));
+        let (id, request) =
+            (host.request_id(), RemoveVoter { cluster_id: None, voter: key(removed) });
+        host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
+        host.execute_effects();
+        host.tick();
+    }
+    assert!(host.replica.is_observer());
+    host.advance(60_000);
+    assert_eq!(host.role_and_epoch(), (Leader, 6));
+    host.serve_fetch(&fetch_request(2, (15, 6), 6));
+    host.tick();
+    assert_eq!((host.role_and_epoch(), host.replica.log().high_watermark()), ((Resigned, 6), 15));
+}
+
 #[test]
 fn a_leader_that_shuts_down_serves_no_fetch() {
     let mut host = Host::leader();

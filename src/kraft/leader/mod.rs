@@ -449,17 +449,22 @@ impl Leader {
 
     /// When check-quorum or `BeginQuorumEpoch` is due next; `None` if the leader is the only voter.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let due = self.check_quorum.timer.deadline().min(self.begin_quorum.timer.deadline());
-        (!self.is_only_voter()).then_some(due)
+        let begin_quorum = self.begin_quorum.timer.deadline();
+        match self.replicas.voters.as_slice() {
+            [voter] => (voter.state.key.id != self.id()).then_some(begin_quorum),
+            _ => Some(begin_quorum.min(self.check_quorum.timer.deadline())),
+        }
     }
 
     /// Milliseconds until the leader must resign, because no majority has fetched for one and a
-    /// half fetch timeouts. 0 if it must resign now, [`i64::MAX`] if it is the only voter.
-    ///
-    /// `Deviation:` in Kafka check-quorum never expires with a single voter, even if that voter is
-    /// not the leader.
+    /// half fetch timeouts. 0 if it must resign now, [`i64::MAX`] if there is only one voter.
     pub fn check_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
-        if self.is_only_voter() { i64::MAX } else { self.check_quorum.timer.remaining_ms(now) }
+        // A leader that has removed itself stays too. Until the last voter has fetched the removal
+        // it needs this replica's vote, and its log is too short to get that: nobody would lead.
+        if self.replicas.voters.len() == 1 {
+            return i64::MAX;
+        }
+        self.check_quorum.timer.remaining_ms(now)
     }
 
     /// Restarts the check-quorum timer if a majority has fetched; the leader counts if it is a
@@ -480,10 +485,6 @@ impl Leader {
     pub fn fetched_voters(&self) -> impl Iterator<Item = i32> {
         let fetched = self.replicas.voters.iter().filter(|voter| voter.has_fetched);
         fetched.map(|voter| voter.state.key.id)
-    }
-
-    fn is_only_voter(&self) -> bool {
-        matches!(self.replicas.voters.as_slice(), [Voter { state, .. }] if state.key.id == self.id())
     }
 
     /// Milliseconds until the next `BeginQuorumEpoch` requests are due; 0 if they are due now.

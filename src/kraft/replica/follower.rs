@@ -268,7 +268,7 @@ impl Replica {
             return self.fetch_from_best_node(context);
         };
         // This node id may still be a voter with another directory id. That voter has to be removed
-        // first.
+        // first. Only the leader knows whether it still runs, and refuses then.
         let request = match self.control_log.voters().get(local.key.id) {
             Some(old) => Request::RemoveVoter(old.key),
             None => Request::AddVoter(AddVoterRequest {

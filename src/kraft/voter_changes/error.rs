@@ -174,6 +174,18 @@ pub enum ChangeError {
         /// The ids of the new voters that are not alive.
         unavailable: Vec<i32>,
     },
+    /// The voter to remove is alive, and so is another replica with its node id. The removal
+    /// succeeds once either has stopped.
+    ///
+    /// Deviation: Kafka removes the voter. With auto-join, each of the two replicas takes the other
+    /// for its own lost disk, and the voters change without end.
+    #[error("{voter} is not removed while it and {other} both run with one node id: stop one")]
+    DuplicateId {
+        /// The voter.
+        voter: ReplicaKey,
+        /// The observer with the same id.
+        other: ReplicaKey,
+    },
 }
 
 impl ChangeError {
@@ -203,6 +215,7 @@ impl ChangeError {
             | Self::ProbeFailed { .. }
             | Self::NotCaughtUp { .. }
             | Self::NoLiveMajority { .. }
+            | Self::DuplicateId { .. }
             | Self::UpgradeUnderWay
             | Self::TimedOut => ErrorCode::RequestTimedOut,
         }

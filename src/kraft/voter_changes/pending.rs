@@ -7,6 +7,7 @@ use super::decision::{
 };
 use super::error::{ChangeError, UpgradeError};
 use super::standalone::{Connection, ProbeOutcome};
+use crate::events::warn;
 use crate::kraft::leader::{Leader, ReplicaState};
 use crate::kraft::log::{ControlRecord, LogVoters};
 use crate::kraft::message::{Acknowledge, AddVoter, UpdateVoter};
@@ -174,8 +175,8 @@ impl ChangeHandler {
         self.probe(request, None, probed, endpoint, view, sink);
     }
 
-    /// Removes a voter: unless [`decide_remove`] or [`check_live_majority`] fails, the remaining
-    /// voters are written.
+    /// Removes a voter: unless [`decide_remove`], [`check_unique_id`] or [`check_live_majority`]
+    /// fails, the remaining voters are written.
     pub(in crate::kraft) fn remove(
         &mut self,
         request: RequestId,
@@ -185,8 +186,11 @@ impl ChangeHandler {
     ) {
         self.expire(view.leader, view.now, sink);
         let situation = self.validation_state(self.blocking_change(view.now), view);
-        let voters = decide_remove(&situation, voter);
-        match voters.and_then(|voters| check_live_majority(voters, view.leader, view.now)) {
+        let voters = decide_remove(&situation, voter).and_then(|voters| {
+            check_unique_id(*voter, view.leader, view.now)?;
+            check_live_majority(voters, view.leader, view.now)
+        });
+        match voters {
             Ok(voters) => {
                 self.preempt(view.leader, sink);
                 let acknowledge = Acknowledge::Committed;
@@ -554,4 +558,16 @@ fn check_live_majority(
         return Err(ChangeError::NoLiveMajority { unavailable });
     }
     Ok(voters)
+}
+
+/// Checks that a voter and another replica with its node id are not both alive.
+fn check_unique_id(voter: ReplicaKey, leader: &Leader, now: Monotonic) -> Result<(), ChangeError> {
+    let mut observers = leader.observer_states().map(ReplicaState::key);
+    match observers.find(|other| other.id == voter.id && leader.is_alive(other, now)) {
+        Some(other) if leader.is_alive(&voter, now) => {
+            warn!(%voter, %other, "two running replicas have one node id");
+            Err(ChangeError::DuplicateId { voter, other })
+        }
+        _ => Ok(()),
+    }
 }

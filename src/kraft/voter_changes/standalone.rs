@@ -362,6 +362,7 @@ impl VoterChanges {
     ///
     /// It is validated like an addition, except that no listener is needed. A removal at once, and
     /// an addition after its probe, may also get [`NoLiveMajority`](ChangeError::NoLiveMajority).
+    /// A removal may get [`DuplicateId`](ChangeError::DuplicateId).
     pub fn remove_voter(
         &mut self,
         request: RequestId,
