@@ -268,14 +268,36 @@ fn a_batch_without_room_for_a_delete_horizon_keeps_its_tombstones() {
     assert_eq!((horizon(&read(&without)), decode(&read(&without))), (None, records[1..].to_vec()));
 }
 
-#[test]
-fn a_batch_that_would_outgrow_the_limit_without_a_horizon_fails_the_round() {
-    // The second record becomes the base of the timestamp deltas, and is far from all others.
+/// The records of a batch that grows if it loses the first one: the second then becomes the base of
+/// the timestamp deltas, and is far from all others.
+fn growing_records() -> Vec<OwnedRecord> {
     let mut records: Vec<_> = (0..20).map(|it| record(it, &it.to_string(), Some(""))).collect();
     records[1].timestamp = 0;
-    let batches = [batch(Compression::None, &records), single(20, "0", Some("new"))];
-    let result = round(plan(&batches, None).with_batch_bytes_max(0), &batches, None);
-    assert_eq!(result, Err(CleanerError::TooLarge { offset: 0 }));
+    records
+}
+
+#[test]
+fn a_batch_that_would_outgrow_the_limit_stays_as_it_is() {
+    let batches = [
+        batch(Compression::None, &growing_records()),
+        single(20, "0", None),
+        single(21, "0", Some("new")),
+        single(22, "other", Some("old")),
+        single(23, "other", Some("new")),
+    ];
+    let kept = round(plan(&batches, None).with_batch_bytes_max(0), &batches, None).unwrap();
+    assert_eq!(kept, [0, 2, 4].map(|it| batches[it].clone()));
+}
+
+#[test]
+fn a_batch_outgrows_the_limit_before_it_keeps_a_deleted_value() {
+    let records = growing_records();
+    // An earlier round has kept the first batch, and a later one removes the tombstone.
+    let batches =
+        [batch(Compression::None, &records), single(20, "0", Some("new")), single(21, "0", None)];
+    let kept = round(plan(&batches, Some(21)).with_batch_bytes_max(0), &batches, None).unwrap();
+    assert!(kept[0].len() > batches[0].len());
+    assert_eq!(decode(&read(&kept[0])), records[1..]);
 }
 
 #[test]

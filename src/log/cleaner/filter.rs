@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::CleanerError;
+use super::keys::Latest;
 use super::offset_map::OffsetMap;
 use super::plan::{CleaningPlan, Group};
 use super::progress::{Progress, RecordOffsets};
@@ -12,10 +13,14 @@ use super::rewrite::{Selection, write_empty};
 use crate::codec::{
     CONTROL_TYPE_ABORT, CONTROL_TYPE_COMMIT, RecordBatch, RecordBatchError, has_delete_horizon,
 };
+use crate::events::warn;
 use crate::log::records::{RecordStream, StreamCodec};
 use crate::log::segment::Segment;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::time::Timestamp;
+
+/// The length of a batch is an `int32`.
+const MAX_BATCH_BYTES: u64 = i32::MAX as u64;
 
 /// The second pass of a round, which filters the batches of each group of segments.
 ///
@@ -79,6 +84,14 @@ enum Retain {
     /// A marker until its delete horizon.
     UntilHorizon,
     LatestOfKey,
+}
+
+/// What the selection of a batch's records has found.
+#[derive(Default)]
+struct Selected {
+    wants_horizon: bool,
+    /// Whether a record goes because the latest one of its key is a tombstone.
+    has_deleted_key: bool,
 }
 
 impl Cleaner {
@@ -172,7 +185,8 @@ impl Cleaner {
         let has_expired = self.map.plan.has_expired(header.last_offset(), horizon);
         let previous_epoch =
             core::mem::replace(&mut self.leader_epoch, header.partition_leader_epoch);
-        let wants_horizon = self.select(batch, retain, has_expired, codec)?;
+        let Selected { wants_horizon, has_deleted_key } =
+            self.select(batch, retain, has_expired, codec)?;
 
         let plan = &self.map.plan;
         if self.selection.count() == 0 {
@@ -189,17 +203,29 @@ impl Cleaner {
             return Ok(if is_unchanged { Outcome::Unchanged } else { Outcome::Rewritten });
         }
 
-        let max_bytes = plan.batch_bytes_max.min(i32::MAX as u64).max(batch.bytes().len() as u64);
+        let max_bytes = plan.batch_bytes_max.min(MAX_BATCH_BYTES).max(batch.bytes().len() as u64);
         let new_horizon = plan.now.as_millis().checked_add(plan.config.delete_retention_ms);
         let new_horizon = new_horizon.filter(|it| *it >= 0 && wants_horizon && horizon.is_none());
-        let mut write =
-            |horizon| self.selection.write(batch, horizon, max_bytes, codec, &mut self.rewritten);
+        let mut write = |horizon, max_bytes| {
+            self.selection.write(batch, horizon, max_bytes, codec, &mut self.rewritten)
+        };
         // A horizon makes each timestamp delta longer, so it may not fit.
-        if new_horizon.is_some() && write(new_horizon.map(Timestamp::from_millis))? {
+        if new_horizon.is_some() && write(new_horizon.map(Timestamp::from_millis), max_bytes)? {
             Ok(Outcome::Rewritten)
         } else if self.selection.count() == header.count {
             Ok(Outcome::Unchanged)
-        } else if write(horizon)? {
+        } else if write(horizon, max_bytes)? {
+            Ok(Outcome::Rewritten)
+        } else if !has_deleted_key {
+            // Later values hide the obsolete ones. The round that maps a tombstone sees them again.
+            Ok(Outcome::Unchanged)
+        } else if write(horizon, MAX_BATCH_BYTES)? {
+            // No later round would know that the tombstone has a value left, which would outlive it.
+            let (offset, bytes) = (header.base_offset, self.rewritten.len());
+            warn!(
+                offset,
+                bytes, "a compacted batch exceeds segment.bytes, which stops Kafka's followers"
+            );
             Ok(Outcome::Rewritten)
         } else {
             Err(CleanerError::TooLarge { offset: header.base_offset })
@@ -222,7 +248,7 @@ impl Cleaner {
         Ok(if is_needed { Retain::All } else { Retain::UntilHorizon })
     }
 
-    /// Selects the records that stay. Returns whether the batch needs a delete horizon.
+    /// Selects the records that stay.
     ///
     /// Deviation: Kafka also sets the horizon of tombstones beyond a full map, though older values
     /// of their keys remain. A later round can remove both at once, and a consumer that has just
@@ -233,28 +259,32 @@ impl Cleaner {
         retain: Retain,
         has_expired: bool,
         codec: Option<&dyn StreamCodec>,
-    ) -> Result<bool, CleanerError> {
+    ) -> Result<Selected, CleanerError> {
         self.selection.clear();
         if retain == Retain::None || (retain == Retain::UntilHorizon && has_expired) {
-            return Ok(false);
+            return Ok(Selected::default());
         }
         let OffsetMap { ref keys, end_offset, .. } = self.map;
         let mut offsets = RecordOffsets::of(batch.header());
         let mut records = RecordStream::new(batch, codec)?;
         let mut has_tombstone = false;
+        let mut has_deleted_key = false;
         while let Some(record) = records.next()? {
             let offset = offsets.offset_of(&record)?;
-            let is_latest = |key| keys.get(key).is_none_or(|latest| latest <= offset);
-            let stays = retain != Retain::LatestOfKey
-                || offset >= end_offset
-                || ((record.value.is_some() || !has_expired) && record.key.is_some_and(is_latest));
+            let is_kept = retain != Retain::LatestOfKey || offset >= end_offset;
+            let latest = record.key.filter(|_| !is_kept).and_then(|key| keys.get(key));
+            let later = latest.filter(|latest| latest.offset() > offset);
+            let is_live = record.key.is_some() && (record.value.is_some() || !has_expired);
+            let stays = is_kept || (is_live && later.is_none());
             has_tombstone |= stays && record.value.is_none();
+            has_deleted_key |= later.is_some_and(Latest::is_tombstone);
             self.selection.push(stays, record.timestamp);
         }
-        Ok(match retain {
+        let wants_horizon = match retain {
             Retain::LatestOfKey => has_tombstone && batch.header().last_offset() < end_offset,
             _ => retain == Retain::UntilHorizon,
-        })
+        };
+        Ok(Selected { wants_horizon, has_deleted_key })
     }
 }
 

@@ -23,6 +23,24 @@ pub(super) struct KeyOffsets {
     keys_max: usize,
 }
 
+/// The latest record of a key. Offsets are not negative, so a tombstone's is stored inverted.
+#[derive(Clone, Copy)]
+pub(super) struct Latest(i64);
+
+impl Latest {
+    pub(super) const fn new(offset: i64, is_tombstone: bool) -> Self {
+        Self(if is_tombstone { !offset } else { offset })
+    }
+
+    pub(super) const fn offset(self) -> i64 {
+        if self.is_tombstone() { !self.0 } else { self.0 }
+    }
+
+    pub(super) const fn is_tombstone(self) -> bool {
+        self.0 < 0
+    }
+}
+
 #[derive(Clone, Copy)]
 struct Slot {
     /// With it the table grows without reading the keys.
@@ -72,7 +90,7 @@ impl KeyOffsets {
     /// Stores the offset of a key. Returns `false`, and stores nothing, if the table is full, also
     /// if it has the key.
     #[inline]
-    pub(super) fn insert(&mut self, key: &[u8], offset: i64) -> bool {
+    pub(super) fn insert(&mut self, key: &[u8], Latest(offset): Latest) -> bool {
         let (keys, free_bytes) = (self.table.len(), self.free_bytes());
         if keys > 0 && (keys >= self.keys_max || free_bytes == 0) {
             return false;
@@ -104,9 +122,10 @@ impl KeyOffsets {
     }
 
     #[inline]
-    pub(super) fn get(&self, key: &[u8]) -> Option<i64> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<Latest> {
         let hash = self.hash(key);
-        self.table.iter_hash(widen(hash)).find_map(|slot| slot.offset_if(hash, key, &self.buffer))
+        let mut slots = self.table.iter_hash(widen(hash));
+        slots.find_map(|slot| slot.offset_if(hash, key, &self.buffer)).map(Latest)
     }
 }
 

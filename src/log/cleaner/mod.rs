@@ -37,9 +37,9 @@ pub enum CleanerError {
     /// or of its batch.
     #[error("offset {offset} is out of order")]
     OutOfOrder { offset: i64 },
-    /// Without its obsolete records, the batch would be [too
-    /// large](CleaningPlan::with_batch_bytes_max), or a timestamp delta would overflow.
-    #[error("the rewritten batch at offset {offset} is larger than segment.bytes")]
+    /// The batch has a deleted key. Without its obsolete records it would exceed 2 GiB, or a
+    /// timestamp delta would overflow.
+    #[error("the batch at offset {offset} cannot be encoded without its obsolete records")]
     TooLarge { offset: i64 },
     /// The batches that were passed are not those of the segments.
     #[error("the round has read {actual} bytes of batches instead of {expected}")]

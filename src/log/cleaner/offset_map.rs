@@ -5,7 +5,7 @@ use core::ops::{ControlFlow, Range};
 
 use super::CleanerError;
 use super::filter::Cleaner;
-use super::keys::KeyOffsets;
+use super::keys::{KeyOffsets, Latest};
 use super::plan::{CleaningPlan, Group};
 use super::progress::{Progress, RecordOffsets};
 use super::transactions::{LastRecord, Transactions};
@@ -108,7 +108,7 @@ impl OffsetMap {
             while let Some(record) = records.next()? {
                 let offset = offsets.offset_of(&record)?;
                 let Some(key) = record.key.filter(|_| dirty.contains(&offset)) else { continue };
-                if !self.keys.insert(key, offset) {
+                if !self.keys.insert(key, Latest::new(offset, record.value.is_none())) {
                     let segments = &self.plan.segments;
                     let segment = segments.get(index_containing(segments, offset));
                     self.end_offset = self.end_offset.max(segment.map_or(0, |it| it.base_offset));

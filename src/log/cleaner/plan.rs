@@ -144,10 +144,12 @@ impl CleaningPlan {
         self
     }
 
-    /// Sets the size beyond which no batch may grow, by default `segment.bytes`. A batch that has
-    /// no room for a delete horizon gets none, and keeps its tombstones.
+    /// Sets the size beyond which a batch should not grow, by default `segment.bytes`. A batch that
+    /// has no room for a delete horizon gets none, and keeps its tombstones. One that is larger
+    /// without its obsolete records, as with another level of compression, keeps them. Only to lose
+    /// a deleted key does it grow beyond this size, with a warning.
     ///
-    /// Deviation: Kafka lets a batch grow beyond `segment.bytes`, and then no follower can append
+    /// Deviation: Kafka lets any batch grow beyond `segment.bytes`, and then no follower can append
     /// it.
     pub const fn with_batch_bytes_max(mut self, bytes: u64) -> Self {
         self.batch_bytes_max = bytes;
