@@ -10,11 +10,11 @@ pub(crate) const USAGE: &str = "\
 A KRaft node: a voter or an observer of a metadata quorum, on its own or together with Kafka's controllers.
 
   --id N                        the node id
-  --data-dir DIR                the log directory; formatted at the first start
+  --data-dir DIR                the log directory
   --listen HOST:PORT            the address to listen on; port 0 picks a free port (default: 127.0.0.1:9093)
   --advertised HOST:PORT        the address advertised to other nodes (default: the listen address)
   --listener NAME               the listener name (default: CONTROLLER)
-  --cluster-id ID               the cluster id: letters, digits, - _ and .; required at the first start
+  --cluster-id ID               the cluster id: letters, digits, - _ and .; required to format
   --bootstrap-servers HOST:PORT,...
                                 the bootstrap servers (default: the voters in the log)
   --voters ID@HOST:PORT,...     static voters (controller.quorum.voters); required at every start of a static quorum
@@ -26,12 +26,17 @@ A KRaft node: a voter or an observer of a metadata quorum, on its own or togethe
   --fetch-timeout MS            controller.quorum.fetch.timeout.ms (default: 2000)
   --connections N               the maximum number of connections (default: 1000)
 
-At most one of the next two options sets the initial voters at the first start; later starts ignore them. Without them
-or --voters, the node is an observer until it is added to the voters, and needs --bootstrap-servers.
+Format a directory once, and start the node without --cluster-id and the next three options. Then a node that has lost
+its directory does not start. Without initial voters or --voters, the node is an observer until it is added to the
+voters, and needs --bootstrap-servers.
 
+  --format                      format the directory, then exit; never format again with the same initial voters
   --standalone                  this node is the only initial voter
   --initial-controllers ID@HOST:PORT:DIRECTORY,...
                                 the initial voters, in the syntax of kafka-storage format
+
+A start with --cluster-id formats an empty directory too. That is safe for an observer, and a voter gets a warning: after
+the loss of its disk it would vote as its former self, and committed records could be lost.
 
 An error of a peer is printed once. A node exits when its disk fails, and does not start if its files have more damage
 than a crash can cause. In that case empty its directory, remove it from the voters and let it rejoin.
@@ -69,6 +74,7 @@ pub(crate) struct Args {
     /// The nodes against which to run the load test.
     pub(crate) load: Option<BootstrapServers>,
     pub(crate) records: u64,
+    pub(crate) format: bool,
     pub(crate) self_test: bool,
     pub(crate) help: bool,
 }
@@ -93,6 +99,7 @@ impl Default for Args {
             status: None,
             load: None,
             records: 10_000,
+            format: false,
             self_test: false,
             help: false,
         }
@@ -127,12 +134,20 @@ impl Args {
                 Long("status") => args.status = Some(parser.value()?.parse()?),
                 Long("load") => args.load = Some(parser.value()?.parse()?),
                 Long("records") => args.records = parser.value()?.parse()?,
+                Long("format") => args.format = true,
                 Long("self-test") => args.self_test = true,
                 Short('h') | Long("help") => args.help = true,
                 other => return Err(other.unexpected()),
             }
         }
         Ok(args)
+    }
+
+    /// Whether these options format an empty directory as that of a voter.
+    pub(crate) fn formats_voter(&self) -> bool {
+        let is_static_voter = self.voters.iter().any(|(id, _)| Some(id) == self.id);
+        let is_voter = is_static_voter || self.initial_quorum != InitialQuorum::Unspecified;
+        is_voter && self.cluster_id.is_some()
     }
 
     fn set_initial_quorum(&mut self, quorum: InitialQuorum) -> Result<(), &'static str> {

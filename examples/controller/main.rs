@@ -2,8 +2,9 @@
 //! [`Replica`](kafka_coordination::kraft::Replica).
 //!
 //! ```text
-//! cargo run --release --example controller --features wire -- --id 1 --data-dir /tmp/1 --standalone \
+//! cargo run --release --example controller --features wire -- --id 1 --data-dir /tmp/1 --format --standalone \
 //!     --cluster-id AAAAAAAAAAAAAAAAAAAAAQ
+//! cargo run --release --example controller --features wire -- --id 1 --data-dir /tmp/1
 //! cargo run --release --example controller --features wire -- --id 2 --data-dir /tmp/2 --listen 127.0.0.1:9094 \
 //!     --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --bootstrap-servers 127.0.0.1:9093 --auto-join
 //! cargo run --release --example controller --features wire -- --status 127.0.0.1:9093
@@ -113,6 +114,9 @@ async fn run(args: Args) -> Result<bool, Failure> {
     }
     if let Some(nodes) = &args.load {
         return load::run(nodes, args.records).await;
+    }
+    if args.format {
+        return node::format(&args).map(|()| true);
     }
     serve(args).await
 }

@@ -13,6 +13,7 @@ mod checkpoints;
 mod controller;
 mod coordinators;
 mod directories;
+mod first_start;
 mod layout;
 mod nodes;
 mod program;

@@ -14,6 +14,8 @@ mod requests;
 mod snapshots;
 mod start;
 
+pub(crate) use start::format;
+
 use crate::api::RoutedRequest;
 pub(crate) use crate::client::Failure;
 use crate::machine::StateMachine;

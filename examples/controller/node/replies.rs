@@ -2,9 +2,10 @@
 
 use super::requests::send_response;
 use super::{Failure, Node};
+use crate::print_line;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
-use kafka_coordination::kraft::{ReadRecords, ReadSnapshot, Reply};
+use kafka_coordination::kraft::{ChangeError, ReadRecords, ReadSnapshot, Reply};
 use kafka_coordination::wire::kraft::ReplyTo;
 use tokio::sync::oneshot;
 
@@ -43,6 +44,10 @@ impl Node {
                     }
                     None => Bytes::new(),
                 }
+            }
+            Reply::VoterChange { result: Err(error @ ChangeError::DuplicateId { .. }), .. } => {
+                print_line(&format!("warning: {error}"));
+                Bytes::new()
             }
             _ => Bytes::new(),
         };

@@ -1,4 +1,4 @@
-//! Starts a node from its command line and its data directory.
+//! Formats a data directory, and starts a node from it and its command line.
 
 use super::{Failure, Input, Node};
 use crate::args::Args;
@@ -14,10 +14,53 @@ use kafka_coordination::kraft::voters::{
 use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, Storage};
 use kafka_coordination::{Clock, SystemClock};
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::path::Path;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+
+/// The first start of a voter and one after the loss of its disk look the same, also to its peers:
+/// they may have elected a leader and committed records without it.
+const FORMAT_WARNING: &str = "warning: this command line formats an empty directory as a voter's. \
+    After the loss of its disk the node would vote as its former self, and committed records could \
+    be lost. Format once with --format, and start without --cluster-id";
+
+/// Formats the data directory, which must not be formatted yet.
+pub(crate) fn format(args: &Args) -> Result<(), Failure> {
+    let listen = &args.listen;
+    let mut addresses = listen.to_socket_addrs().map_err(|error| format!("{listen}: {error}"))?;
+    let address = addresses.next().ok_or("--listen has no address")?;
+    let (root, identity, initial_voters) = settings(args, address)?;
+    let now = SystemClock::new().timestamp();
+    let MetaProperties { node_id, directory_id, .. } =
+        Disk::format(root, &identity, &initial_voters, now, &mut SystemRandom::new())?;
+    print_line(&format!("formatted directory {directory_id} of node {node_id}"));
+    Ok(())
+}
+
+/// What the command line says of the data directory of a node that listens at `address`.
+fn settings(args: &Args, address: SocketAddr) -> Result<(&Path, Identity, InitialVoters), Failure> {
+    let node_id = args.id.ok_or("--id is missing")?;
+    let root = args.data_dir.as_deref().ok_or("--data-dir is missing")?;
+    let listener = ListenerName::normalised(&args.listener)?;
+    let advertised = match &args.advertised {
+        Some(address) => Endpoint::new(listener, address.host.clone(), address.port),
+        None => Endpoint::new(listener, address.ip().to_string(), address.port()),
+    };
+    let is_wildcard = advertised.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+    if is_wildcard {
+        let host = &advertised.host;
+        return Err(format!("{host} is no address to reach the node at: see --advertised").into());
+    }
+    let identity = Identity { node_id, cluster_id: args.cluster_id.clone(), advertised };
+    let initial_voters = InitialVoters {
+        quorum: args.initial_quorum.clone(),
+        voters: args.voters.clone(),
+        bootstrap: args.bootstrap.clone(),
+    };
+    Ok((root, identity, initial_voters))
+}
 
 impl Node {
     /// Starts the node that listens at `address`. The results of its requests arrive through
@@ -31,30 +74,12 @@ impl Node {
         address: SocketAddr,
         inputs: mpsc::Sender<Input>,
     ) -> Result<Self, Failure> {
-        let node_id = args.id.ok_or("--id is missing")?;
-        let root = args.data_dir.as_deref().ok_or("--data-dir is missing")?;
-        let listener = ListenerName::normalised(&args.listener)?;
-        let advertised = match &args.advertised {
-            Some(address) => Endpoint::new(listener.clone(), address.host.clone(), address.port),
-            None => Endpoint::new(listener.clone(), address.ip().to_string(), address.port()),
-        };
-        let is_wildcard = advertised.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        if is_wildcard {
-            let host = &advertised.host;
-            return Err(
-                format!("{host} is no address to reach the node at: see --advertised").into()
-            );
+        let (root, identity, initial_voters) = settings(args, address)?;
+        let (node_id, advertised) = (identity.node_id, identity.advertised.clone());
+        let listener = advertised.listener.clone();
+        if args.formats_voter() {
+            print_line(FORMAT_WARNING);
         }
-        let identity = Identity {
-            node_id,
-            cluster_id: args.cluster_id.clone(),
-            advertised: advertised.clone(),
-        };
-        let initial_voters = InitialVoters {
-            quorum: args.initial_quorum.clone(),
-            voters: args.voters.clone(),
-            bootstrap: args.bootstrap.clone(),
-        };
         let clock = SystemClock::new();
         let mut random = SystemRandom::new();
         let voters = args.voters.to_voter_set(&listener)?;

@@ -89,20 +89,22 @@ impl Cluster {
         self.directory.join(id.to_string())
     }
 
-    /// Starts node `id` with `voters` as its `--initial-controllers`.
+    /// Formats node `id` with `voters` as its `--initial-controllers`, and starts it.
     pub(super) fn start_voter(&mut self, id: i32, voters: &[i32]) -> Result<(), Failure> {
         let voter = |id: &i32| {
             let Node { address, directory_id, .. } = self.nodes.get(id)?;
             Some(format!("{id}@{}:{}:{directory_id}", address.host, address.port))
         };
         let voters: Vec<_> = voters.iter().filter_map(voter).collect();
-        self.start(id, &["--initial-controllers".to_owned(), voters.join(",")])
+        self.format(id, &["--initial-controllers".to_owned(), voters.join(",")])?;
+        self.restart(id)
     }
 
     /// Starts a node that knows only its bootstrap servers.
     pub(super) fn start_observer(&mut self, id: i32) -> Result<(), Failure> {
-        let servers = self.servers();
-        self.start(id, &["--bootstrap-servers".to_owned(), servers])
+        let servers = ["--bootstrap-servers".to_owned(), self.servers()];
+        self.format(id, &servers)?;
+        self.start(id, &servers)
     }
 
     /// Returns the addresses of the running nodes as a `--bootstrap-servers` value.
@@ -118,24 +120,37 @@ impl Cluster {
         self.start(id, &[])
     }
 
+    fn format(&self, id: i32, extra_args: &[String]) -> Result<(), Failure> {
+        let mut command = self.command(id)?;
+        let status =
+            command.args(["--format", "--cluster-id", CLUSTER_ID]).args(extra_args).status()?;
+        if status.success() {
+            Ok(())
+        } else {
+            Err(format!("formatting node {id}: {status}").into())
+        }
+    }
+
     fn start(&mut self, id: i32, extra_args: &[String]) -> Result<(), Failure> {
-        let data_dir = self.data_dir(id);
+        let process = self.command(id)?.args(extra_args).spawn()?;
+        self.nodes.get_mut(&id).ok_or("no such node")?.process = Some(process);
+        Ok(())
+    }
+
+    fn command(&self, id: i32) -> Result<Command, Failure> {
         let output = self.directory.join(format!("{id}.log"));
         let output = OpenOptions::new().create(true).append(true).open(output)?;
-        let node = self.nodes.get_mut(&id).ok_or("no such node")?;
-        let process = Command::new(std::env::current_exe()?)
-            .args(["--id", &id.to_string(), "--cluster-id", CLUSTER_ID])
-            .args(["--listen", &format!("{}:{}", node.address.host, node.address.port)])
+        let Address { host, port } = self.address(id)?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args(["--id", &id.to_string(), "--listen", &format!("{host}:{port}")])
             .args(["--snapshot-records", "1000", "--election-timeout", "300"])
             .args(["--fetch-timeout", "600", "--data-dir"])
-            .arg(data_dir)
-            .args(extra_args)
+            .arg(self.data_dir(id))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
-            .stderr(output)
-            .spawn()?;
-        node.process = Some(process);
-        Ok(())
+            .stderr(output);
+        Ok(command)
     }
 
     /// Kills a node as `kill -9` does.
@@ -154,8 +169,9 @@ impl Cluster {
     pub(super) fn replace(&mut self, id: i32) -> Result<(), Failure> {
         self.kill(id)?;
         fs::remove_dir_all(self.data_dir(id))?;
-        let servers = self.servers();
-        self.start(id, &["--auto-join".to_owned(), "--bootstrap-servers".to_owned(), servers])
+        let args = ["--auto-join".to_owned(), "--bootstrap-servers".to_owned(), self.servers()];
+        self.format(id, &args)?;
+        self.start(id, &args)
     }
 
     /// Shuts these nodes down, and waits until they have exited successfully.

@@ -42,6 +42,13 @@ pub(super) fn format(
     random: &mut impl Random,
 ) -> io::Result<MetaProperties> {
     check_unused(root)?;
+    let cluster_id = identity.cluster_id.as_deref().unwrap_or_default();
+    if cluster_id.is_empty() {
+        return Err(invalid_input(
+            "the directory is not formatted. A new node needs --format and --cluster-id. A voter that \
+             has lost its directory must join as a new one, with --bootstrap-servers and no initial voters",
+        ));
+    }
     let node = NodeConfig {
         roles: Some(ProcessRoles::Controller),
         node_id: identity.node_id,
@@ -61,10 +68,6 @@ pub(super) fn format(
         return Err(invalid_input(
             "a new node needs --standalone or --initial-controllers, or else --bootstrap-servers to ask",
         ));
-    }
-    let cluster_id = identity.cluster_id.as_deref().unwrap_or_default();
-    if cluster_id.is_empty() {
-        return Err(invalid_input("a new node needs --cluster-id"));
     }
     // Kafka's cluster ids are 16 bytes in Base64. Characters that a properties file would have to
     // escape are rejected.

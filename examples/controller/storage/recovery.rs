@@ -37,6 +37,22 @@ pub(crate) struct Recovered {
 }
 
 impl Disk {
+    /// Locks and formats the directory, unless it is formatted.
+    pub(crate) fn format(
+        root: &Path,
+        identity: &Identity,
+        initial_voters: &InitialVoters,
+        now: Timestamp,
+        random: &mut impl Random,
+    ) -> io::Result<MetaProperties> {
+        let _lock = lock(root)?;
+        if MetaProperties::read(root)?.is_some() {
+            let message = format!("{}: it is formatted already", root.display());
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+        }
+        format::format(root, identity, initial_voters, now, random)
+    }
+
     /// Locks and opens the directory, and formats it if necessary.
     pub(crate) fn open(
         root: &Path,

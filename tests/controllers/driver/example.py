@@ -33,18 +33,21 @@ class ExampleController(Node):
         self._program = program
         self._command = [program, "--id", self.id, "--data-dir", self.data, "--listener", LISTENER]
         self._command += [contact.flag, contact.value, "--snapshot-records", snapshot_records, *self.flags]
-        self._format_flags = []
 
     def format(self, initial=()):
-        """Only sets flags: the node formats its directory at its first start."""
-        self._format_flags = ["--cluster-id", self.cluster]
+        """Without `initial` or static voters, it is formatted as a node that joins later."""
+        flags = ["--format", "--cluster-id", self.cluster]
         if initial:
-            self._format_flags += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
+            flags += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
+        ended = subprocess.run(self._command_with(*flags), capture_output=True, text=True, timeout=RESPONSE_SECONDS)
+        if ended.returncode != 0:
+            raise Died(f"node {self.id} is not formatted: {ended.stderr.strip()}")
 
     def start(self):
-        command = [str(word) for word in [*self._command, "--listen", self.identity.address, *self._format_flags]]
-        self._process = Process(f"node {self.id}", command, self.log, logged=True, is_server=True)
-        self._format_flags = []
+        self._process = Process(f"node {self.id}", self._command_with(), self.log, logged=True, is_server=True)
+
+    def _command_with(self, *flags: str) -> list[str]:
+        return [str(word) for word in [*self._command, "--listen", self.identity.address, *flags]]
 
     def fill(self, cluster):
         """Writes records until there are snapshots. `--load` checks that each record is on each node."""
