@@ -78,3 +78,26 @@ fn decode(bytes: &[u8]) -> Option<Entries> {
     };
     str::from_utf8(bytes).ok()?.strip_prefix(VERSION_LINE)?.lines().map(entry).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::decode;
+
+    #[test]
+    fn the_file_that_commit_91446f24_wrote_is_read_whole() {
+        let bytes = include_bytes!("../../../tests/released/states/caught-up-checkpoint");
+        let entries = decode(bytes).unwrap().into_iter();
+        let entries = entries.map(|(id, it)| {
+            (id.topic_id.to_string(), id.partition, it.offset, it.time.as_millis())
+        });
+        let expected = [
+            ("G7ngUplQTw26EQaXHQKafg", 0, 3, 1_798_554_647_235),
+            ("XmCm5OcyRSSDwhdjd_KMYw", 0, 0, 0),
+            ("b_Qg4jkkT0qZd2BRszFaeQ", 0, 0, 0),
+            ("f3XjeMH1TBC5iUyomooOKw", 0, 12, 1_798_554_647_255),
+        ];
+        let expected =
+            expected.map(|(id, partition, offset, ms)| (id.to_owned(), partition, offset, ms));
+        assert_eq!(entries.collect::<Vec<_>>(), expected);
+    }
+}
