@@ -8,7 +8,6 @@ use crate::sync::lock;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use kafka_coordination::producer::Compression;
-use lz4_flex::block::DecompressError;
 use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
@@ -40,6 +39,8 @@ const LZ4_CONTENT_SIZE: u8 = 1 << 3;
 const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
 /// The bit of a block's size that marks it as stored without compression.
 const LZ4_UNCOMPRESSED: u32 = 1 << 31;
+/// No LZ4 block expands by more: a byte adds at most 255 to the length of a match.
+const LZ4_MAX_RATIO: usize = 255;
 
 const ZSTD_MAGIC: &[u8] = b"\x28\xb5\x2f\xfd";
 /// The bit of the descriptor of a zstd frame whose window is its whole content.
@@ -231,8 +232,9 @@ fn lz4_header(input: &mut &[u8]) -> io::Result<(u8, usize)> {
 /// Decodes one LZ4 frame. Kafka ignores the content size, the content checksum, and bytes after the
 /// frame.
 ///
-/// The library's frame decoder zeroes the declared block size for each batch, which is 4 MiB for
-/// some clients.
+/// The blocks go to liblz4, as in the clients: `lz4_flex` accepts ends of a block that they refuse.
+/// A frame decoder would allocate the declared block size for each batch, which is 4 MiB for some
+/// clients.
 fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
     let mut header = None;
     move |out: &mut Vec<u8>| {
@@ -260,17 +262,21 @@ fn lz4(mut input: &[u8], reserve: impl Fn(usize)) -> impl FillChunk {
             out.copy_from_slice(block);
             return Ok(true);
         }
-        // A block does not state its decompressed size.
+        // A block does not state its decompressed size, nor does an error say that room is lacking.
+        let max_bytes = max_bytes.min(len * LZ4_MAX_RATIO);
         let mut room = len;
         loop {
             room = max_bytes.min(room * 8);
             allocate_block(out, room, &reserve);
-            match lz4_flex::block::decompress_into(block, out) {
-                Err(DecompressError::OutputTooSmall { .. }) if room < max_bytes => {}
-                decompressed => {
-                    out.truncate(decompressed.map_err(invalid)?);
+            let capacity = i32::try_from(room).map_err(invalid)?;
+            match lz4::block::decompress_to_buffer(block, Some(capacity), out) {
+                Ok(0) => return Err(invalid("an LZ4 block is empty, which Java cannot read")),
+                Ok(decompressed) => {
+                    out.truncate(decompressed);
                     return Ok(true);
                 }
+                Err(_) if room < max_bytes => {}
+                Err(_) => return Err(invalid("an LZ4 block is malformed or too large")),
             }
         }
     }

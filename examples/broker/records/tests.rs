@@ -356,6 +356,27 @@ fn an_lz4_block_may_fill_but_not_exceed_its_declared_size() {
 }
 
 #[test]
+fn an_lz4_block_ends_with_five_literals_and_is_not_empty() {
+    let validate = |blocks: &[&[u8]]| {
+        let mut frame = compressed(Lz4, b"")[..7].to_vec();
+        for block in blocks.iter().chain([&&[][..]]) {
+            frame.extend([&u32::try_from(block.len()).unwrap().to_le_bytes(), *block].concat());
+        }
+        validate_and_append(&[], batch(Lz4, 1, &frame)).map(drop)
+    };
+    // A record of 40 zeros: 7 literals, a match that repeats the last one, and more literals.
+    let block = |literals: u8| {
+        let tail = [1, 0, 21 - literals, literals << 4];
+        [&[0x7f], &*record_prefix(0, 40), &[0], &tail, &vec![0; literals.into()]].concat()
+    };
+    assert_eq!(validate(&[&block(5)]), Ok(()));
+    for literals in 0..4 {
+        assert_eq!(validate(&[&block(literals)]), Err(ErrorCode::InvalidRecord), "{literals}");
+    }
+    assert_eq!(validate(&[&[0], &block(5)]), Err(ErrorCode::InvalidRecord));
+}
+
+#[test]
 fn small_zstd_blocks_count_with_their_size() {
     let mut encoder = zstd::Encoder::new(Vec::new(), 0).unwrap();
     encoder.window_log(23).unwrap();
