@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 /// An error says what is expected, and never what was found: that may be a password.
 const FORMAT_ERROR: &str = "expected one entry: Module required key=\"value\" ... ;";
 const FILE_FORMAT_ERROR: &str = "expected Section { Module required key=\"value\" ... ; ... };";
+const QUOTE_ERROR: &str = "a closing quote is missing";
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
 /// It has no `Debug`, since the options are passwords.
@@ -25,19 +26,27 @@ struct Tokenizer<'a> {
     rest: &'a str,
     /// What a word may have, other than letters and digits.
     word_symbols: &'static str,
+    /// What follows the first string that lacks its closing quote.
+    after_open_string: Option<&'a str>,
 }
 
 pub(crate) fn parse(line: &str) -> Result<JaasEntry, &'static str> {
-    let mut tokens = Tokenizer { rest: line, word_symbols: "-_$." };
+    let mut tokens = Tokenizer { rest: line, word_symbols: "-_$.", after_open_string: None };
     let entry = tokens.text().and_then(|module| tokens.entry(module));
     entry.filter(|_| matches!(tokens.token(), Some(Token::End))).ok_or(FORMAT_ERROR)
 }
 
 /// Returns the entries of each section.
 pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<JaasEntry>>, String> {
-    let mut tokens = Tokenizer { rest: text.trim_start_matches('\u{feff}'), word_symbols: "-_$.*" };
+    let mut tokens = Tokenizer {
+        rest: text.trim_start_matches('\u{feff}'),
+        word_symbols: "-_$.*",
+        after_open_string: None,
+    };
     tokens.sections().map_err(|error| {
-        let line = text.split('\n').count() - tokens.rest.matches('\n').count();
+        let (rest, error) =
+            tokens.after_open_string.map_or((tokens.rest, error), |it| (it, QUOTE_ERROR));
+        let line = text.split('\n').count() - rest.matches('\n').count();
         format!("line {line}: {error}")
     })
 }
@@ -111,6 +120,11 @@ impl Tokenizer<'_> {
                 },
                 ('"' | '\'', rest) => {
                     let (text, rest) = unquote(rest, first)?;
+                    // As in Java, the string ends with its line at the latest.
+                    let rest = rest.strip_prefix(first).unwrap_or_else(|| {
+                        self.after_open_string.get_or_insert(rest);
+                        rest
+                    });
                     (Some(Token::Text(text)), rest)
                 }
                 // Kafka reads a number here, and refuses it.
@@ -127,13 +141,15 @@ impl Tokenizer<'_> {
     }
 }
 
-/// Reads a string up to its closing quote, and returns it with the rest of the line.
+/// Reads a string up to its closing quote or the end of its line, and returns it with the rest from
+/// there on.
 fn unquote(line: &str, quote: char) -> Option<(String, &str)> {
     let (mut text, mut chars) = (String::new(), line.chars());
     loop {
+        if chars.as_str().is_empty() || chars.as_str().starts_with([quote, '\n', '\r']) {
+            return Some((text, chars.as_str()));
+        }
         text.push(match chars.next()? {
-            '\n' | '\r' => return None,
-            char if char == quote => return Some((text, chars.as_str())),
             '\\' => match chars.next()? {
                 first @ '0'..='7' => {
                     let mut code = first.to_digit(8)?;

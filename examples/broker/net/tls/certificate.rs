@@ -5,12 +5,13 @@ use super::trust::{TrustError, TrustStore};
 use der::asn1::{AnyRef, ObjectIdentifier, UintRef};
 use der::oid::AssociatedOid;
 use der::oid::db::{rfc5912, rfc8410};
-use der::{Decode, Encode};
+use der::{Decode, Encode, Tag, Tagged};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::Name;
 
 const SIGNATURE_ALGORITHMS: [ObjectIdentifier; 7] = [
     rfc5912::ECDSA_WITH_SHA_256,
@@ -31,7 +32,9 @@ pub(super) struct Certificate {
 
 impl Certificate {
     pub(super) fn parse(der: &[u8]) -> Result<Self, TrustError> {
-        let parsed = CertificateInner::from_der(der).map_err(TrustError::Malformed)?;
+        let adjusted = starting_in_1970(der);
+        let parsed = CertificateInner::from_der(adjusted.as_deref().unwrap_or(der));
+        let parsed = parsed.map_err(TrustError::Malformed)?;
         Ok(Self { der: der.to_vec().into(), parsed })
     }
 
@@ -57,8 +60,16 @@ impl Certificate {
 
     /// The subject, as Java writes it.
     pub(super) fn name(&self) -> String {
-        let der = self.fields().subject().to_der().unwrap_or_default();
-        AnyRef::from_der(&der).ok().and_then(|it| subject::format(it.value())).unwrap_or_default()
+        format_name(self.fields().subject())
+    }
+
+    /// The subject, as Java compares it with an issuer.
+    pub(super) fn canonical_subject(&self) -> String {
+        canonical(self.fields().subject())
+    }
+
+    pub(super) fn canonical_issuer(&self) -> String {
+        canonical(self.fields().issuer())
     }
 
     pub(super) fn is_self_issued(&self) -> bool {
@@ -115,4 +126,33 @@ impl Certificate {
             other => other == rfc8410::ID_ED_25519,
         }
     }
+}
+
+fn format_name(name: &Name) -> String {
+    let der = name.to_der().unwrap_or_default();
+    AnyRef::from_der(&der).ok().and_then(|it| subject::format(it.value())).unwrap_or_default()
+}
+
+/// A name without its types of strings, letter case and repeated spaces.
+fn canonical(name: &Name) -> String {
+    format_name(name).to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// If a certificate is valid from before 1970, for which `der` has no date, returns a copy that is
+/// valid from January 1 of that year on. It serves only to read the fields.
+fn starting_in_1970(der: &[u8]) -> Option<Vec<u8>> {
+    let fields: Vec<AnyRef<'_>> =
+        Vec::<AnyRef<'_>>::from_der(der).ok()?.first()?.decode_as().ok()?;
+    // The algorithm and the issuer precede the validity.
+    let validity = fields.iter().filter(|it| it.tag() == Tag::Sequence).nth(2)?;
+    let start = *validity.decode_as::<Vec<AnyRef<'_>>>().ok()?.first()?;
+    let date: &[u8] = match (start.tag(), start.value()) {
+        (Tag::UtcTime, [b'5' | b'6', ..]) => b"700101",
+        (Tag::GeneralizedTime, time) if time < b"1970".as_slice() => b"19700101",
+        _ => return None,
+    };
+    let position = start.value().as_ptr().addr() - der.as_ptr().addr();
+    let mut adjusted = der.to_vec();
+    adjusted.get_mut(position..position + date.len())?.copy_from_slice(date);
+    Some(adjusted)
 }

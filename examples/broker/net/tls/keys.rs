@@ -51,8 +51,8 @@ impl Key {
         let (mut chain, mut next) = (vec![own], 0);
         while let Some(issued) = chain.get(next).copied() {
             // Several CAs have one name after a renewal. The peer finds the right one.
-            let named =
-                issuers.iter().filter(|it| it.fields().subject() == issued.fields().issuer());
+            let name = issued.canonical_issuer();
+            let named = issuers.iter().filter(|it| it.canonical_subject() == name);
             extend(&mut chain, named.filter(|_| !issued.is_self_issued()));
             next += 1;
         }

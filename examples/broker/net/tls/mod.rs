@@ -9,6 +9,7 @@ pub(crate) mod subject;
 mod suites;
 mod trust;
 mod verifier;
+mod warnings;
 
 use super::{Stream, crypto};
 use crate::config::file::{ConfigError, ListenerConfig};
@@ -22,7 +23,6 @@ use suites::SUITES;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use verifier::{ClientVerifier, ServerVerifier};
@@ -30,11 +30,11 @@ use webpki::EndEntityCert;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-const UNSUPPORTED_ALGORITHMS: &str =
-    "P-521, Ed448, DSA, RSA below 2,048 bits, SHA-1, and ECDSA with SHA-512 are not supported";
+const UNSUPPORTED_ALGORITHMS: &str = "P-521, Ed448, DSA, RSA below 2,048 bits, SHA-1, ECDSA with SHA-512, and RSA-PSS whose salt \
+     is not as long as its hash are not supported";
 
 /// What the errors of `rustls` mean, for certificates that Java accepts or that are mixed up.
-const EXPLANATIONS: [(&str, &str); 13] = [
+const EXPLANATIONS: [(&str, &str); 14] = [
     (
         "UnsupportedCertVersion",
         "It is an X.509 version 1 certificate. Issue it again with extensions",
@@ -46,8 +46,10 @@ const EXPLANATIONS: [(&str, &str); 13] = [
     ),
     (
         "UnknownIssuer",
-        "Neither it nor its issuer is in the trust store. An issuer needs CA:TRUE and keyCertSign",
+        "Neither it nor its issuer is in the trust store. An issuer needs CA:TRUE and keyCertSign, \
+         and its subject must have the same bytes as the issuer field",
     ),
+    ("BadDerTime", "Only a certificate in the trust store may be valid from before 1970"),
     ("UnsupportedSignatureAlgorithm", UNSUPPORTED_ALGORITHMS),
     ("NoSignatureSchemesInCommon", UNSUPPORTED_ALGORITHMS),
     (
@@ -107,7 +109,12 @@ impl TlsServer {
             let message = "no supported one fits the type of the key. Add one with ECDHE and GCM";
             return Err(config.get_or(SUITES, "").error(message));
         }
-        let (keys, verifies_clients) = (Arc::new(keys), verifier.offer_client_auth());
+        let verifies_clients = verifier.is_some();
+        let verifier = verifier.map_or_else(WebPkiClientVerifier::no_client_auth, |verifier| {
+            warnings::warn_of_own_chains(config, &keys, &verifier.store);
+            Arc::new(verifier)
+        });
+        let keys = Arc::new(keys);
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| ConfigError::new(SUITES, error))?
@@ -146,7 +153,8 @@ impl TlsClient {
             ConfigError::both(stores::key_store(config), stores::trust_store(config)),
             ConfigError::both(suites::provider(config), checks_name),
         )?;
-        stores::warn_of_peers(config, &keys, &store, checks_name);
+        warnings::warn_of_peers(config, &keys, &store, checks_name);
+        warnings::warn_of_own_chains(config, &keys, &store);
         let (keys, algorithms) = (Arc::new(keys), provider.signature_verification_algorithms);
         let verifier = Arc::new(ServerVerifier { store, algorithms, checks_name });
         let client = ClientConfig::builder_with_provider(provider)
@@ -165,21 +173,22 @@ impl TlsClient {
     }
 }
 
+/// `None` if clients are not asked for a certificate.
 fn client_verifier(
     config: &ListenerConfig<'_>,
     has_sasl: bool,
-) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
+) -> Result<Option<ClientVerifier>, ConfigError> {
     // As in Kafka, a listener with SASL ignores the key without the listener's prefix.
     let mode = if has_sasl { config.prefixed(CLIENT_AUTH) } else { config.get(CLIENT_AUTH) };
     let Some(mode) = mode.filter(|it| !it.value.eq_ignore_ascii_case("none")) else {
-        return Ok(WebPkiClientVerifier::no_client_auth());
+        return Ok(None);
     };
     let is_required = mode.value.eq_ignore_ascii_case("required");
     if !is_required && !mode.value.eq_ignore_ascii_case("requested") {
         return Err(mode.error("expected none, requested or required"));
     }
     let algorithms = crypto::tls_provider().signature_verification_algorithms;
-    Ok(Arc::new(ClientVerifier { store: stores::trust_store(config)?, algorithms, is_required }))
+    Ok(Some(ClientVerifier { store: stores::trust_store(config)?, algorithms, is_required }))
 }
 
 fn explain(error: &impl Display) -> String {

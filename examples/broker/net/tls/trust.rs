@@ -10,6 +10,7 @@ use der::asn1::{AnyRef, BitStringRef, ObjectIdentifier};
 use der::oid::AssociatedOid;
 use der::oid::db::{rfc4519, rfc5280};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 use thiserror::Error;
@@ -62,6 +63,7 @@ pub(super) struct TrustStore {
     /// Those that may also issue certificates.
     issuers: Vec<TrustAnchor<'static>>,
     subjects: Vec<DistinguishedName>,
+    canonical_subjects: BTreeSet<String>,
 }
 
 impl TrustStore {
@@ -72,12 +74,18 @@ impl TrustStore {
             self.issuers.push(anchor);
         }
         self.subjects.push(subject);
+        self.canonical_subjects.insert(certificate.canonical_subject());
         self.certificates.push(certificate.der.clone());
         Ok(())
     }
 
     pub(super) fn contains(&self, certificate: &CertificateDer<'_>) -> bool {
         self.certificates.contains(certificate)
+    }
+
+    /// Whether Java would find the issuer of a certificate here, by its name.
+    pub(super) fn names_issuer_of(&self, certificate: &Certificate) -> bool {
+        self.canonical_subjects.contains(&certificate.canonical_issuer())
     }
 
     /// The subjects by which a client chooses its certificate. None if they are too many to send.

@@ -13,7 +13,8 @@ use tokio_rustls::rustls::sign::SigningKey;
 
 /// The `AlgorithmIdentifier` of Ed25519.
 const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
-const NEVER: &[u8] = b"\x18\x0f99991231235959Z";
+/// The two dates of a validity.
+const FROM_2020_ON: &[u8] = b"\x17\x0d200101000000Z\x18\x0f99991231235959Z";
 
 #[derive(Clone)]
 pub(crate) struct Identity {
@@ -68,11 +69,11 @@ impl Identity {
 
     /// With these extensions besides the host. Without an issuer it signs itself.
     pub(super) fn with(name: &str, issuer: Option<&Self>, extensions: &[Vec<u8>]) -> Self {
-        Self::issue(name, issuer, 3, extensions, NEVER)
+        Self::issue(name, issuer, 3, extensions, FROM_2020_ON)
     }
 
     pub(super) fn with_version(name: &str, issuer: Option<&Self>, version: u8) -> Self {
-        Self::issue(name, issuer, version, &[], NEVER)
+        Self::issue(name, issuer, version, &[], FROM_2020_ON)
     }
 
     /// Self-signed, and also for the host 127.0.0.`last`.
@@ -81,7 +82,17 @@ impl Identity {
     }
 
     pub(super) fn expired(name: &str) -> Self {
-        Self::issue(name, None, 3, &[], b"\x17\x0d210101000000Z")
+        Self::issue(name, None, 3, &[], b"\x17\x0d200101000000Z\x17\x0d210101000000Z")
+    }
+
+    /// A root CA that is valid from this encoded time on.
+    pub(super) fn valid_from(name: &str, start: &[u8]) -> Self {
+        Self::issue(name, None, 3, &[authority()], &[start, b"\x18\x0f99991231235959Z"].concat())
+    }
+
+    /// The same CA, whose name is spelled as that of `other` in the certificates that it issues.
+    pub(super) fn spelled_as(&self, other: &Self) -> Self {
+        Self { name: other.name.clone(), ..self.clone() }
     }
 
     /// Adds the certificate of the issuer to the chain.
@@ -97,11 +108,11 @@ impl Identity {
         issuer: Option<&Self>,
         version: u8,
         extensions: &[Vec<u8>],
-        expiry: &[u8],
+        dates: &[u8],
     ) -> Self {
         let seed = tlv(4, &[&tlv(4, &[&crypto::random::<32>().unwrap()])]);
         let pkcs8 = tlv(0x30, &[b"\x02\x01\x00", ED25519, &seed]);
-        Self::certify(&pkcs8, name, issuer, version, extensions, expiry)
+        Self::certify(&pkcs8, name, issuer, version, extensions, dates)
     }
 
     /// With a P-256 key that lacks its public part, as Java writes it.
@@ -114,7 +125,7 @@ impl Identity {
         let fields = Vec::<AnyRef<'_>>::from_der(key.value()).unwrap();
         let key = tlv(4, &[&[fields[0], fields[1]].to_der().unwrap()]);
         let short = [version, algorithm, AnyRef::from_der(&key).unwrap()].to_der().unwrap();
-        let identity = Self::certify(pkcs8.as_ref(), name, Some(issuer), 3, &[], NEVER);
+        let identity = Self::certify(pkcs8.as_ref(), name, Some(issuer), 3, &[], FROM_2020_ON);
         Self { key_pem: pem("PRIVATE KEY", &short), ..identity }
     }
 
@@ -124,7 +135,7 @@ impl Identity {
         issuer: Option<&Self>,
         version: u8,
         extensions: &[Vec<u8>],
-        expiry: &[u8],
+        dates: &[u8],
     ) -> Self {
         let der = PrivatePkcs8KeyDer::from(pkcs8.to_vec()).into();
         let key = crypto::tls_provider().key_provider.load_private_key(der).unwrap();
@@ -135,7 +146,7 @@ impl Identity {
             if name.is_empty() { Vec::new() } else { [rdn(10, "Example"), rdn(3, name)].concat() };
         let name = tlv(0x30, &[&rdns]);
         let (issuer_name, issuer_key) = issuer.map_or((&name, &key), |it| (&it.name, &it.key));
-        let validity = tlv(0x30, &[b"\x17\x0d200101000000Z", expiry]);
+        let validity = tlv(0x30, &[dates]);
         let has_hosts = extensions.iter().any(|it| it[2..].starts_with(&[6, 3, 0x55, 0x1d, 17]));
         let host = if has_hosts { Vec::new() } else { hosts(&[1]) };
         let (version, extensions) = match version {

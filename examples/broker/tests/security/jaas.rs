@@ -71,6 +71,14 @@ async fn the_first_module_has_the_login_and_only_those_of_plain_have_users() {
     assert!(!admits(&args, "a", "p").await && args.warnings[0].contains("PLAIN has no users"));
 }
 
+#[tokio::test]
+async fn a_string_without_its_closing_quote_ends_with_the_line() {
+    let root = Directory::new("jaas-quote").unwrap();
+    let content = "KafkaServer { Plain required username=a password=p user_a=\"p q\r\nuser_b=r; };";
+    let args = load(&root, content, OPTION, "").unwrap();
+    assert!(admits(&args, "a", "p q").await && admits(&args, "b", "r").await);
+}
+
 #[test]
 fn the_path_of_the_file_has_the_forms_of_java() {
     let root = Directory::new("jaas-path").unwrap();
@@ -88,7 +96,7 @@ fn an_error_of_the_file_names_the_property_and_no_password() {
         ("", ".none", "cannot read"),
         ("KafkaClient { Plain required; };", "", "no section a.KafkaServer or KafkaServer"),
         ("KafkaServer {\nPlain required password=hunter2\n};\n", "", "line 3: expected Section"),
-        ("KafkaServer {\nPlain required password=\"hunter2;\n};", "", "line 2: expected Section"),
+        ("KafkaServer {\nPlain required password=\"hunter2;\n};", "", "line 2: a closing quote"),
         ("KafkaServer { Plain required; }", "", "line 1: expected Section"),
         ("A {};\nA {};", "", "line 2: an earlier section"),
         ("KafkaServer { Plain required password=hunter2; };", "", "username and password"),

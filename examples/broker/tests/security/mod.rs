@@ -5,6 +5,7 @@ mod chains;
 mod jaas;
 mod parsers;
 mod sasl;
+mod store_contents;
 mod store_formats;
 mod stores;
 mod tls;

@@ -8,7 +8,7 @@ use cbc::cipher::{BlockCipherEncrypt, BlockModeEncrypt, KeyInit, KeyIvInit};
 use der::Encode;
 use der::asn1::ObjectIdentifier;
 use pkcs5::pbes2::{Kdf, Parameters};
-use pkcs12::kdf::{Pkcs12KeyType, derive_key_utf8};
+use pkcs12::kdf::{Pkcs12KeyType, derive_key, derive_key_utf8};
 use sha1::{Digest, Sha1};
 
 const SALT: &[u8] = &[7; 20];
@@ -20,6 +20,8 @@ pub(super) enum Scheme {
     Aes(i32),
     TripleDes(i32),
     Rc2(i32),
+    /// Its key is derived from no bytes, which is how Bouncy Castle encodes an empty password.
+    TripleDesWithoutPassword,
 }
 
 fn sequence(parts: &[&[u8]]) -> Vec<u8> {
@@ -35,12 +37,11 @@ fn pkcs(arcs: &str) -> Vec<u8> {
 }
 
 fn encrypt_cbc<C: BlockCipherEncrypt + KeyInit>(
-    password: &str,
+    password: &[u8],
     len: usize,
     data: &[u8],
 ) -> Vec<u8> {
-    let derive =
-        |kind, len| derive_key_utf8::<Sha1>(password, SALT, kind, ITERATIONS, len).unwrap();
+    let derive = |kind, len| derive_key::<Sha1>(password, SALT, kind, ITERATIONS, len).unwrap();
     let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, len), derive(Pkcs12KeyType::Iv, 8));
     cbc::Encryptor::<C>::new_from_slices(&key, &iv).unwrap().encrypt_padded_vec::<Pkcs7>(data)
 }
@@ -49,6 +50,7 @@ impl Scheme {
     /// Returns the algorithm, followed by the encrypted data with this tag.
     fn encrypt(self, password: &str, tag: u8, data: &[u8]) -> Vec<u8> {
         let legacy = |claimed: i32| sequence(&[&tlv(4, &[SALT]), &claimed.to_der().unwrap()]);
+        let utf16: Vec<_> = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
         let (id, parameters, encrypted) = match self {
             Self::Aes(claimed) => {
                 let mut parameters = Parameters::generate_pbkdf2_sha256_aes256cbc(
@@ -63,9 +65,12 @@ impl Scheme {
                 ("5.13", parameters.to_der().unwrap(), encrypted)
             }
             Self::TripleDes(it) => {
-                ("12.1.3", legacy(it), encrypt_cbc::<des::TdesEde3>(password, 24, data))
+                ("12.1.3", legacy(it), encrypt_cbc::<des::TdesEde3>(&utf16, 24, data))
             }
-            Self::Rc2(it) => ("12.1.6", legacy(it), encrypt_cbc::<rc2::Rc2>(password, 5, data)),
+            Self::Rc2(it) => ("12.1.6", legacy(it), encrypt_cbc::<rc2::Rc2>(&utf16, 5, data)),
+            Self::TripleDesWithoutPassword => {
+                ("12.1.3", legacy(ITERATIONS), encrypt_cbc::<des::TdesEde3>(&[], 24, data))
+            }
         };
         [sequence(&[&pkcs(id), &parameters]), tlv(tag, &[&encrypted])].concat()
     }

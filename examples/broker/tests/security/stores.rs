@@ -11,22 +11,22 @@ const AES: Scheme = Scheme::Aes(ITERATIONS);
 const SCHEMES: [Scheme; 3] = [AES, Scheme::TripleDes(ITERATIONS), Scheme::Rc2(ITERATIONS)];
 
 /// Writes the file of `ssl.NAME.location`, and returns the lines for it.
-fn write(directory: &Directory, name: &str, bytes: &[u8], password: &str) -> String {
+pub(super) fn write(directory: &Directory, name: &str, bytes: &[u8], password: &str) -> String {
     let path = directory.path().join(name);
     std::fs::write(&path, bytes).unwrap();
     let path = path.display().to_string().replace('\\', "/");
     format!("ssl.{name}.location={path}\nssl.{name}.password={password}\n")
 }
 
-fn both_formats(store: Store<'_>) -> [Vec<u8>; 2] {
+pub(super) fn both_formats(store: Store<'_>) -> [Vec<u8>; 2] {
     [store.jks(), store.pkcs12(Some(AES), ITERATIONS)]
 }
 
-fn mutual(keys: &str) -> Args {
+pub(super) fn mutual(keys: &str) -> Args {
     member("SSL", &format!("{keys}\nssl.client.auth=required")).unwrap()
 }
 
-fn load_error(keys: &str) -> Option<String> {
+pub(super) fn load_error(keys: &str) -> Option<String> {
     let file = ConfigFile::parse(keys.as_bytes()).unwrap();
     TlsClient::new(&ListenerConfig::new(&file, "a")).err().map(|it| it.to_string())
 }

@@ -8,12 +8,13 @@ mod pfx;
 
 use super::certificate::Certificate;
 use super::keys::{Key, KeyStore};
-use super::trust::TrustStore;
+use super::trust::{TrustError, TrustStore};
+use super::warnings::warn_of;
 use crate::config::file::{self, ConfigError, ListenerConfig, Setting};
-use der::asn1::ObjectIdentifier;
+use der::Decode;
+use der::asn1::{AnyRef, ObjectIdentifier};
 use pbe::{Budget, MAX_ITERATIONS, MAX_PASSWORD_BYTES, Password};
 use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
-use std::collections::BTreeMap;
 use thiserror::Error;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -24,11 +25,18 @@ const DEFAULT_TRUST_STORE: &str = "javax.net.ssl.trustStore";
 const MAX_KEYS: usize = 32;
 const MAX_CERTIFICATES: usize = 10_000;
 
-/// Why a store cannot be read. The errors of parsers may quote their input, so none is kept.
+/// Why a store cannot be read. The errors of parsers may quote their input, so only those about
+/// certificates are kept.
 #[derive(Debug, Error)]
 enum StoreError {
     #[error("the store is damaged, or is not of its type. Restore the file, or correct the type")]
     Damaged,
+    #[error("its section at line {0} is damaged. Restore it, or remove it")]
+    DamagedSection(usize),
+    #[error("its certificate {0} is damaged. Restore it, or remove it")]
+    DamagedCertificate(usize),
+    #[error("its certificate {0} is damaged or not supported: {1}. Replace it")]
+    Certificate(usize, TrustError),
     #[error("it does not open the store. Correct it, or restore the store if that is damaged")]
     Password,
     #[error("it is longer than {MAX_PASSWORD_BYTES} bytes. Give the store a shorter one")]
@@ -59,6 +67,8 @@ struct Entries {
     /// The certificates that Java trusts. They include that of each key, but not its issuers.
     trusted: Vec<CertificateDer<'static>>,
     others: Vec<CertificateDer<'static>>,
+    /// The line of the first section of PEM that is skipped, other than in a comment.
+    skipped_line: Option<usize>,
 }
 
 enum StoredKey {
@@ -86,13 +96,19 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
     let inline_chain = is_pem.then(|| config.non_empty("ssl.keystore.certificate.chain")).flatten();
     let inline_chain = inline_chain.map(|setting| {
         let entries = pem::read(setting.value.as_bytes()).map_err(|it| setting.error(it))?;
-        entries.require_pem_certificates(setting).map(|()| entries.trusted)
+        entries.warn_of_skipped(config, setting);
+        entries.require_pem_certificates(setting)?;
+        parse_chain(&entries.trusted).map_err(|it| setting.error(it))
     });
     let inline_chain = inline_chain.transpose()?;
+    if entries.keys.is_empty() {
+        return Err(entries.lacks(source, "expected a private key in the store"));
+    }
     let key_password = config.non_empty(KEY_PASSWORD);
     let password = key_password.or(password).unwrap_or(Setting { value: "", ..source });
     let password = Password::new(password.value).map_err(|it| password.error(it))?;
-    let others = parse_all(entries.others.iter().chain(&entries.trusted));
+    let mut others = parse_chain(&entries.others).map_err(|it| source.error(it))?;
+    others.extend(parse_trusted(config, source, &entries.trusted, |_| Ok(()))?);
     let (mut keys, mut refusal) = (Vec::new(), None);
     for (key, chain) in entries.keys {
         let key = match key {
@@ -101,15 +117,19 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
                 .decrypt_key(&key, &mut budget)
                 .map_err(|it| it.blame(config, source, KEY_PASSWORD))?,
         };
-        match Key::new(&key, &parse_all(inline_chain.as_ref().unwrap_or(&chain)), &others) {
+        let chain = match &inline_chain {
+            Some(chain) => chain.clone(),
+            None => parse_chain(&chain).map_err(|it| source.error(it))?,
+        };
+        match Key::new(&key, &chain, &others) {
             Ok(key) => keys.push(key),
             Err(reason) => refusal = Some(reason),
         }
     }
-    if keys.is_empty() {
-        return Err(source.error(refusal.unwrap_or("expected a private key in the store")));
-    }
     if let Some(reason) = refusal {
+        if keys.is_empty() {
+            return Err(source.error(reason));
+        }
         config.file.warn(source.key, format_args!("one of its keys is not used: {reason}"));
     }
     let chains = keys.iter().flat_map(|it| &it.chain);
@@ -127,20 +147,6 @@ pub(super) fn key_store(config: &ListenerConfig<'_>) -> Result<KeyStore, ConfigE
 pub(super) fn key_store_source<'a>(config: &ListenerConfig<'a>) -> Setting<'a> {
     let location = || config.get_or("ssl.keystore.location", "");
     config.non_empty("ssl.keystore.key").unwrap_or_else(location)
-}
-
-/// The certificates of a broker's peers are usually made like its own. If it refuses them, a start
-/// fails only after Kafka has been stopped.
-pub(super) fn warn_of_peers(
-    config: &ListenerConfig<'_>,
-    keys: &KeyStore,
-    store: &TrustStore,
-    checks_name: bool,
-) {
-    let own = keys.certificates();
-    let refused = own.filter_map(|it| Some((it, it.unsupported_for_server(store, checks_name)?)));
-    let effect = "This broker refuses brokers and controllers that have such a certificate";
-    warn_of(config, key_store_source(config), refused, effect);
 }
 
 /// The certificates that the certificate of a peer must be, or be signed with.
@@ -169,16 +175,10 @@ pub(super) fn trust_store(config: &ListenerConfig<'_>) -> Result<TrustStore, Con
                        or keep Kafka on this node";
         config.file.warn(CHECK_REVOCATION, message);
     }
-    let (mut store, certificates) = (TrustStore::default(), parse_all(&entries.trusted));
-    let added = certificates.iter().filter(|it| store.add(it).is_ok()).count();
-    match entries.trusted.len() - added {
-        0 => {}
-        _ if added == 0 => return Err(source.error(StoreError::Damaged)),
-        count => {
-            let message =
-                format!("{count} of its certificates cannot be parsed, and are not trusted");
-            config.file.warn(source.key, message);
-        }
+    let mut store = TrustStore::default();
+    let certificates = parse_trusted(config, source, &entries.trusted, |it| store.add(it))?;
+    if certificates.is_empty() && !entries.trusted.is_empty() {
+        return Err(source.error("all of its certificates are damaged or not supported"));
     }
     let refused = certificates.iter().filter_map(|it| Some((it, it.unsupported()?)));
     warn_of(config, source, refused, "Peers that depend on it may be refused");
@@ -190,27 +190,44 @@ fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x80..=0x84, ..])
 }
 
-fn parse_all<'a>(all: impl IntoIterator<Item = &'a CertificateDer<'static>>) -> Vec<Certificate> {
-    all.into_iter().filter_map(|it| Certificate::parse(it).ok()).collect()
+/// Parses a certificate, whose number counts from 1.
+fn parse(number: usize, der: &[u8]) -> Result<Certificate, StoreError> {
+    Certificate::parse(der).map_err(|error| match Vec::<AnyRef<'_>>::from_der(der) {
+        Ok(_) => StoreError::Certificate(number, error),
+        Err(_) => StoreError::DamagedCertificate(number),
+    })
 }
 
-/// Warns once for each cause, since a copy of Java's default store has many old certificates.
-fn warn_of<'a>(
+/// Parses certificates of a key. None is skipped: without it, peers may not reach their trusted CA.
+fn parse_chain(chain: &[CertificateDer<'static>]) -> Result<Vec<Certificate>, StoreError> {
+    (1..).zip(chain).map(|(number, der)| parse(number, der)).collect()
+}
+
+/// Parses trusted certificates, and passes each to `add`. One with a broken encoding fails the store,
+/// as in Kafka. Java may read any other, so that is left out with a warning.
+fn parse_trusted(
     config: &ListenerConfig<'_>,
     source: Setting<'_>,
-    refused: impl Iterator<Item = (&'a Certificate, &'static str)>,
-    effect: &str,
-) {
-    let mut by_cause = BTreeMap::new();
-    for (certificate, cause) in refused {
-        by_cause.entry(cause).and_modify(|(_, more)| *more += 1).or_insert((certificate, 0));
+    trusted: &[CertificateDer<'static>],
+    mut add: impl FnMut(&Certificate) -> Result<(), TrustError>,
+) -> Result<Vec<Certificate>, ConfigError> {
+    let (mut certificates, mut first_error) = (Vec::new(), None);
+    for (number, der) in (1..).zip(trusted) {
+        let added = parse(number, der).and_then(|it| {
+            add(&it).map(|()| it).map_err(|error| StoreError::Certificate(number, error))
+        });
+        match added {
+            Ok(certificate) => certificates.push(certificate),
+            Err(error @ StoreError::DamagedCertificate(_)) => return Err(source.error(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
     }
-    for (cause, (first, more)) in by_cause {
-        let more = if more == 0 { String::new() } else { format!(" (and {more} more)") };
-        let message =
-            format!("the certificate {:?}{more} {cause}. {effect}. Replace it", first.name());
+    if let Some(error) = first_error {
+        let count = trusted.len() - certificates.len();
+        let message = format!("{count} of its certificates are not used. First, {error}");
         config.file.warn(source.key, message);
     }
+    Ok(certificates)
 }
 
 impl<'a> Store<'a> {
@@ -264,6 +281,7 @@ impl<'a> Store<'a> {
         };
         let entries =
             entries.map_err(|it| it.blame(config, source, &format!("{store}.password")))?;
+        entries.warn_of_skipped(config, source);
         Ok(Some(Self { source, password, is_pem, entries, budget }))
     }
 }
@@ -275,9 +293,26 @@ impl Entries {
         is_small.then_some(()).ok_or(StoreError::Entries)
     }
 
+    fn warn_of_skipped(&self, config: &ListenerConfig<'_>, source: Setting<'_>) {
+        if let Some(line) = self.skipped_line {
+            let message = format!(
+                "its section at line {line} is cut off or not in Base64, and is skipped, as by Kafka"
+            );
+            config.file.warn(source.key, message);
+        }
+    }
+
+    /// The error of a store without what is `expected`, which a skipped section may have had.
+    fn lacks(&self, source: Setting<'_>, expected: &str) -> ConfigError {
+        match self.skipped_line {
+            Some(line) => source.error(StoreError::DamagedSection(line)),
+            None => source.error(expected),
+        }
+    }
+
     fn require_pem_certificates(&self, source: Setting<'_>) -> Result<(), ConfigError> {
         if self.trusted.is_empty() {
-            Err(source.error("expected certificates in PEM"))
+            Err(self.lacks(source, "expected certificates in PEM"))
         } else {
             Ok(())
         }
@@ -292,7 +327,10 @@ impl StoreError {
         source: Setting<'_>,
         password: &str,
     ) -> ConfigError {
-        match (&self, config.non_empty(password)) {
+        // An empty password of a store is tried, and one of a key stands for that of its store.
+        let setting =
+            config.get(password).filter(|it| password != KEY_PASSWORD || !it.value.is_empty());
+        match (&self, setting) {
             (Self::Password | Self::LongPassword, Some(password)) => {
                 password.error(format_args!("{self} ({})", source.key))
             }

@@ -111,6 +111,22 @@ impl<'a> Password<'a> {
         data: &[u8],
         budget: &mut Budget,
     ) -> Result<Vec<u8>, StoreError> {
+        match self.decrypt_once(algorithm, data, budget) {
+            // Bouncy Castle and GnuTLS leave out the terminator of an empty password. Java tries both.
+            Err(StoreError::Password) if self.text.is_empty() => {
+                Self { text: "", terminated_utf16: Vec::new() }
+                    .decrypt_once(algorithm, data, budget)
+            }
+            result => result,
+        }
+    }
+
+    fn decrypt_once(
+        &self,
+        algorithm: &AlgorithmIdentifierOwned,
+        data: &[u8],
+        budget: &mut Budget,
+    ) -> Result<Vec<u8>, StoreError> {
         let parameters = algorithm.parameters.as_ref().map_or(AnyRef::NULL, AnyRef::from);
         let mut legacy = || {
             let parameters: Pkcs12PbeParams = parameters.decode_as()?;
