@@ -23,7 +23,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Entries, StoreError> {
         let is_certificate = label.ends_with("CERTIFICATE");
         if !is_certificate && (key.is_some() || !label.ends_with("PRIVATE KEY")) {
             continue;
-        } else if body.contains("4,ENCRYPTED") {
+        }
+        if body.contains("4,ENCRYPTED") {
             return Err(StoreError::TraditionalEncryption);
         }
         let der = BASE64_STANDARD_NO_PAD.decode(base64.trim_end_matches('='));
