@@ -3,7 +3,7 @@
 
 use crate::console::RateLimitedWarning;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::log::{Log, LogManager};
+use crate::log::{Log, LogManager, Occasion};
 use crate::partition::{Partition, Replicas};
 use crate::tasks::propagate_panic;
 use crate::topics::{MetadataCache, Topics};
@@ -51,7 +51,7 @@ impl Scheduler {
                     // The next flush reports the error.
                     let _ = partition.log().release_if_idle();
                 }
-                it.logs.checkpoint_caught_up(&it.cache.topics());
+                it.logs.checkpoint_caught_up(&it.cache.topics(), Occasion::Interval);
                 if let Err(error) = it.logs.checkpoint(&it.replicas) {
                     CHECKPOINT_WARNING
                         .warn(format_args!("high watermarks are not stored: {error}"));

@@ -3,6 +3,7 @@
 
 use super::effect::{EffectQueue, QueuedEffect};
 use super::manager::{Context, ReplicaManager};
+use super::replica::NEVER;
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
 use crate::events::warn;
@@ -11,6 +12,9 @@ use crate::topic::{TopicIdPartition, TopicName};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
+
+/// How many times `replica.lag.time.max.ms` a follower's fetch may have taken to reach its leader.
+const MAX_DELAY_IN_LAG_TIMES: i64 = 10;
 
 /// A fetch request that is in flight.
 ///
@@ -21,12 +25,17 @@ use core::mem;
 pub struct PendingFetch {
     leader_id: i32,
     manager_created: Monotonic,
+    sent_at: Monotonic,
 }
 
 impl PendingFetch {
     /// The broker to which the request goes.
     pub const fn leader_id(&self) -> i32 {
         self.leader_id
+    }
+
+    pub(crate) const fn sent_at(&self) -> Monotonic {
+        self.sent_at
     }
 }
 
@@ -137,6 +146,9 @@ pub(super) struct FollowerState {
     pub(super) leader_high_watermark: i64,
     /// Whether there was such a response in this leader epoch.
     pub(super) has_matched_leader: bool,
+    /// Whether the partition was in each request since that response, and got no other. A session
+    /// omits it only while `leader_high_watermark` holds.
+    pub(super) knows_high_watermark: bool,
     /// An empty log that starts above this offset may have diverged. `None` if it is not in doubt.
     pub(super) validated_start_offset: Option<i64>,
 }
@@ -158,6 +170,8 @@ struct Fetcher {
     sent_delta: RequestDelta,
     is_in_flight: bool,
     is_fetch_effect_queued: bool,
+    /// When the last request was sent that got a response without a top-level error.
+    last_answered: Option<Monotonic>,
 }
 
 #[derive(Debug, Default)]
@@ -259,6 +273,8 @@ impl Partition {
         fetcher.ready_count += usize::from(state == FetchState::Ready);
         follower.state = state;
         follower.is_request_current = false;
+        follower.knows_high_watermark &=
+            matches!(state, FetchState::Ready | FetchState::AwaitingHost);
         fetcher.queue_fetch_effect(leader_id, &mut cx.effects);
         self.include_in_next_fetch(cx);
     }
@@ -330,11 +346,30 @@ impl ReplicaManager {
         let fetcher = fetcher.filter(|fetcher| fetcher.can_fetch())?;
         fetcher.begin_request(leader_id, &mut self.partitions);
         let partitions = FetchPartitions { partitions: &self.partitions, fetcher };
-        Some((PendingFetch { leader_id, manager_created: self.cx.created }, partitions))
+        let fetch = PendingFetch { leader_id, manager_created: self.cx.created, sent_at: now };
+        Some((fetch, partitions))
     }
 
-    /// Backs off those of these partitions that the next request to a leader would contain. Call it
-    /// directly before [`begin_fetch`](Self::begin_fetch).
+    /// A time at which this replica is known to have had all committed records. O(replicas).
+    pub(crate) fn caught_up_at(&self, partition: &Partition) -> Option<Monotonic> {
+        if let Some(follower) = partition.follower() {
+            let is_caught_up = follower.knows_high_watermark
+                && follower.state == FetchState::Ready
+                && partition.log.end_offset() >= follower.leader_high_watermark;
+            let fetcher = self.cx.fetchers.by_leader.get(&partition.leader_id?)?;
+            return fetcher.last_answered.filter(|_| is_caught_up);
+        }
+        // A leader may be deposed without knowing it. Its successor comes from the ISR, and did not
+        // lead yet when it sent its last fetch.
+        let isr = partition.followers().iter().filter(|it| it.is_in_isr());
+        let fetched = isr.map(|it| it.last_caught_up_time(self.cx.brokers.get(it.broker))).min()?;
+        let max_delay_ms =
+            self.cx.config.replica_lag_time_max_ms.saturating_mul(MAX_DELAY_IN_LAG_TIMES);
+        (fetched != NEVER).then(|| fetched.saturating_add(max_delay_ms.saturating_neg()))
+    }
+
+    /// Backs off those of these partitions that the next request to a leader would contain, unless
+    /// they have caught up. Call it directly before [`begin_fetch`](Self::begin_fetch).
     #[cfg(feature = "access")]
     pub(crate) fn postpone_fetch(
         &mut self,
@@ -353,6 +388,9 @@ impl ReplicaManager {
                 && let Some(partition) = self.partitions.get_mut(key)
                 && partition.leader_id == Some(leader_id)
                 && partition.is_ready_for_fetch()
+                // Its next fetch adds a follower that has caught up to the ISR.
+                && (partition.fetcher_lag() > 0
+                    || partition.follower().is_some_and(|it| !it.has_matched_leader))
             {
                 partition.back_off(&mut self.cx, start);
             }
@@ -373,6 +411,10 @@ impl ReplicaManager {
         if error == ErrorCode::FetchSessionTopicIdError {
             self.fail_fetch(fetch, now);
         } else if self.has_begun(&fetch) {
+            let fetcher = self.cx.fetchers.by_leader.get_mut(&fetch.leader_id);
+            if let Some(fetcher) = fetcher.filter(|_| error == ErrorCode::None) {
+                fetcher.last_answered = Some(fetch.sent_at);
+            }
             self.end_request(fetch);
         }
     }

@@ -241,6 +241,9 @@ impl ReplicaManager {
         }
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).filter(|partition| partition.awaits(fetch))?;
+        if let Role::Follower(follower) = &mut partition.role {
+            follower.knows_high_watermark = false;
+        }
         match (response.error, partition.note_validation(response)) {
             (ErrorCode::None, None) => {
                 return partition.handle_records(response, batches, corruption, cx, now);
@@ -462,6 +465,7 @@ impl Partition {
         if let Role::Follower(follower) = &mut self.role {
             follower.leader_high_watermark = response.high_watermark.max(0);
             follower.has_matched_leader = true;
+            follower.knows_high_watermark = true;
         }
         // A former leader may have overwritten its log while it sent the response (KAFKA-18723).
         let leader_epoch = self.leader_epoch;

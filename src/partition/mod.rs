@@ -15,7 +15,11 @@
 //!
 //! # What a host calls
 //!
-//! `broker::Replication` makes these calls for a host whose logs are `broker::PartitionLog`s.
+//! `broker::Replication` makes these calls for a host whose logs are `broker::PartitionLog`s. Only it
+//! has three repairs of Kafka's defects. Without it, a follower with an empty log can skip records
+//! after an unclean election, and lose them when it is elected. A follower can keep the producer
+//! state of diverged records. And a replica of a compacted topic that was away can serve deleted
+//! keys and aborted records.
 //!
 //! | event | methods of [`ReplicaManager`] |
 //! | --- | --- |

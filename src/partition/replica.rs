@@ -6,7 +6,7 @@ use crate::time::Monotonic;
 
 /// The sentinel for the time of an event that has not happened. Kafka uses 0, but a monotonic clock
 /// may start at 0.
-const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
+pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
 
 /// The log start offset and log end offset of a follower that has not fetched. It is below every
 /// real offset, so it keeps the high watermark and the low watermark from advancing.

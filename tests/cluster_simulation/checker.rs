@@ -37,6 +37,9 @@ pub(crate) enum Invariant {
     ReplicasServeSameValues,
     /// A replica that ends where the committed log ends has the open transactions of that log.
     ReplicasHaveSameOpenTransactions,
+    /// A replica has each committed, live record that Kafka's would have. An operator can elect any
+    /// replica at any time, so this holds after each change of a follower's log.
+    ReplicaKeepsLiveRecords,
     /// CM-12: a broker acts on no metadata image that is older than its own registration.
     NoStaleMetadataImage,
     /// CM-13: a broker hosts a coordinator exactly for the partitions that it leads in its metadata

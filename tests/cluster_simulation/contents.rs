@@ -39,6 +39,18 @@ impl<'a> Contents<'a> {
     }
 }
 
+/// The offsets and keys of the live records of a compacted topic that a replica has.
+pub(crate) fn live_records(storage: &Storage, log: &CommittedLog) -> Vec<(i64, Vec<u8>)> {
+    let offsets = log.start_offset..log.end_offset();
+    let live = Contents::of(&log.bytes, &offsets, |it| log.is_aborted(it.base_offset));
+    let stored = live.0.into_iter().filter(|(key, (offset, value))| {
+        let batch = storage.batches_from(*offset).first().filter(|it| log.contains(it.0));
+        read(batch.filter(|it| it.0.base_offset == *offset).map(|it| &it.1))
+            .any(|it| records(&it).contains(&(key, *value)))
+    });
+    stored.map(|(key, (offset, _))| (offset, key.to_vec())).collect()
+}
+
 /// Whether a replica has fetched past a removed tombstone or marker that applies to its records.
 pub(crate) fn has_missed_deletion(storage: &Storage, log: &CommittedLog) -> bool {
     let stored: Vec<_> = read(storage.batches.iter().map(|it| &it.1)).collect();

@@ -110,8 +110,8 @@ impl Simulation {
     fn await_convergence(&mut self) {
         self.run_until(Invariant::ReplicasConverge, CONVERGENCE_MS, |simulation| {
             let not_idle = simulation.brokers.iter().position(|broker| !broker.is_idle());
-            let not_idle =
-                not_idle.map(|id| format!("broker {id} is down, or has delayed operations"));
+            let not_idle = not_idle
+                .map(|id| format!("broker {id} is down, or has delayed operations or copies"));
             not_idle.or_else(|| {
                 convergence_failure(
                     &simulation.controller,

@@ -46,6 +46,7 @@ pub(crate) fn first_value<'a>(batch: &RecordBatch<'a>) -> &'a [u8] {
 }
 
 #[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Storage {
     pub(crate) batches: Vec<(BatchId, Bytes)>,
     /// The producer state snapshots, with the aborted transactions.
@@ -62,6 +63,8 @@ pub(crate) struct Storage {
     pub(crate) caught_up: Option<CaughtUp>,
     /// Whether a compacted log was empty, and has not been in sync since.
     pub(crate) is_copy_unfinished: bool,
+    /// Whether the log has missed a tombstone or a marker, and has known that it needs a refetch.
+    pub(crate) awaits_refetch: bool,
     /// A crash loses no batch below this offset. The cleaner flushes the log.
     flushed_offset: i64,
     is_changed: bool,
@@ -93,6 +96,16 @@ impl Storage {
         self.verified_offset = self.verified_offset.min(id.base_offset);
         self.is_changed = true;
         Ok(())
+    }
+
+    /// Swaps in the batches of a copy, which are flushed.
+    pub(crate) fn replace_batches(&mut self, copy: Self) {
+        self.batches = copy.batches;
+        self.checkpoints.clear();
+        self.flushed_offset = self.batches.last().map_or(0, |it| it.0.end_offset);
+        self.verified_offset = 0;
+        self.is_changed = true;
+        self.awaits_refetch = false;
     }
 
     /// Whether a batch was appended or compacted since the last call.

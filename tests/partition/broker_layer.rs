@@ -3,6 +3,7 @@
 mod compaction;
 mod empty_logs;
 mod failed_updates;
+mod refetch;
 
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;

@@ -63,6 +63,10 @@ impl Broker {
     /// Fetches from a leader that has a batch for each partition, and creates no sessions. Returns
     /// the partitions of the request.
     fn fetch_from(&mut self, leader_id: i32) -> Vec<i32> {
+        self.fetch_below(leader_id, i64::MAX)
+    }
+
+    fn fetch_below(&mut self, leader_id: i32, high_watermark: i64) -> Vec<i32> {
         let Self { replication, logs, now, .. } = self;
         let Some((mut fetch, request)) =
             replica_fetch_request(replication, leader_id, VERSION, *now)
@@ -73,6 +77,7 @@ impl Broker {
         let partitions = requested.clone().map(|it| {
             PartitionData::default()
                 .with_partition_index(it.partition)
+                .with_high_watermark(high_watermark)
                 .with_log_start_offset(0)
                 .with_records(Some(Bytes::from(batch(it.fetch_offset))))
         });
@@ -136,6 +141,15 @@ fn a_follower_in_the_isr_uses_the_quota_and_is_not_throttled() {
         broker.advance(50);
     }
     assert!((1..5).contains(&broker.logs[1].end_offset()));
+}
+
+#[test]
+fn a_follower_that_has_caught_up_sends_the_fetch_that_adds_it_to_the_isr() {
+    let mut broker = follower(ReplicationConfig::default(), &[&[2]]);
+    broker.set_rate("follower", Some("0"));
+    broker.set_replicas("follower", Some("*"));
+    assert_eq!([broker.fetch_below(2, 1), broker.fetch_from(2)], [[0], [0]]);
+    assert!(broker.fetch_from(2).is_empty());
 }
 
 #[test]

@@ -14,8 +14,38 @@ use tracing::warn;
 
 const FILE: &str = "caught-up-checkpoint";
 const VERSION_LINE: &str = "0\n";
+/// How far the time of an idle replica advances before the file is written for that alone.
+const IDLE_INTERVAL_MS: i64 = 60_000;
 
 pub(super) type Entries = BTreeMap<TopicIdPartition, CaughtUp>;
+
+/// When the files are written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Occasion {
+    Start,
+    Interval,
+    Shutdown,
+}
+
+impl Occasion {
+    fn is_due(self, stored: &Entries, current: &Entries) -> bool {
+        let mut pairs = current.iter().map(|(id, new)| (stored.get(id), new));
+        let is_recent = |old: &CaughtUp, new: &CaughtUp| {
+            old.offset == new.offset
+                && old.time <= new.time
+                && new.time.millis_since(old.time) < IDLE_INTERVAL_MS
+        };
+        match self {
+            // The time of a log that has lost its tail must not apply once the log has grown again.
+            Self::Start => pairs.any(|(old, new)| old.is_some_and(|it| it.offset > new.offset)),
+            Self::Interval => {
+                stored.len() != current.len()
+                    || !pairs.all(|(old, new)| old.is_some_and(|it| is_recent(it, new)))
+            }
+            Self::Shutdown => stored != current,
+        }
+    }
+}
 
 /// The content of each directory's file. Nothing is written before they are read.
 #[derive(Debug, Default)]
@@ -41,13 +71,18 @@ impl CaughtUpCheckpoints {
     }
 
     /// Writes the files that these entries change. An offline replica keeps its entry.
-    pub(super) fn write(&self, store: &Store, current: &Entries) -> io::Result<()> {
+    pub(super) fn write(
+        &self,
+        store: &Store,
+        current: &Entries,
+        occasion: Occasion,
+    ) -> io::Result<()> {
         let update = |(directory, stored): (&LogDir, &mut Entries)| {
             let mut entries = stored.clone();
             entries.extend(current);
             entries
                 .retain(|id, _| store.directory_of(*id).is_some_and(|it| ptr::eq(it, directory)));
-            if entries != *stored {
+            if occasion.is_due(stored, &entries) {
                 let (path, content) = (directory.path.join(FILE), encode(&entries));
                 directory.reserve.write(Priority::Cleanup, content.len(), || {
                     disk::replace_synced(&path, content.as_bytes())

@@ -1,7 +1,7 @@
 //! All logs of the broker: the limits that they share, and how they are opened in the log
 //! directories, checkpointed and deleted. Kafka: `LogManager`.
 
-use super::caught_up::CaughtUpCheckpoints;
+use super::caught_up::{CaughtUpCheckpoints, Occasion};
 use crate::console::RateLimitedWarning;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::log::{
@@ -254,13 +254,13 @@ impl LogManager {
 
     /// Stores when a member's replicas of compacted topics were last caught up, if that has changed.
     /// An error only warns: the previous times stay valid.
-    pub(crate) fn checkpoint_caught_up(&self, topics: &Topics) {
+    pub(crate) fn checkpoint_caught_up(&self, topics: &Topics, occasion: Occasion) {
         let store = self.store.as_ref().filter(|_| self.user_topic_resources.is_replicated);
         let Some(store) = store else { return };
         let compacted = topics.all().filter(|topic| topic.config.log.topic.compact);
         let replicas = compacted.flat_map(|topic| topic.replicas.iter().flatten());
-        let current = replicas.filter_map(|it| Some((it.id, it.log().state.caught_up()?)));
-        if let Err(error) = self.caught_up.write(store, &current.collect()) {
+        let current = replicas.filter_map(|it| Some((it.id, it.caught_up()?)));
+        if let Err(error) = self.caught_up.write(store, &current.collect(), occasion) {
             CAUGHT_UP_WARNING.warn(format_args!("a checkpoint is not stored: {error}"));
         }
     }

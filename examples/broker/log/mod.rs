@@ -10,7 +10,7 @@
 //! | [`files`] | the folder, and the queue of its renames and deletions |
 //! | [`local`], [`flush`] | appends and rolls; what is fsynced, and when |
 //! | [`follower`] | the `LogStorage` trait: a follower's appends and truncations, and the replay |
-//! | [`retention`], [`compaction`] | removing records |
+//! | [`retention`], [`compaction`] | removing records; replacing a log with a copy of the leader's |
 //! | [`listing`], [`scan`], [`recovery`] | opening a folder |
 //! | [`gaps`], [`indexes`] | which gaps are lost records; when rebuilt indexes are written |
 //! | [`caught_up`] | when each replica of a compacted topic was last caught up |
@@ -40,7 +40,8 @@ mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use compaction::{compact, reclaim};
+pub(crate) use caught_up::Occasion;
+pub(crate) use compaction::{CopiedSegments, compact, reclaim};
 pub(crate) use config::{LogConfig, LogContext};
 pub(crate) use files::LogFolder;
 pub(crate) use flush::{flush, flush_for_start_offset};

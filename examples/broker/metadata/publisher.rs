@@ -10,7 +10,7 @@ use crate::access::Access;
 use crate::config::{BrokerDefaults, TopicConfig, dynamic_broker, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::log::{Log, LogManager, Replica};
+use crate::log::{Log, LogManager, Occasion, Replica};
 use crate::memory::budget::Allocation;
 use crate::partition::{Partition, Replicas};
 use crate::stats::Stats;
@@ -81,6 +81,7 @@ impl Publisher {
             }
         }
         self.execute(update, steps, replica_changes);
+        self.logs.checkpoint_caught_up(&self.cache.topics(), Occasion::Start);
         Ok(())
     }
 
@@ -109,7 +110,7 @@ impl Publisher {
     pub(crate) fn close(&self) -> io::Result<()> {
         self.logs.note_high_watermarks(&self.replicas);
         let topics = self.cache.topics();
-        self.logs.checkpoint_caught_up(&topics);
+        self.logs.checkpoint_caught_up(&topics, Occasion::Shutdown);
         let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
         let image = topics.image();
         let mut local_replicas = image.topics().flat_map(|topic| {

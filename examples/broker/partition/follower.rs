@@ -16,6 +16,9 @@ impl Partition {
             self.execute(&mut log, update);
         }
         self.delete_old_records(&mut log);
+        if log.state.needs_refetch() {
+            self.replicas.needs_refetch.notify_one();
+        }
     }
 
     /// Executes a truncation that does not come from a fetch response.

@@ -9,16 +9,20 @@
 //! | `mod.rs` | the leader's appends, which complete at the high watermark, and reads |
 //! | [`coordinator`] | a coordinator's access to its partition |
 //! | [`follower`] | a follower's appends and truncations |
+//! | [`refetch`] | replacing a follower's log with a copy of the leader's |
 //! | [`retention`] | moving the log start offset, and compaction |
 //! | [`share`] | reads for share groups |
 //! | [`replicas`] | the `Replication` state machine, its effects and its deadlines |
 
 mod coordinator;
 mod follower;
+mod refetch;
 mod replicas;
 mod retention;
 mod share;
 
+#[cfg(test)]
+pub(crate) use refetch::LogCopy;
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
 use crate::log::{DiskPermit, Log, Positions, read_blocking};

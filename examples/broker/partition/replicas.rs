@@ -37,6 +37,8 @@ pub(crate) struct Replicas {
     pub(crate) shares: OnceLock<Weak<SharePartitions>>,
     /// Wakes the task that [sends](Self::next_request) requests.
     has_requests: Notify,
+    /// Wakes the task that copies the logs which compaction has overtaken.
+    pub(crate) needs_refetch: Notify,
     /// Wakes the timer when there is an earlier deadline.
     timer: Notify,
     clock: SystemClock,
@@ -140,6 +142,7 @@ impl Replicas {
             cleaner: CleanerCounters::default(),
             shares: OnceLock::new(),
             has_requests: Notify::new(),
+            needs_refetch: Notify::new(),
             timer: Notify::new(),
             clock,
         })

@@ -5,6 +5,7 @@ mod controller;
 mod login;
 mod pool;
 mod quorum;
+mod refetch;
 mod replication;
 mod transactions;
 

@@ -20,7 +20,8 @@ use kafka_coordination::wire::partition::{
     REPLICA_FETCH_VERSIONS, alter_partition_results, fetched_partitions, list_offsets_request,
     list_offsets_result, replica_fetch_request, replica_fetch_response,
 };
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, RequestKind};
+use kafka_protocol::protocol::Request;
 use std::collections::HashMap;
 use std::io;
 use std::ops::RangeInclusive;
@@ -30,6 +31,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tracing::warn;
 
+const FETCHER: &str = "fetcher-0";
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
 /// The estimated cost of a partition's file operations, as an equivalent number of record bytes.
@@ -54,7 +56,7 @@ struct LeaderTasks {
 }
 
 /// A connection to a leader.
-struct LeaderConnection {
+pub(super) struct LeaderConnection {
     replicas: Arc<Replicas>,
     cache: Arc<MetadataCache>,
     id: i32,
@@ -66,6 +68,7 @@ impl Replicator {
     /// Runs forever. Dropping the future aborts its tasks.
     pub(crate) async fn run(self) {
         let (mut tasks, mut leaders) = (JoinSet::new(), HashMap::new());
+        tasks.spawn(self.clone().run_refetches());
         loop {
             let request = self.replicas.next_request().await;
             std::iter::from_fn(|| tasks.try_join_next()).for_each(propagate_panic);
@@ -126,21 +129,24 @@ async fn alter_partition(
 impl LeaderTasks {
     fn spawn(replicator: &Replicator, id: i32, tasks: &mut JoinSet<()>) -> Self {
         let (can_fetch, (list_offsets, requests)) = (Arc::default(), mpsc::unbounded_channel());
-        tasks.spawn(LeaderConnection::new(replicator, id).list_offsets(requests));
+        tasks.spawn(LeaderConnection::new(replicator, id, FETCHER).list_offsets(requests));
         let (replicator, notified) = (replicator.clone(), Arc::clone(&can_fetch));
-        let fetch = move || LeaderConnection::new(&replicator, id).fetch(Arc::clone(&notified));
+        let fetch =
+            move || LeaderConnection::new(&replicator, id, FETCHER).fetch(Arc::clone(&notified));
         tasks.spawn(run_on_own_thread("replica-fetcher", fetch));
         Self { can_fetch, list_offsets }
     }
 }
 
 impl LeaderConnection {
-    fn new(Replicator { replicas, cache, socket_timeout, .. }: &Replicator, id: i32) -> Self {
+    /// `purpose` ends the client id.
+    pub(super) fn new(replicator: &Replicator, id: i32, purpose: &str) -> Self {
+        let Replicator { replicas, cache, socket_timeout, .. } = replicator;
         Self {
             replicas: Arc::clone(replicas),
             cache: Arc::clone(cache),
             id,
-            connection: PeerConnection::to_brokers(&cache.node, "fetcher-0"),
+            connection: PeerConnection::to_brokers(&cache.node, purpose),
             timeout: *socket_timeout,
         }
     }
@@ -247,11 +253,19 @@ impl LeaderConnection {
         &mut self,
         request: &ReplicaListOffsets,
     ) -> io::Result<Result<i64, ErrorCode>> {
+        let response = self.call(LIST_OFFSETS_VERSIONS, list_offsets_request(request)).await?;
+        Ok(list_offsets_result(&response))
+    }
+
+    /// Sends a request that is the same in all these versions.
+    pub(super) async fn call<R: Request + Into<RequestKind>>(
+        &mut self,
+        versions: RangeInclusive<i16>,
+        request: R,
+    ) -> io::Result<R::Response> {
         let (host, port) = self.address()?;
-        let build = |_| list_offsets_request(request);
-        let sent =
-            self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, self.timeout, build).await;
-        sent.map(|(response, _)| list_offsets_result(&response))
+        let sent = self.connection.call((&host, port), versions, self.timeout, |_| request).await;
+        sent.map(|(response, _)| response)
     }
 }
 

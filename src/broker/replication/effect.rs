@@ -115,7 +115,7 @@ impl Replication {
                 ReplicationEffect::ListOffsets(ReplicaListOffsets::new(request, &self.manager)?)
             }
             Effect::UpdateLog(update) => {
-                ReplicationEffect::UpdateLog(FollowerUpdate::new(update, &[], &self.manager)?)
+                ReplicationEffect::UpdateLog(FollowerUpdate::new(update, &self.manager)?)
             }
         })
     }

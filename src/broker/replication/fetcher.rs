@@ -2,6 +2,7 @@
 //! each leader.
 
 use super::Replication;
+use super::caught_up::FetchTimes;
 use super::storage::FollowerUpdate;
 use crate::broker::log::PartitionLog;
 use crate::codec::{RecordBatch, RecordBatchError};
@@ -78,6 +79,17 @@ impl<'a> FetchedRecords<'a> {
     /// The leader's high watermark. A replica whose log ends below it is not in the ISR.
     pub const fn high_watermark(&self) -> i64 {
         self.partition.high_watermark
+    }
+
+    /// The complete batches, unless the partition has an error or a corrupt batch.
+    pub(super) fn checked_batches(
+        &self,
+    ) -> Result<impl Iterator<Item = RecordBatch<'a>> + use<'a>, ErrorCode> {
+        match (self.partition.error, self.corrupt) {
+            (ErrorCode::None, None) => Ok(complete_batches(self.valid)),
+            (ErrorCode::None, Some(_)) => Err(ErrorCode::CorruptMessage),
+            (error, _) => Err(error),
+        }
     }
 
     fn batch_headers(&self) -> impl Iterator<Item = FetchedBatch> {
@@ -216,8 +228,7 @@ impl Replication {
         let drops_log = response.error == ErrorCode::None
             && is_usable
             && self.manager.has_begun(&fetch.pending)
-            && (partition.has_unverifiable_tail(response.log_start_offset)
-                || log.decide_refetch(records.valid, partition, self.manager.config(), now));
+            && partition.has_unverifiable_tail(response.log_start_offset);
         if response.error == ErrorCode::None
             && partition.leader_id() == Some(fetch.leader_id())
             && (drops_log || !is_usable)
@@ -228,7 +239,7 @@ impl Replication {
         self.record_fetched(key, records.valid.len(), now);
         if drops_log {
             let update = self.manager.drop_log(key, response.log_start_offset)?;
-            return FollowerUpdate::new(update, &[], &self.manager);
+            return FollowerUpdate::new(update, &self.manager);
         }
         let update = self.manager.handle_fetched(
             &fetch.pending,
@@ -240,7 +251,8 @@ impl Replication {
         );
         self.copy_state_to(log);
         let update = update?.with_leader_start_offset(response.log_start_offset);
-        FollowerUpdate::new(update, records.valid, &self.manager)
+        let times = FetchTimes { sent: fetch.pending.sent_at(), handled: now };
+        Some(FollowerUpdate::new(update, &self.manager)?.with_records(records.valid, times))
     }
 
     /// Ends a fetch that got a response, after its partitions have been handled.
@@ -275,7 +287,7 @@ impl Replication {
         now: Monotonic,
     ) -> Option<FollowerUpdate<'static>> {
         let update = self.manager.handle_list_offsets_response(request.pending, result, now)?;
-        FollowerUpdate::new(update, &[], &self.manager)
+        FollowerUpdate::new(update, &self.manager)
     }
 
     fn reset_session(&mut self, leader_id: i32) {

@@ -398,7 +398,7 @@ impl Replication {
 }
 
 /// Whether a replica is in the ISR, the ELR or the last known ELR.
-pub(super) fn is_electable(registration: &PartitionRegistration, broker_id: i32) -> bool {
+fn is_electable(registration: &PartitionRegistration, broker_id: i32) -> bool {
     let lists = [registration.isr(), registration.elr(), registration.last_known_elr()];
     lists.iter().any(|ids| ids.contains(&broker_id))
 }

@@ -18,7 +18,10 @@
 //! | effect `UpdateLog` | the log's `update`, `log_updated`. The partition is not fetched until then |
 //! | effect `DeleteRecordsResponse` | respond to the request |
 //! | effect `AlterPartition` | (`alter_partition_request`), send it to the active controller, `handle_alter_partition_response` |
-//! | every few seconds | if `take_checkpoint_due`, write `replication-offset-checkpoint` with `partition::checkpoint`. Store each log's [`CaughtUp`] if it has changed |
+//! | every few seconds | if `take_checkpoint_due`, write `replication-offset-checkpoint` with `partition::checkpoint`. `note_caught_up`, and store each log's [`CaughtUp`] |
+//! | a log `needs_refetch` | `begin_refetch`, the steps of a [`Refetch`], `finish_refetch` |
+//!
+//! Serving a `Fetch` needs the feature `wire`: only its `FetchExchange` completes a `read`.
 //!
 //! A follower reaches its stored batches through [`LogStorage`]. If the storage rejects a batch, as
 //! when it is full, the follower backs off and fetches it again.
@@ -34,6 +37,7 @@
 //! Idle partitions cost no time on either side. A partition with three replicas takes under 400
 //! bytes, without its log (`cargo test --all-features --test partition 400_bytes -- --nocapture`).
 
+mod caught_up;
 mod effect;
 mod fetcher;
 mod metadata;
@@ -44,12 +48,13 @@ mod storage;
 mod throttle;
 mod write;
 
+pub use caught_up::CaughtUp;
+pub(super) use caught_up::CompactedReplica;
 pub use effect::{PartitionChange, ReplicationEffect};
 pub use fetcher::{FetchedRecords, ReplicaFetch, ReplicaListOffsets};
 pub use metadata::{MetadataStep, ReplicaChange, ReplicaError};
 pub use read::{FetchOrigin, FetchResult, ListOffsetsQuery, PendingRead, ReadRecords};
-pub use refetch::CaughtUp;
-pub(super) use refetch::CompactedReplica;
+pub use refetch::Refetch;
 pub use storage::{FollowerUpdate, LogStorage, UpdatedLog};
 
 use super::log::PartitionLog;
@@ -92,9 +97,11 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// A replica that is away for `delete.retention.ms` can miss tombstones and transaction markers. Two
 /// rules keep it from serving deleted keys or aborted records:
 ///
-/// - A follower drops its log and fetches it again, if the leader has compacted records that it
-///   lacks, and it was last caught up more than half of `delete.retention.ms` ago. It does not while
-///   its metadata allows its election. Across a restart this needs a stored [`CaughtUp`].
+/// - A follower [needs a refetch](PartitionLog::needs_refetch) if the leader has compacted records
+///   that it lacks, and it was last caught up more than half of `delete.retention.ms` ago. Its log
+///   keeps following, as Kafka's does, until the host replaces it with a complete [`Refetch`]. If it
+///   is elected before that, or the host makes no copy, deleted keys and aborted records may return.
+///   Across a restart this needs a stored [`CaughtUp`].
 /// - [`PartitionLog::begin_cleaning`] keeps the tombstones and markers that a replica may lack, for
 ///   up to [`tombstone_hold_max_ms`](ReplicationConfig::tombstone_hold_max_ms).
 ///
@@ -106,11 +113,12 @@ use alloc::collections::{BTreeMap, VecDeque};
 /// topic's `SIDE.replication.throttled.replicas` lists with this broker's id.
 ///
 /// While the limit is exceeded, a leader returns no records of those partitions to followers outside
-/// the ISR, and a follower outside the ISR leaves them out of its requests for
+/// the ISR, and a follower outside the ISR that lags leaves them out of its requests for
 /// `replica.fetch.backoff.ms`. Replicas in the ISR use the quota, but are never held back. A whole
 /// response passes before the limit is exceeded, so the rate holds on average.
 ///
-/// A host that serves `Fetch` without `wire::dispatch` calls `record_follower_response`.
+/// A host that serves `Fetch` without `wire::dispatch` calls `record_follower_response`. A
+/// [`Refetch`] is a consumer to the leader, so no replication throttle applies to it.
 #[derive(Debug)]
 pub struct Replication {
     manager: ReplicaManager,

@@ -1,6 +1,7 @@
 //! A follower's appends and truncations, and the recovery of a log from its storage.
 
 use super::Replication;
+use super::caught_up::FetchTimes;
 use super::fetcher::complete_batches;
 use crate::broker::batch::LogError;
 use crate::broker::checkpoint::Checkpoint;
@@ -86,16 +87,18 @@ pub struct FollowerUpdate<'a> {
     topic: TopicName,
     update: LogUpdate,
     records: &'a [u8],
+    times: Option<FetchTimes>,
 }
 
 impl<'a> FollowerUpdate<'a> {
-    pub(super) fn new(
-        update: LogUpdate,
-        records: &'a [u8],
-        manager: &ReplicaManager,
-    ) -> Option<Self> {
+    pub(super) fn new(update: LogUpdate, manager: &ReplicaManager) -> Option<Self> {
         let partition = manager.partition(update.key())?;
-        Some(Self { id: partition.id(), topic: partition.topic().clone(), update, records })
+        let topic = partition.topic().clone();
+        Some(Self { id: partition.id(), topic, update, records: &[], times: None })
+    }
+
+    pub(super) fn with_records(self, records: &'a [u8], times: FetchTimes) -> Self {
+        Self { records, times: Some(times), ..self }
     }
 
     /// The topic id and the partition index.
@@ -135,7 +138,7 @@ enum UpdateOutcome {
     Complete,
     /// A batch was not appended; the batches before it were.
     Incomplete,
-    /// The storage failed to truncate, or compaction has overtaken the log. The log is unchanged.
+    /// The storage failed to truncate. The log is unchanged.
     Refused,
     /// The partition has a new leader epoch or has been removed. The log is unchanged.
     Superseded,
@@ -186,16 +189,13 @@ impl PartitionLog {
 
     /// Applies a follower's update to the storage, the producer state and the aborted transactions.
     /// O(batches); a truncation [recovers](Self::recover) the log.
-    ///
-    /// A log that has to be [fetched again](Replication#compacted-topics) appends nothing. The
-    /// follower backs off, and a later update truncates the log fully.
     pub fn update(
         &mut self,
         update: FollowerUpdate<'_>,
         storage: &mut impl LogStorage,
         now: Timestamp,
     ) -> UpdatedLog {
-        let FollowerUpdate { update, records, .. } = update;
+        let FollowerUpdate { update, records, times, .. } = update;
         let is_current = self
             .replica
             .is_some_and(|it| (it.key, it.leader_epoch) == (update.key(), update.leader_epoch()));
@@ -230,16 +230,18 @@ impl PartitionLog {
         }
         let batches = || complete_batches(records).take(batch_count);
         let was_blank = self.is_blank();
-        if !was_blank && self.detect_overtaken(batches(), now) {
-            return UpdatedLog { update, outcome: UpdateOutcome::Refused };
+        if !was_blank && batch_count > 0 {
+            self.check_fetched(batches(), now);
         }
         let mut last = None;
         let appended = batches().try_for_each(|batch| {
             self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
                 .map(|()| last = Some(batch))
         });
-        if let Some((last, high_watermark)) = last.zip(update.leader_high_watermark()) {
-            self.note_fetched(&last, was_blank, high_watermark, now);
+        if let Some((last, high_watermark)) = last.zip(update.leader_high_watermark())
+            && let Some(times) = times
+        {
+            self.note_fetched(&last, was_blank, high_watermark, times, now);
         }
         if let Err(error) = appended {
             if matches!(error, LogError::Storage { .. }) {
@@ -292,7 +294,7 @@ impl PartitionLog {
     }
 
     /// Replaces the log's contents. It stays open, and the reads that have begun become stale.
-    fn replace_with(&mut self, mut log: Self) {
+    pub(super) fn replace_with(&mut self, mut log: Self) {
         (log.replica, log.compacted) = (self.replica, self.compacted.take());
         if let Some(compacted) = &mut log.compacted {
             compacted.truncated(log.end_offset);

@@ -2,8 +2,8 @@
 
 use super::check_error_code;
 use crate::broker::{
-    FetchOrigin, FetchResult, FetchedRecords, IsolationLevel, ReplicaFetch, ReplicaListOffsets,
-    Replication,
+    FetchOrigin, FetchResult, FetchedRecords, IsolationLevel, Refetch, ReplicaFetch,
+    ReplicaListOffsets, Replication,
 };
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
@@ -16,6 +16,7 @@ use crate::wire::fetch::{
 use crate::wire::str_bytes;
 use alloc::vec;
 use core::ops::RangeInclusive;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
@@ -111,6 +112,23 @@ pub fn fetched_partitions(
             (id, FetchedRecords::new(partition, data.records.as_deref().unwrap_or_default()))
         })
     })
+}
+
+impl Refetch {
+    /// Builds the next request, for any of [`REPLICA_FETCH_VERSIONS`] (feature `wire`). It is a
+    /// consumer's, has no session, and does not wait. `None` once there is no
+    /// [`fetch_offset`](Self::fetch_offset). [`fetched_partitions`] reads the response.
+    pub fn request(&self) -> Option<FetchRequest> {
+        let partition = FetchPartition::default()
+            .with_partition(self.id().partition)
+            .with_current_leader_epoch(self.leader_epoch())
+            .with_fetch_offset(self.fetch_offset()?)
+            .with_partition_max_bytes(self.max_bytes());
+        let topic = FetchTopic::default()
+            .with_topic_id(self.id().topic_id.into())
+            .with_partitions(vec![partition]);
+        Some(FetchRequest::default().with_max_bytes(self.max_bytes()).with_topics(vec![topic]))
+    }
 }
 
 /// Builds a follower's `ListOffsets` request, for version 4 or later.

@@ -2,8 +2,7 @@
 
 use super::{Broker, Bug};
 use crate::checker::Invariant;
-use crate::contents::{Contents, has_missed_deletion};
-use crate::coverage::RareState;
+use crate::contents::{Contents, has_missed_deletion, live_records};
 use crate::network::Context;
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::log::LogConfig;
@@ -31,14 +30,19 @@ impl Broker {
 
     /// Stores when each replica was last caught up. Some changes are never stored.
     pub(super) fn write_caught_up(&mut self, cx: &mut Context) {
-        if cx.scenario.compaction.is_none() || cx.has_bug(Bug::CaughtUpTimeIsNotStored) {
+        if cx.scenario.compaction.is_none() {
             return;
         }
-        for (id, log) in &self.logs {
+        for (id, log) in &mut self.logs {
             let storage = self.disk.logs.get_mut(id).unwrap();
-            // A replica without a stored time keeps its log, so the first is stored at once.
-            if storage.caught_up.is_none() || storage.is_copy_unfinished || cx.rng.percent(10) {
-                storage.caught_up = log.caught_up();
+            // A replica without a stored time keeps its log, so the first is stored at once. So is
+            // an offset that has fallen.
+            let offset = log.caught_up().map(|it| it.offset);
+            let is_urgent = storage.caught_up.is_none_or(|it| Some(it.offset) > offset);
+            if is_urgent || storage.is_copy_unfinished || cx.rng.percent(10) {
+                self.replication.note_caught_up(log, cx.now, cx.time());
+                storage.caught_up =
+                    log.caught_up().filter(|_| !cx.has_bug(Bug::CaughtUpTimeIsNotStored));
             }
             let registration = self.loader.image().partition(id.topic_id, id.partition).unwrap();
             storage.is_copy_unfinished &= !registration.isr().contains(&self.id)
@@ -46,23 +50,47 @@ impl Broker {
         }
     }
 
-    /// Ends the run at a gap that `docs/cluster.md` states: a replica that copies a log from its
-    /// start does not begin again, even if a tombstone or a marker expires before it gets there.
-    pub(super) fn check_copy(&self, id: TopicIdPartition, cx: &mut Context) {
-        let storage = &self.disk.logs[&id];
-        if storage.is_copy_unfinished && has_missed_deletion(storage, cx.checker.log(id)) {
-            cx.coverage.reach(RareState::CopyOutlastedTombstone);
+    /// Notes whether a follower has missed a tombstone or a marker. Ends the run at a gap that
+    /// `docs/cluster.md` states: a replica that copies a log from its start goes on under a leader
+    /// whose cleaner is far ahead of the first one's.
+    pub(super) fn check_copy(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        let storage = self.disk.logs.get_mut(&id).unwrap();
+        if self.logs[&id].needs_refetch() {
+            storage.awaits_refetch =
+                storage.awaits_refetch || has_missed_deletion(storage, cx.checker.log(id));
+        } else if storage.is_copy_unfinished && has_missed_deletion(storage, cx.checker.log(id)) {
             cx.checker.end_without_violation();
         }
     }
 
+    /// Runs a change that replaces a follower's log, and checks that no live record is lost.
+    pub(super) fn replace_log(
+        &mut self,
+        id: TopicIdPartition,
+        cx: &mut Context,
+        replace: impl FnOnce(&mut Self, &mut Context),
+    ) {
+        if !cx.scenario.is_compacted(id.topic_id) {
+            return replace(self, cx);
+        }
+        let before = live_records(&self.disk.logs[&id], cx.checker.log(id));
+        replace(self, cx);
+        let after = live_records(&self.disk.logs[&id], cx.checker.log(id));
+        if let Some(lost) = before.iter().find(|it| !after.contains(it)) {
+            let detail = format!("{id:?} on broker {} loses {lost:?}", self.id);
+            cx.checker.fail(Invariant::ReplicaKeepsLiveRecords, detail);
+        }
+    }
+
     /// Compares each replica that reaches the end of the committed log with that log. This includes
-    /// the ISR, and the replicas that are about to join it.
+    /// the ISR, and the replicas that are about to join it, unless a log is yet to be replaced.
     pub(super) fn check_contents(&mut self, cx: &mut Context) {
         for (&id, log) in &self.logs {
             let (committed, storage) = (cx.checker.log(id), self.disk.logs.get_mut(&id).unwrap());
             let offsets = committed.start_offset..committed.end_offset();
-            if committed.matching_prefix_end(storage).min(log.end_offset()) < offsets.end {
+            if committed.matching_prefix_end(storage).min(log.end_offset()) < offsets.end
+                || log.needs_refetch()
+            {
                 continue;
             }
             let producers = log.producers();

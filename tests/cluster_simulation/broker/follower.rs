@@ -1,6 +1,7 @@
 //! A follower's `Fetch` and `ListOffsets` requests, and the updates of its log.
 
 use super::{Broker, InFlightRequest};
+use crate::checker::Invariant;
 use crate::coverage::RareState;
 use crate::network::{Context, Node, Response};
 use crate::protocol::{self, check_fetch_response, check_fits_segment};
@@ -80,11 +81,6 @@ impl Broker {
                 RareState::Truncation
             }
             LogOperation::Truncate { .. } => RareState::TruncationFromCheckpoint,
-            LogOperation::TruncateFully { batches: 0, start_offset }
-                if start_offset < log.end_offset() =>
-            {
-                RareState::OvertakenLogDropped
-            }
             LogOperation::TruncateFully { batches: 0, .. } => {
                 RareState::FullTruncationToLeaderStartOffset
             }
@@ -94,8 +90,22 @@ impl Broker {
         storage.is_copy_unfinished |= cx.scenario.is_compacted(id.topic_id)
             && (log.start_offset() == log.end_offset()
                 || matches!(update.operation(), LogOperation::TruncateFully { .. }));
-        let updated = log.update(update, storage, cx.time());
-        self.replication.log_updated(updated, log, cx.now).unwrap();
+        let (operation, end_offset) = (update.operation(), log.end_offset());
+        let has_space = !storage.is_disk_full;
+        let apply = |broker: &mut Self, cx: &mut Context| {
+            let log = broker.logs.get_mut(&id).unwrap();
+            let updated = log.update(update, broker.disk.logs.get_mut(&id).unwrap(), cx.time());
+            broker.replication.log_updated(updated, log, cx.now).unwrap();
+        };
+        match operation {
+            LogOperation::TruncateFully { .. } => self.replace_log(id, cx, apply),
+            LogOperation::Append { .. } | LogOperation::Truncate { .. } => apply(self, cx),
+        }
+        let is_append = matches!(operation, LogOperation::Append { .. });
+        if is_append && has_space && self.logs[&id].end_offset() == end_offset {
+            let detail = format!("{id:?} on broker {} stays at {end_offset}", self.id);
+            cx.checker.fail(Invariant::ReplicaKeepsLiveRecords, detail);
+        }
         self.check_copy(id, cx);
     }
 }

@@ -8,6 +8,7 @@ mod coordinators;
 mod fetch;
 mod follower;
 mod message_bugs;
+mod refetch;
 mod requests;
 mod share_fetch;
 mod share_state;
@@ -43,6 +44,7 @@ use kafka_coordination::wire::dispatch::{AdmissionCall, DeadLetters, FetchSessio
 use kafka_coordination::{
     ErrorCode, LogDirectoryId, Monotonic, RequestId, TopicIdPartition, TopicPartition,
 };
+use refetch::LogCopy;
 use requests::{ProduceCallId, Produces};
 use share_fetch::SharePartitions;
 use share_state::ShareState;
@@ -63,6 +65,7 @@ enum InFlightRequest {
     AlterPartition(AlterPartitionRequest),
     Fetch(ReplicaFetch),
     ListOffsets(ReplicaListOffsets),
+    Refetch(Box<LogCopy>),
     ProduceVerification(ProduceCallId, AdmissionCall),
     OffsetVerification(ReplyTo, OffsetCommit, Admission),
     Marker { shard: TopicIdPartition, mark: MarkId, partition: TopicPartition },
@@ -89,6 +92,7 @@ impl InFlightRequest {
             Self::Fetch(_)
             | Self::DeadLetters(_)
             | Self::ListOffsets(_)
+            | Self::Refetch(_)
             | Self::ProduceVerification(..)
             | Self::OffsetVerification(..) => None,
         }
@@ -126,6 +130,8 @@ pub(crate) struct Broker {
     last_update: Option<ImageUpdate>,
     replication: Replication,
     logs: BTreeMap<TopicIdPartition, PartitionLog>,
+    /// The copies that have no request in flight.
+    copies: BTreeMap<TopicIdPartition, Box<LogCopy>>,
     fetch_sessions: FetchSessions,
     coordinators: Coordinators,
     share_state: ShareState,
@@ -183,6 +189,7 @@ impl Broker {
             last_update: None,
             replication: Replication::new(config, id, 0, cx.now).unwrap(),
             logs: BTreeMap::new(),
+            copies: BTreeMap::new(),
             fetch_sessions: FetchSessions::new(FetchCache::new(cache_config.unwrap())),
             coordinators: Coordinators::default(),
             share_state: ShareState::default(),
@@ -202,7 +209,9 @@ impl Broker {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_serving() && self.replication.manager().stats().delayed_operations == 0
+        self.is_serving()
+            && self.replication.manager().stats().delayed_operations == 0
+            && !self.logs.values().any(PartitionLog::needs_refetch)
     }
 
     pub(crate) fn replica(&self, id: TopicIdPartition) -> Option<&Partition> {
@@ -301,6 +310,7 @@ impl Broker {
             }
             Event::Metadata => self.read_metadata(cx),
         }
+        self.poll_refetches(cx);
         self.execute_effects(cx);
         self.write_caught_up(cx);
         true
@@ -362,6 +372,7 @@ impl Broker {
         }
         for step in steps {
             self.execute_step(step, update, cx);
+            self.check_elected_logs(cx);
         }
         self.check_coordinators(cx);
     }
@@ -399,10 +410,6 @@ impl Broker {
         log.recover(storage, start_offset, high_watermark, cx.time()).unwrap();
         if let Some(caught_up) = storage.caught_up {
             log.restore_caught_up(caught_up);
-            // A restart repeats a copy that began long ago, so it may then miss nothing.
-            let age_ms = cx.time().as_millis() - caught_up.time.as_millis();
-            storage.is_copy_unfinished &=
-                cx.scenario.compaction.is_none_or(|it| age_ms < it.delete_retention_ms / 2);
         }
         self.replication.open(change, &mut log, storage.recovered_epochs(), cx.now).unwrap();
         self.logs.insert(id, log);
@@ -463,6 +470,7 @@ impl Broker {
                 self.replication.handle_alter_partition_response(request.id, results, cx.now);
             }
             InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, response, cx),
+            InFlightRequest::Refetch(copy) => self.receive_refetch(copy, response, cx),
             InFlightRequest::ListOffsets(request) => {
                 self.receive_list_offsets(request, response, cx);
             }

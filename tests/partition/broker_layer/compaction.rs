@@ -1,29 +1,33 @@
-//! Replicas of a compacted topic: when a follower fetches its log again, and what the cleaner keeps
+//! Replicas of a compacted topic: when a follower needs to fetch its log again, and what the cleaner keeps
 //! for other replicas.
 
-use super::{Follower, batch, config, non_idempotent_batch, partition_change, produce};
+use super::{Follower, config, non_idempotent_batch, partition_change, produce};
 use crate::replicating_broker::{BROKER_EPOCH, NOW, TOPIC, fetch_params};
-use kafka_coordination::Timestamp;
 use kafka_coordination::broker::{CaughtUp, FetchOrigin};
-use kafka_coordination::fetch::FetchParams;
+use kafka_coordination::fetch::{AnsweredTopic, FetchParams, ResponseHead};
 use kafka_coordination::log::{CleaningPlan, LogConfig};
 use kafka_coordination::metadata::record::{MetadataRecord, PartitionChangeRecord};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::{ErrorCode, Timestamp};
 
 /// The default of `delete.retention.ms`.
-const DAY_MS: i64 = 86_400_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
 const START: Timestamp = Timestamp::from_millis(1_000 * DAY_MS);
 
-fn record(base_offset: i64, partition_leader_epoch: i32, value: Option<&[u8]>) -> Vec<u8> {
+pub(super) fn record(
+    base_offset: i64,
+    partition_leader_epoch: i32,
+    value: Option<&[u8]>,
+) -> Vec<u8> {
     let header = BatchHeader { base_offset, partition_leader_epoch, ..BatchHeader::new(START) };
     encode_records(header, [(&b"key"[..], value)]).unwrap()
 }
 
-fn value(offset: i64) -> Vec<u8> {
+pub(super) fn value(offset: i64) -> Vec<u8> {
     record(offset, 0, Some(b"value"))
 }
 
-fn compacted() -> Vec<u8> {
+pub(super) fn compacted() -> Vec<u8> {
     config(2, "orders", "cleanup.policy", "delete, compact")
 }
 
@@ -41,33 +45,40 @@ pub(super) fn electable(isr: &[i32], elr: &[i32], last_known_elr: &[i32]) -> Vec
 
 impl Follower {
     /// A member of the ISR that has the committed offset 0.
-    fn in_sync(config: Vec<u8>) -> Self {
+    pub(super) fn in_sync(config: Vec<u8>) -> Self {
         let mut follower = Self { time: START, ..Self::new(9) };
         follower.broker.apply(&[config]);
         follower.fetch(1, None, &value(0));
         follower
     }
 
-    fn away_for(mut self, ms: i64) -> Self {
+    pub(super) fn away_for(mut self, ms: i64) -> Self {
         self.broker.apply(&[partition_change(None, &[2, 3])]);
-        self.time = self.time.saturating_add(ms);
+        self.wait(ms);
         self
     }
 
-    /// Responds with these records until the log changes, three times at most. Returns the offsets
-    /// of the stored batches.
-    fn receive(&mut self, high_watermark: i64, records: &[u8]) -> Vec<i64> {
-        let before = self.stored();
-        for _ in 0..3 {
-            self.now = self.now.saturating_add(1_000);
-            if self.stored() == before {
-                self.fetch(high_watermark, None, records).unwrap();
-            }
-        }
-        self.stored()
+    fn wait(&mut self, ms: i64) {
+        self.time = self.time.saturating_add(ms);
+        self.now = self.now.saturating_add(ms.max(0));
     }
 
-    fn stored(&self) -> Vec<i64> {
+    fn note_caught_up(&mut self) -> Option<CaughtUp> {
+        let log = &mut self.broker.logs[0];
+        self.broker.replication.note_caught_up(log, self.now, self.time);
+        log.caught_up()
+    }
+
+    /// Responds with these records, which must be appended at once. Returns whether the log then
+    /// needs a refetch.
+    pub(super) fn is_overtaken_by(&mut self, high_watermark: i64, records: &[u8]) -> bool {
+        let expected = [&self.storage.batches.concat(), records].concat();
+        self.fetch(high_watermark, None, records).unwrap();
+        assert_eq!(self.storage.batches.concat(), expected);
+        self.broker.logs[0].needs_refetch()
+    }
+
+    pub(super) fn stored(&self) -> Vec<i64> {
         let batches = self.storage.batches.iter();
         batches.map(|it| RecordBatch::read(it).unwrap().header().base_offset).collect()
     }
@@ -89,10 +100,8 @@ impl Follower {
     }
 }
 
-const DROPPED: [i64; 0] = [];
-
 #[test]
-fn a_follower_that_may_have_missed_a_tombstone_fetches_its_log_again() {
+fn a_follower_that_may_have_missed_a_tombstone_keeps_following_and_needs_a_refetch() {
     let mut former = Follower::in_sync(compacted());
     former.fetch(2, None, &record(1, 0, None));
     former.compact(0);
@@ -100,62 +109,103 @@ fn a_follower_that_may_have_missed_a_tombstone_fetches_its_log_again() {
     let emptied_batch = former.storage.batches.concat();
     for records in [value(2), [value(1), value(3)].concat(), emptied_batch] {
         let mut follower = Follower::in_sync(compacted()).away_for(DAY_MS / 2);
-        assert_eq!(follower.receive(9, &records), DROPPED);
-        assert_eq!(follower.offsets(), (0, 0));
-        assert_eq!(follower.fetch(9, None, &records), Some(true));
-        assert_eq!(follower.storage.batches.concat(), records);
+        assert!(follower.is_overtaken_by(4, &records));
+        assert!(follower.is_overtaken_by(5, &value(4)));
+        // A restart must doubt the log again.
+        assert_eq!(follower.note_caught_up(), Some(CaughtUp { offset: 1, time: START }));
     }
 }
 
-/// The abort marker was at offset 2. The producer's next commit would also commit offset 1.
 #[test]
-fn a_follower_that_has_missed_a_marker_keeps_nothing_of_its_transaction() {
-    let mut follower = Follower::in_sync(compacted());
-    follower.fetch(2, None, &batch(1, true));
-    let mut follower = follower.away_for(DAY_MS);
-    assert!(follower.broker.logs[0].producers().has_ongoing_transaction(7, 0));
-    assert_eq!(follower.receive(4, &batch(3, true)), DROPPED);
-    assert_eq!(follower.receive(4, &[value(0), batch(3, true)].concat()), [0, 3]);
-    assert_eq!(follower.broker.logs[0].offsets().last_stable, 3);
+fn a_short_absence_needs_no_refetch() {
+    let mut follower = Follower::in_sync(compacted()).away_for(DAY_MS / 2 - 1);
+    assert!(!follower.is_overtaken_by(9, &value(2)));
+    // Fetching without catching up is no better than being away.
+    assert!(follower.away_for(1).is_overtaken_by(9, &value(4)));
 }
 
 #[test]
-fn a_short_absence_keeps_the_log() {
-    let mut follower = Follower::in_sync(compacted()).away_for(DAY_MS / 2 - 1);
-    assert_eq!(follower.receive(9, &value(2)), [0, 2]);
-    // Fetching without catching up is no better than being away.
-    assert_eq!(follower.away_for(1).receive(9, &value(4)), DROPPED);
+fn the_timestamps_of_records_do_not_count() {
+    let mut follower = Follower::in_sync(compacted());
+    follower.wait(2 * DAY_MS);
+    follower.fetch(2, None, &value(1));
+    assert!(!follower.away_for(5_000).is_overtaken_by(9, &value(3)));
+}
+
+#[test]
+fn an_idle_follower_is_caught_up_when_it_sends_a_fetch_that_is_answered() {
+    let mut follower = Follower::in_sync(compacted());
+    follower.wait(DAY_MS);
+    // The session omits the partition.
+    let replication = &mut follower.broker.replication;
+    let (mut fetch, _) = replication.begin_fetch(2, follower.now).unwrap();
+    let head =
+        ResponseHead { version: 18, error: ErrorCode::None, session_id: 5, throttle_time_ms: 0 };
+    assert!(replication.handle_fetch_response(
+        &mut fetch,
+        head,
+        None::<AnsweredTopic<'_, [i32; 0]>>
+    ));
+    follower.wait(500);
+    assert_eq!(follower.note_caught_up(), Some(CaughtUp { offset: 1, time: START }));
+    follower.broker.replication.finish_fetch(fetch, follower.now);
+    let expected = Some(CaughtUp { offset: 1, time: START.saturating_add(DAY_MS) });
+    assert_eq!(follower.note_caught_up(), expected);
+
+    // Neither a response that leaves the follower behind nor a failed fetch proves anything.
+    follower.fetch(9, None, &[]);
+    assert_eq!(follower.note_caught_up(), expected);
+    let (fetch, _) = follower.broker.replication.begin_fetch(2, follower.now).unwrap();
+    follower.broker.replication.fail_fetch(fetch, follower.now);
+    assert_eq!(follower.note_caught_up(), expected);
+    assert!(!follower.away_for(5_000).is_overtaken_by(9, &value(2)));
+}
+
+#[test]
+fn an_idle_leader_is_caught_up_while_its_whole_isr_fetches() {
+    let mut leader = Follower::in_sync(compacted());
+    leader.broker.apply(&[partition_change(Some(1), &[1, 2, 3])]);
+    leader.wait(DAY_MS);
+    let times = [2, 3].map(|id| {
+        let origin = FetchOrigin::follower(18, id, BROKER_EPOCH);
+        let params = FetchParams { leader_epoch: Some(1), ..fetch_params(1) };
+        let broker = &mut leader.broker;
+        drop(broker.replication.read(&mut broker.logs[0], &origin, &params, leader.now));
+        leader.note_caught_up().unwrap().time
+    });
+    // A fetch may have been under way for ten times `replica.lag.time.max.ms`.
+    assert_eq!(times, [START, START.saturating_add(DAY_MS - 300_000)]);
 }
 
 #[test]
 fn only_a_compacted_topic_has_a_time_and_is_fetched_again() {
     let mut follower = Follower::in_sync(config(4, "", "log.cleanup.policy", "delete"));
-    assert_eq!(follower.broker.logs[0].caught_up(), None);
-    assert_eq!(follower.away_for(DAY_MS).receive(9, &value(2)), [0, 2]);
+    assert_eq!(follower.note_caught_up(), None);
+    assert!(!follower.away_for(DAY_MS).is_overtaken_by(9, &value(2)));
 
     follower = Follower::in_sync(config(4, "", "log.cleanup.policy", "compact"));
-    follower.time = START.saturating_add(DAY_MS);
-    follower.fetch(1, None, &[]);
-    assert_eq!(follower.broker.logs[0].caught_up(), Some(CaughtUp { offset: 1, time: START }));
-    assert_eq!(follower.away_for(0).receive(9, &value(2)), DROPPED);
+    assert_eq!(follower.note_caught_up(), Some(CaughtUp { offset: 1, time: START }));
+    assert!(follower.away_for(DAY_MS).is_overtaken_by(9, &value(2)));
 }
 
-/// Such a follower may be in a proposed ISR, or in an ISR that its metadata does not have yet.
 #[test]
-fn no_clock_drops_the_log_of_a_follower_that_may_have_all_committed_records() {
+fn no_clock_makes_a_follower_doubt_a_log_without_a_gap() {
     for jump_ms in [i64::MIN, -DAY_MS, DAY_MS, i64::MAX] {
         let mut follower = Follower::in_sync(compacted()).away_for(jump_ms);
-        assert_eq!(follower.receive(1, &[]), [0]);
-        assert_eq!(follower.receive(1, &value(1)), [0, 1]);
+        assert!(!follower.is_overtaken_by(1, &[]));
+        assert!(!follower.is_overtaken_by(1, &value(1)));
     }
 }
 
 #[test]
 fn neither_a_clock_that_goes_back_nor_a_late_response_hides_an_absence() {
-    assert_eq!(Follower::in_sync(compacted()).away_for(-1).receive(9, &value(2)), DROPPED);
-    let mut suspended = Follower::in_sync(compacted()).away_for(DAY_MS);
-    assert_eq!(suspended.receive(2, &value(1)), [0, 1]);
-    assert_eq!(suspended.receive(9, &value(3)), DROPPED);
+    assert!(Follower::in_sync(compacted()).away_for(-1).is_overtaken_by(9, &value(2)));
+    // The monotonic clock stands still while the machine is suspended.
+    let mut suspended = Follower::in_sync(compacted()).away_for(1);
+    suspended.time = suspended.time.saturating_add(DAY_MS);
+    assert!(!suspended.is_overtaken_by(2, &value(1)));
+    suspended.note_caught_up();
+    assert!(suspended.is_overtaken_by(9, &value(3)));
 }
 
 #[test]
@@ -169,67 +219,35 @@ fn only_a_committed_append_shows_that_a_leader_is_caught_up() {
 }
 
 #[test]
-fn a_follower_keeps_its_log_while_its_metadata_allows_its_election() {
-    for change in
-        [electable(&[1, 2], &[], &[]), electable(&[2], &[1], &[]), electable(&[2], &[], &[1])]
-    {
-        let [mut removed, mut staying] = [(); 2].map(|()| {
-            let mut follower = Follower::in_sync(compacted()).away_for(DAY_MS);
-            follower.broker.apply(std::slice::from_ref(&change));
-            assert_eq!(follower.receive(9, &value(2)), [0]);
-            follower
-        });
-        removed.broker.apply(&[electable(&[2, 3], &[], &[])]);
-        assert_eq!(removed.receive(9, &value(2)), DROPPED);
-        // The partition may need this replica to reach min ISR.
-        staying.now = staying.now.saturating_add(300_000);
-        assert_eq!(staying.receive(9, &value(2)), [0, 2]);
-    }
-}
-
-#[test]
-fn an_overtaken_follower_keeps_its_log_once_the_isr_is_empty() {
-    let mut follower = Follower::in_sync(compacted()).away_for(DAY_MS);
-    follower.fetch(9, None, &value(2));
-    follower.broker.apply(&[partition_change(Some(-1), &[])]);
-    follower.now = NOW.saturating_add(DAY_MS);
-    assert_eq!((follower.fetch(9, None, &value(2)), follower.stored()), (None, vec![0]));
-    // The next leader may have less than the last.
-    follower.broker.apply(&[partition_change(Some(2), &[2])]);
-    assert_eq!(follower.receive(1, &[]), [0]);
-    assert_eq!(follower.receive(1, &value(1)), [0, 1]);
-}
-
-#[test]
-fn a_log_without_a_stored_time_is_kept_and_one_that_has_lost_its_tail_is_not() {
+fn a_log_without_a_stored_time_needs_no_refetch_and_one_that_has_lost_its_tail_does() {
     let stored = |offset, ms| Some(CaughtUp { offset, time: START.saturating_add(ms) });
-    for (caught_up, is_kept) in
-        [(None, true), (stored(1, 0), false), (stored(1, DAY_MS), true), (stored(2, DAY_MS), false)]
-    {
+    for (caught_up, next_offset, is_overtaken) in [
+        (None, 2, false),
+        (stored(1, 0), 2, true),
+        (stored(1, DAY_MS), 2, false),
+        (stored(2, DAY_MS), 2, true),
+        (stored(1, 0), 1, false),
+        // The gap may have come before the restart.
+        (stored(0, 0), 1, true),
+        (stored(0, DAY_MS), 1, false),
+    ] {
         let mut follower =
             Follower::in_sync(config(2, "orders", "cleanup.policy", "delete")).away_for(DAY_MS);
         if let Some(caught_up) = caught_up {
             follower.broker.logs[0].restore_caught_up(caught_up);
         }
         follower.broker.apply(&[compacted()]);
-        assert_eq!(follower.receive(9, &value(2)).contains(&0), is_kept, "{caught_up:?}");
+        assert_eq!(follower.is_overtaken_by(9, &value(next_offset)), is_overtaken, "{caught_up:?}");
     }
 }
 
 #[test]
-fn a_refetch_finishes_with_a_retention_of_zero_and_under_new_leaders() {
-    let mut follower = Follower::in_sync(compacted()).away_for(0);
-    follower.broker.apply(&[config(2, "orders", "delete.retention.ms", "0")]);
-    assert_eq!(follower.receive(9, &value(2)), DROPPED);
-    for offset in [2, 4, 6] {
-        follower.broker.apply(&[partition_change(Some(2), &[2])]);
-        follower.time = follower.time.saturating_add(DAY_MS);
-        // The leader has not restored its high watermark yet.
-        follower.receive(0, &value(offset));
-    }
-    assert_eq!(follower.stored(), [2, 4, 6]);
-    follower.broker.apply(&[partition_change(None, &[1, 2])]);
-    assert_eq!(follower.away_for(0).receive(9, &value(8)), DROPPED);
+fn a_new_replica_needs_a_refetch_only_if_it_is_slow_to_catch_up() {
+    let mut follower = Follower { time: START, ..Follower::new(9) }.away_for(0);
+    follower.broker.apply(&[compacted()]);
+    assert!(!follower.is_overtaken_by(9, &value(2)));
+    assert!(!follower.is_overtaken_by(9, &value(4)));
+    assert!(follower.away_for(DAY_MS / 2).is_overtaken_by(9, &value(6)));
 }
 
 #[test]

@@ -7,18 +7,22 @@
 //!
 //! After a batch has failed a round, the log is not compacted again until the broker restarts.
 
+mod copy;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use copy::CopiedSegments;
 
 use super::files::{CLEANED, INDEXES, LOG, Operation, SWAP, encode_txn_index, file_path};
 use super::reader::SEQUENTIAL_BYTES;
 use super::segments::NewSegment;
-use super::{Log, LogFolder, flush};
+use super::{LocalLog, Log, LogFolder, flush};
 use crate::records::Streams;
 use crate::records::compression::invalid;
 use crate::storage::Priority;
 use crate::storage::disk::{self, with_suffix};
 use crate::sync::lock;
+use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::log::{
     BatchSummary, CleanedGroup, Cleaner, CleaningPlan, LogConfig, OffsetMap,
 };
@@ -41,6 +45,8 @@ pub(super) struct CleanerState {
     pub(super) running_until: Option<i64>,
     /// Whether a batch has failed a round, or the log is being closed.
     is_stopped: bool,
+    /// Whether there is a [`copy`], whose files have the names of the cleaner's.
+    is_copying: bool,
 }
 
 /// Why a log is compacted.
@@ -58,6 +64,8 @@ struct RoundInput {
     config: LogConfig,
     folder: Option<LogFolder>,
     decompression_bytes: usize,
+    /// How much of the disk reserve the new files may use.
+    priority: Priority,
 }
 
 /// One round over a log.
@@ -67,13 +75,19 @@ struct Round {
     cleaner: Cleaner,
 }
 
+/// A segment whose `.cleaned` files are complete.
+#[derive(Debug)]
+struct SwapSegment {
+    new: NewSegment,
+    /// The extensions of its files.
+    extensions: Vec<&'static str>,
+}
+
 /// The compacted segment that replaces a group of consecutive segments.
 #[derive(Debug)]
 struct RewrittenGroup {
     group: CleanedGroup,
-    new: NewSegment,
-    /// The extensions of its files.
-    extensions: Vec<&'static str>,
+    segment: SwapSegment,
     /// What is left of the commit after an error. It is finished, never undone.
     commit: VecDeque<Operation>,
 }
@@ -147,29 +161,42 @@ impl RoundInput {
         let Some(folder) = &self.folder else { return Ok(()) };
         let path = suffixed(folder, new.segment.base_offset, LOG, CLEANED);
         let (bytes, len) = (&new.batches, new.segment.size_bytes - new.batches.len() as u64);
-        // Compaction frees space, so on a full disk it may use the disk reserve.
-        folder.reserve.write(Priority::Cleanup, bytes.len(), || disk::append(&path, len, bytes))?;
+        folder.reserve.write(self.priority, bytes.len(), || disk::append(&path, len, bytes))?;
         new.batches.clear();
         Ok(())
     }
 
-    /// Completes and fsyncs the files of a new segment, and commits them.
-    fn commit(&self, log: &Mutex<Log>, rewritten: &mut RewrittenGroup) -> io::Result<()> {
-        let Some(folder) = &self.folder else { return Ok(()) };
-        let RewrittenGroup { group, new, extensions, commit } = rewritten;
-        let path = |extension, suffix| suffixed(folder, group.offsets.start, extension, suffix);
-        self.write_batches(new)?;
+    /// Completes and fsyncs the files of a new segment that is closed.
+    fn complete(
+        &self,
+        mut new: NewSegment,
+        aborted: &[AbortedTransaction],
+    ) -> io::Result<SwapSegment> {
+        let mut extensions = vec![LOG];
+        let Some(folder) = &self.folder else { return Ok(SwapSegment { new, extensions }) };
+        let base = new.segment.base_offset;
+        let path = |extension, suffix| suffixed(folder, base, extension, suffix);
+        self.write_batches(&mut new)?;
         // Records without timestamps expire by the modification time.
-        let modified = Duration::from_millis(group.modified.as_millis().try_into().unwrap_or(0));
+        let modified =
+            Duration::from_millis(new.segment.modified.as_millis().try_into().unwrap_or(0));
         disk::set_modified(&path(LOG, CLEANED), UNIX_EPOCH + modified)?;
-        let aborted = Some(encode_txn_index(&group.aborted)).filter(|it| !it.is_empty());
+        let aborted = Some(encode_txn_index(aborted)).filter(|it| !it.is_empty());
         let contents = [std::mem::take(&mut new.offset_index), std::mem::take(&mut new.time_index)];
         for (extension, bytes) in INDEXES.into_iter().zip(contents.into_iter().chain(aborted)) {
             Operation::Write(path(extension, CLEANED), bytes)
-                .run(&folder.reserve, Priority::Cleanup)?;
+                .run(&folder.reserve, self.priority)?;
             extensions.push(extension);
         }
         extensions.iter().try_for_each(|it| disk::sync(&path(it, CLEANED)))?;
+        Ok(SwapSegment { new, extensions })
+    }
+
+    /// Commits the files of a new segment.
+    fn commit(&self, log: &Mutex<Log>, rewritten: &mut RewrittenGroup) -> io::Result<()> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        let RewrittenGroup { group, segment: SwapSegment { extensions, .. }, commit } = rewritten;
+        let path = |extension, suffix| suffixed(folder, group.offsets.start, extension, suffix);
         // A snapshot may list a transaction as ongoing, and this round may remove its marker.
         let mut locked = lock(log);
         locked.local.delete_snapshots(|offset| offset < group.offsets.end);
@@ -242,8 +269,8 @@ impl Round {
             return Ok(None);
         }
         new.close(group.modified);
-        let mut rewritten =
-            RewrittenGroup { group, new, extensions: vec![LOG], commit: VecDeque::new() };
+        let segment = input.complete(new, &group.aborted)?;
+        let mut rewritten = RewrittenGroup { group, segment, commit: VecDeque::new() };
         input.commit(log, &mut rewritten)?;
         Ok(Some(rewritten))
     }
@@ -296,7 +323,7 @@ impl Log {
 
     fn plan(&self, now: Timestamp) -> Option<CleaningPlan> {
         let (local, cleaner) = (&self.local, &self.local.cleaner);
-        if !self.may_compact() || cleaner.running_until.is_some() {
+        if !self.may_compact() || cleaner.running_until.is_some() || cleaner.is_copying {
             return None;
         }
         let (segments, config) = (local.segments.list(), local.topic_config());
@@ -330,11 +357,8 @@ impl Log {
             plan = plan.without_delete_retention();
         }
         let map = self.state.begin_cleaning(plan).map_err(io::Error::other)?;
-        let input = RoundInput {
-            config: local.topic_config(),
-            folder: local.files.as_ref().map(|files| files.folder.clone()),
-            decompression_bytes: local.resources.decompression_bytes,
-        };
+        // Compaction frees space, so on a full disk it may use the disk reserve.
+        let input = local.round_input(Priority::Cleanup);
         local.cleaner.running_until = Some(until);
         Ok(Some((input, map)))
     }
@@ -378,25 +402,50 @@ impl Log {
 
     /// Replaces the segments of a group with the compacted segment.
     fn replace(&mut self, rewritten: RewrittenGroup) -> io::Result<()> {
-        let (RewrittenGroup { group, new, extensions, commit }, local) =
-            (rewritten, &mut self.local);
-        let old = local.segments.remove(group.offsets.clone());
-        local.segments.insert_in_memory(new);
-        local.segments.generation += 1;
-        if let Some(files) = &mut local.files {
-            files.queue(commit);
-            for base in old {
-                files.delete_segment(base);
-            }
-            for extension in extensions {
-                let path = files.path(group.offsets.start, extension);
-                files.queue([Operation::Rename(with_suffix(&path, SWAP), path)]);
-            }
-            files.is_swapping = true;
-        }
+        let RewrittenGroup { group, segment, commit } = rewritten;
+        self.local.swap_in(group.offsets.clone(), [segment], commit);
         self.state.apply_cleaned(&group);
         self.update_usage();
         self.local.check_invariants(group.offsets.start);
         self.local.catch_up(Priority::Cleanup)
+    }
+}
+
+impl LocalLog {
+    fn round_input(&self, priority: Priority) -> RoundInput {
+        RoundInput {
+            config: self.topic_config(),
+            folder: self.files.as_ref().map(|files| files.folder.clone()),
+            decompression_bytes: self.resources.decompression_bytes,
+            priority,
+        }
+    }
+
+    /// Replaces the segments whose base offsets are in `offsets` with ascending new ones, and queues
+    /// the same for their files, after what is left of the `commit`.
+    fn swap_in(
+        &mut self,
+        offsets: Range<i64>,
+        segments: impl IntoIterator<Item = SwapSegment>,
+        commit: VecDeque<Operation>,
+    ) {
+        let old = self.segments.remove(offsets);
+        self.segments.generation += 1;
+        if let Some(files) = &mut self.files {
+            files.queue(commit);
+            for base in old {
+                files.delete_segment(base);
+            }
+        }
+        for SwapSegment { new, extensions } in segments {
+            if let Some(files) = &mut self.files {
+                for extension in extensions {
+                    let path = files.path(new.segment.base_offset, extension);
+                    files.queue([Operation::Rename(with_suffix(&path, SWAP), path)]);
+                }
+                files.is_swapping = true;
+            }
+            self.segments.insert_in_memory(new);
+        }
     }
 }

@@ -3,11 +3,13 @@
 use super::cluster::{Cluster, log_bytes, partition_change, wait_until};
 use super::{BOTH_REPLICAS, MINUTE_MS, TWO_BROKERS, send};
 use crate::broker::Broker;
+use crate::log::{Log, Occasion};
 use crate::metadata::MetadataSource;
 use crate::self_test::client::TestTopic;
-use crate::storage::disk::injection;
+use crate::storage::disk::{injection, is_disk_full};
 use crate::tests::crash::Directory;
 use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::wire::partition::fetched_partitions;
 use std::fs;
 use std::sync::Arc;
 
@@ -53,6 +55,20 @@ impl Absence {
         Self { cluster, topic, files }
     }
 
+    /// Starts the follower outside the ISR, and lets it fetch past the removed tombstone.
+    async fn overtaken(&self) -> (Arc<Broker>, Directory) {
+        let (broker, files) = self.restart(&self.files);
+        let before = bytes(&broker);
+        assert!(replicate_until(&broker, |log| log.state.high_watermark() == 4).await);
+        assert!(bytes(&broker).starts_with(&before) && has_deleted_key(&broker));
+        broker.logs.checkpoint(&broker.replicas).unwrap();
+        (broker, files)
+    }
+
+    fn restart_in_isr(&self, files: &Directory) -> (Arc<Broker>, Directory) {
+        self.cluster.reopen_from(1, files, &[])
+    }
+
     /// Starts the follower on a copy of these files, outside the ISR.
     fn restart(&self, files: &Directory) -> (Arc<Broker>, Directory) {
         self.cluster.reopen_from(
@@ -71,34 +87,81 @@ fn has_deleted_key(broker: &Broker) -> bool {
     bytes(broker).windows(DELETED_KEY.len()).any(|it| it == DELETED_KEY)
 }
 
-/// Fetches until the follower has caught up or its disk fails. Returns whether it has caught up.
-async fn fetch(broker: &Broker) -> bool {
+/// Replicates until the follower is `done`, or its disk fails. Returns whether it is done.
+async fn replicate_until(broker: &Broker, done: impl Fn(&Log) -> bool) -> bool {
     let MetadataSource::Quorum(quorum) = &broker.metadata_source else { panic!("a single node") };
-    let has_caught_up = || broker.topics().partition("orders", 0).unwrap().log().end() == 4;
+    let is_done = || done(&broker.topics().partition("orders", 0).unwrap().log());
     tokio::select! {
         () = quorum.replicator().run() => unreachable!(),
         () = broker.replicas.run_timer() => unreachable!(),
-        () = wait_until("the log end", || has_caught_up() || injection::is_failing()) => {}
+        () = wait_until("the follower", || is_done() || injection::is_failing()) => {}
     }
-    has_caught_up()
+    is_done() && !injection::is_failing()
+}
+
+/// Replicates until the follower has the leader's end, and needs no copy.
+async fn fetch(broker: &Broker) -> bool {
+    replicate_until(broker, |log| log.end() == 4 && !log.state.needs_refetch()).await
+}
+
+fn has_cleaned_files(files: &Directory) -> bool {
+    files.contents().keys().any(|it| it.extension().is_some_and(|it| it == "cleaned"))
 }
 
 #[tokio::test]
 async fn a_replica_that_has_missed_a_tombstone_gets_the_leaders_log_through_a_crash_at_any_step() {
     let absence = Absence::new("missed-tombstone").await;
+    let leaders = bytes(&absence.cluster.nodes[0].broker);
+    let (overtaken, files) = absence.overtaken().await;
+    let own = bytes(&overtaken);
     for operations in 0.. {
-        let (crashing, files) = absence.restart(&absence.files);
-        assert!(has_deleted_key(&crashing));
+        let (crashing, files) = absence.restart_in_isr(&files);
         injection::crash_after(operations);
         let has_finished = fetch(&crashing).await;
         injection::clear();
-        let (restarted, _files) = absence.restart(&files);
+        let (restarted, files) = absence.restart_in_isr(&files);
+        assert!([&own, &leaders].contains(&&bytes(&restarted)), "{operations}");
         assert!(fetch(&restarted).await);
-        assert!(bytes(&restarted) == bytes(&absence.cluster.nodes[0].broker), "{operations}");
+        assert!(bytes(&restarted) == leaders && !has_cleaned_files(&files), "{operations}");
         if has_finished {
             break;
         }
     }
+}
+
+#[tokio::test]
+async fn a_replica_that_is_elected_before_its_copy_is_complete_has_all_its_records() {
+    let absence = Absence::new("elected-before-copy").await;
+    let (overtaken, files) = absence.overtaken().await;
+    let election = partition_change(&absence.topic, Some(1), BOTH_REPLICAS, &[1]);
+    let (elected, _files) = absence.cluster.reopen_from(1, &files, &election);
+    assert!(bytes(&elected) == bytes(&overtaken));
+    let partition = Arc::clone(elected.topics().partition("orders", 0).unwrap());
+    assert!(partition.begin_refetch().unwrap().is_none());
+    assert!(!partition.log().state.needs_refetch());
+}
+
+#[tokio::test]
+async fn a_full_disk_ends_a_copy_and_leaves_the_log() {
+    let absence = Absence::new("copy-on-full-disk").await;
+    let (overtaken, files) = absence.overtaken().await;
+    let (broker, files) = absence.restart_in_isr(&files);
+    let partition = Arc::clone(broker.topics().partition("orders", 0).unwrap());
+    let copy = partition.begin_refetch().unwrap().unwrap();
+    let mut client = absence.cluster.nodes[0].client().await;
+    let response = client.call(18, &copy.refetch.request().unwrap()).await.unwrap();
+    let records = fetched_partitions(&response).next().map(|it| it.1);
+    injection::fill_disk(files.path());
+    let mut result = partition.continue_refetch(copy, Ok(records));
+    while let Ok(Some(copy)) = result {
+        let response = client.call(18, &copy.refetch.request().unwrap()).await.unwrap();
+        let records = fetched_partitions(&response).next().map(|it| it.1);
+        result = partition.continue_refetch(copy, Ok(records));
+    }
+    injection::free_disk();
+    assert!(is_disk_full(&result.map(drop)));
+    assert!(bytes(&broker) == bytes(&overtaken) && !has_cleaned_files(&files));
+    assert!(!partition.log().state.needs_refetch());
 }
 
 #[tokio::test]
@@ -113,13 +176,13 @@ async fn a_directory_without_a_valid_time_keeps_its_log() {
         let (broker, files) = absence.restart(&absence.files);
         assert!(fetch(&broker).await && has_deleted_key(&broker));
 
-        // It has a time from now on, which is written once while the partition is idle.
+        // It has a time from now on, which is rarely written while the partition is idle.
         let path = files.path().join(FILE);
-        broker.logs.checkpoint_caught_up(&broker.topics());
+        broker.logs.checkpoint_caught_up(&broker.topics(), Occasion::Interval);
         let entry = format!("0\n{} 0 4 ", absence.topic.id);
         assert!(fs::read_to_string(&path).unwrap().starts_with(&entry));
         fs::remove_file(&path).unwrap();
-        broker.logs.checkpoint_caught_up(&broker.topics());
+        broker.logs.checkpoint_caught_up(&broker.topics(), Occasion::Interval);
         assert!(!path.exists());
     }
 }

@@ -5,6 +5,7 @@ use super::history::History;
 use super::node::poll_once;
 use super::steps::{POLICIES, TOPICS};
 use super::world::{Topic, World};
+use crate::log::tests::leader::parse;
 use crate::partition::Partition;
 use kafka_coordination::broker::{FollowerUpdate, Replication, ReplicationEffect};
 use kafka_coordination::metadata::record::{
@@ -89,7 +90,15 @@ impl World {
 
     /// Publishes the ISR of a topic, and with `is_election` its leader in a new epoch.
     fn commit_partition(&mut self, index: usize, is_election: bool) {
-        let topic = self.topics[index].as_ref().unwrap();
+        let topic = self.topics[index].as_mut().unwrap();
+        let node = &self.nodes[topic.leader];
+        if let Some(partition) = node
+            .partition(index)
+            .filter(|_| is_election && !node.is_ending() && !topic.is_inconsistent)
+        {
+            self.checking = (index, topic.leader);
+            topic.replicas[topic.leader].check_elected(&partition.log(), topic.was_compacted);
+        }
         let leader =
             if is_election { topic.leader_id() } else { PartitionChangeRecord::NO_LEADER_CHANGE };
         let (topic_id, isr) = (topic.id, topic.isr());
@@ -104,6 +113,23 @@ impl World {
         if topic.is_follower_in_isr {
             topic.leader = node;
         }
+        self.commit_partition(index, true);
+    }
+
+    pub(super) fn elect_unclean(&mut self, index: usize) {
+        let Some(topic) = &mut self.topics[index] else { return };
+        let follower = 1 - topic.leader;
+        if topic.is_follower_in_isr || self.nodes[follower].broker.is_none() {
+            return;
+        }
+        let [old, new] = [topic.leader, follower].map(|it| &topic.replicas[it].current);
+        let common = old.history.0[..old.history.common_len(&new.history)].last();
+        let common_end = common.map_or(0, |it| it.end());
+        // The former leader has compacted its log by records that are now lost.
+        topic.is_inconsistent |= topic.was_compacted && common_end < topic.committed;
+        topic.committed = topic.committed.min(common_end);
+        topic.leader = follower;
+        topic.orphaned = None;
         self.commit_partition(index, true);
     }
 
@@ -189,6 +215,9 @@ impl World {
     }
 
     fn truncate(&mut self, node: usize, update: FollowerUpdate<'_>) {
+        if let Some(index) = self.index_of(update.id()) {
+            self.topics[index].as_mut().unwrap().replicas[node].unrepaired = History::default();
+        }
         self.update_follower(node, update.id(), |partition| partition.truncate(update));
     }
 
@@ -242,6 +271,24 @@ impl World {
         }
     }
 
+    /// Notes what Kafka's follower would have after a response that does not diverge.
+    fn note_unrepaired(&mut self, node: usize, response: &FetchResponse) {
+        for topic in &response.responses {
+            let id = TopicIdPartition::new(topic.topic_id.into(), 0);
+            let (Some(index), [data]) = (self.index_of(id), &topic.partitions[..]) else {
+                continue;
+            };
+            let last = parse(data.records.as_deref().unwrap_or_default()).last();
+            if let Some(last) = last.filter(|_| self.nodes[node].is_sound()) {
+                let replicas = &mut self.topics[index].as_mut().unwrap().replicas;
+                let end = last.header().last_offset() + 1;
+                replicas[node].unrepaired = replicas[1 - node].current.history.until(end);
+            } else if data.diverging_epoch.epoch != -1 {
+                self.topics[index].as_mut().unwrap().replicas[node].unrepaired = History::default();
+            }
+        }
+    }
+
     pub(super) fn fetch(&mut self, node: usize) {
         if self.nodes.iter().any(|it| it.broker.is_none()) {
             return;
@@ -263,6 +310,7 @@ impl World {
             for (id, records) in fetched_partitions(&response) {
                 self.update_follower(node, id, |it| it.handle_fetched(&fetch, &records));
             }
+            self.note_unrepaired(node, &response);
         }
         replicas.update(|it, now| it.finish_fetch(fetch, now));
     }

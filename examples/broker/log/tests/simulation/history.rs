@@ -248,6 +248,12 @@ impl History {
         later.any(|it| find(stored, it.base()).map_or(0, count) < count(it))
     }
 
+    /// Whether these batches lack a marker at or above `offset`.
+    pub(crate) fn lacks_marker(&self, stored: &[Batch], offset: i64) -> bool {
+        let mut markers = self.0.iter().filter(|it| it.end() > offset && it.commits.is_some());
+        markers.any(|it| find(stored, it.base()).is_none_or(|kept| kept.commits.is_none()))
+    }
+
     /// The first of these batches that is not of this history.
     pub(crate) fn find_foreign<'a>(&self, stored: &'a [Batch]) -> Option<&'a Batch> {
         stored.iter().find(|it| !find(&self.0, it.base()).is_some_and(|own| it.is_part_of(own)))
@@ -266,18 +272,21 @@ impl History {
     }
 
     pub(crate) fn check_complete(&self, start: i64, stored: &[Batch], removable: &[i64]) {
-        for batch in self.0.iter().filter(|it| it.end() > start) {
+        let hole = self.find_hole(start, stored, removable);
+        assert!(hole.is_none(), "3, a hole: offset {hole:?}");
+    }
+
+    /// The first offset from `start` on that is neither stored nor `removable`.
+    pub(crate) fn find_hole(&self, start: i64, stored: &[Batch], removable: &[i64]) -> Option<i64> {
+        self.0.iter().filter(|it| it.end() > start).find_map(|batch| {
             let kept = find(stored, batch.base());
-            for offset in batch.base().max(start)..batch.end() {
+            (batch.base().max(start)..batch.end()).find(|offset| {
                 let has = |it: &Batch| {
-                    it.commits.is_some() || it.records.iter().any(|it| it.offset == offset)
+                    it.commits.is_some() || it.records.iter().any(|it| it.offset == *offset)
                 };
-                assert!(
-                    kept.is_some_and(has) || removable.contains(&offset),
-                    "3, a hole: offset {offset}"
-                );
-            }
-        }
+                !kept.is_some_and(has) && !removable.contains(offset)
+            })
+        })
     }
 
     /// Compaction must keep the header of each batch that a client may retry.

@@ -16,6 +16,8 @@
 //! 9. A confirmed `DeleteRecords` holds. A recreated topic has nothing of the old one.
 //! 10. Beside `.kafka_cleanshutdown` there is nothing to repair. A failed disk never gets that file.
 //! 11. Only a fault fails an operation, and a flush leaves no temporary file.
+//! 12. An elected replica, also one outside the ISR, has each live record that Kafka's would have.
+//! 13. Invariants 6 and 7 may fail while a log needs a refetch, which ends unless there is a fault.
 //!
 //! `STORAGE_SEEDS` is the number of runs. `STORAGE_SEED` replays one, and prints its trace.
 
@@ -23,6 +25,7 @@ mod clients;
 mod cluster;
 pub(crate) mod history;
 mod node;
+mod refetch;
 mod replica;
 mod restarts;
 mod steps;

@@ -3,8 +3,9 @@
 use super::steps::{Plan, Space, TOPICS, Task};
 use crate::args::Args;
 use crate::broker::Broker;
+use crate::log::Occasion;
 use crate::net::server::{ConnectionState, Handler, RequestOutcome};
-use crate::partition::Partition;
+use crate::partition::{LogCopy, Partition};
 use crate::self_test::client::encode;
 use crate::storage::disk::{self, injection};
 use crate::tests::crash::Directory;
@@ -40,6 +41,16 @@ pub(super) struct Node {
     pub(super) earlier_faults: usize,
     /// Whether the last process that had opened the logs has closed them, on a sound disk.
     pub(super) was_closed: bool,
+    /// The copies in progress, by topic.
+    pub(super) copies: [Option<CopyInProgress>; TOPICS.len()],
+}
+
+#[derive(Debug)]
+pub(super) struct CopyInProgress {
+    pub(super) partition: Arc<Partition>,
+    pub(super) copy: Box<LogCopy>,
+    /// The generation of the leader's segments at the first response.
+    pub(super) leader_generation: u64,
 }
 
 /// The output of a future, unless it has to wait.
@@ -89,6 +100,7 @@ impl Node {
             space: Space::Free,
             earlier_faults: 0,
             was_closed: false,
+            copies: Default::default(),
         }
     }
 
@@ -102,6 +114,12 @@ impl Node {
 
     pub(super) fn partition(&self, topic: usize) -> Option<Arc<Partition>> {
         self.broker.as_ref()?.topics().partition(TOPICS[topic], 0).ok().cloned()
+    }
+
+    pub(super) fn needs_refetch(&self) -> bool {
+        (0..TOPICS.len())
+            .filter_map(|it| self.partition(it))
+            .any(|it| it.log().state.needs_refetch())
     }
 
     pub(super) fn faults(&self) -> Vec<Fault> {
@@ -169,6 +187,7 @@ impl Node {
             Some(it.log().local.files.as_ref().filter(|it| it.exists)?.folder.path.clone())
         };
         let (folders, suffixes): (Vec<PathBuf>, &[_]) = match task {
+            Task::Flush if self.copies.iter().any(Option::is_some) => return,
             Task::Flush => (
                 topics.replicas().filter_map(folder).collect(),
                 &[".cleaned", ".swap", ".log.deleted"],
@@ -204,7 +223,7 @@ impl Task {
             partitions.map(|it| work(it)).fold(Ok(()), Result::and)
         };
         if self == Self::Checkpoint {
-            broker.logs.checkpoint_caught_up(&topics);
+            broker.logs.checkpoint_caught_up(&topics, Occasion::Interval);
         }
         match self {
             Self::Flush => for_each(Partition::flush),

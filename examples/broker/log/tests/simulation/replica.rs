@@ -17,7 +17,18 @@ pub(super) struct Version {
     pub(super) end: i64,
 }
 
+/// What a follower has fetched past, since the leader had removed it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Missed {
+    #[default]
+    Nothing,
+    Tombstone,
+    /// Its cleaner then takes aborted records for committed ones, as Kafka's does.
+    Marker,
+}
+
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Replica {
     pub(super) current: Version,
     /// The states before the truncations and starts since the last append. A crash may return to one.
@@ -25,6 +36,8 @@ pub(super) struct Replica {
     /// The history of the leader from which it has fetched last, whose cleaner knows later records.
     /// It stays after an election: a power failure can take those records from this replica again.
     source: History,
+    /// What a follower without our repairs would have fetched, since the last start or truncation.
+    pub(super) unrepaired: History,
     /// The records below these offsets must survive the next start, and any power failure.
     pub(super) written: i64,
     pub(super) flushed: i64,
@@ -38,6 +51,11 @@ pub(super) struct Replica {
     pub(super) has_lost_records: bool,
     /// Whether a shutdown has stored when it was caught up, and the topic is compacted since.
     pub(super) has_stored_time: bool,
+    missed: Missed,
+    /// Whether it has missed something, and its log has known that it needs a refetch.
+    awaits_refetch: bool,
+    /// Whether its cleaner has run since it missed a marker, and may have removed live records.
+    may_have_cleaned_wrongly: bool,
     pub(super) folder: PathBuf,
     /// The start offset and the generation of the segments at the last check.
     checked: Option<(i64, u64)>,
@@ -70,11 +88,20 @@ impl Replica {
         update();
         let log = partition.log();
         let has_grown = log.end() > self.current.end;
+        if has_grown && log.local.readable().is_ok() {
+            let (fetched, stored) = (leader.until(log.end()), Batch::all_of(&log));
+            let offset = self.current.end.max(log.start());
+            if fetched.lacks_marker(&stored, offset) {
+                self.missed = Missed::Marker;
+            } else if fetched.lacks_deletion(&stored, offset) {
+                self.missed = self.missed.max(Missed::Tombstone);
+            }
+        }
         if log.local.segments.generation != generation {
             let is_replaced = has_grown || log.size() == 0;
             let own = self.current.history.clone();
             self.begin_version(if is_replaced { leader } else { &own }, &log);
-            // A log that is emptied, also for a refetch from offset 0, loses its segments one by one,
+            // A log that is emptied loses its segments one by one,
             // the newest first. Their records may have superseded some in the others, and are
             // committed, so the leader has had them.
             if is_replaced {
@@ -95,6 +122,24 @@ impl Replica {
         if has_grown {
             (self.source, self.checked) = (leader.clone(), None);
         }
+    }
+
+    pub(super) fn refetched(&mut self, source: History) {
+        self.source = source;
+        self.missed = Missed::Nothing;
+        self.awaits_refetch = false;
+        self.may_have_cleaned_wrongly = false;
+    }
+
+    pub(super) fn note_compaction(&mut self) {
+        self.may_have_cleaned_wrongly |= self.awaits_refetch && self.missed == Missed::Marker;
+    }
+
+    /// Whether the log keeps what it has missed: after an election, a full disk, a change of the
+    /// policy, or a start without a stored time.
+    pub(super) fn has_given_up_refetch(&mut self, log: &Log) -> bool {
+        self.awaits_refetch |= log.state.needs_refetch() && self.missed != Missed::Nothing;
+        self.awaits_refetch && !log.state.needs_refetch()
     }
 
     /// Checks what a start has recovered, and goes on from there.
@@ -119,6 +164,7 @@ impl Replica {
         assert!(was_committed, "4, a high watermark that the log never had: {committed}");
         let has_time = log.state.caught_up().is_some();
         assert!(has_time || !self.has_stored_time, "7, a replica forgets when it was caught up");
+        self.unrepaired = History::default();
         self.has_lost_records |= end < self.current.end;
         self.begin_version(&history, log);
         self.written = end;
@@ -146,6 +192,18 @@ impl Replica {
                 && (has_epochs || log.start() == log.end() && it.header.partition_leader_epoch > 0)
         });
         assert!(missed.is_none(), "5, a follower skips a batch of its leader: {missed:?}");
+    }
+
+    pub(super) fn check_elected(&mut self, log: &Log, was_compacted: bool) {
+        let unrepaired = std::mem::take(&mut self.unrepaired);
+        if log.local.readable().is_ok() && !self.may_have_cleaned_wrongly {
+            let mut removable = self.removable(was_compacted);
+            if was_compacted {
+                removable.extend(unrepaired.obsolete_offsets());
+            }
+            let lost = unrepaired.find_hole(log.start(), &Batch::all_of(log), &removable);
+            assert!(lost.is_none(), "12, an elected replica lacks a live record: offset {lost:?}");
+        }
     }
 
     /// Notes the offsets of the log.
@@ -187,6 +245,15 @@ impl Replica {
         }
         let stored = Batch::all_of(log);
         let history = &self.current.history;
+        if self.awaits_refetch {
+            self.checked = None;
+            let foreign = history.find_foreign(&stored);
+            assert!(foreign.is_none(), "3, a batch of another history: {foreign:?}");
+            if !self.may_have_cleaned_wrongly {
+                history.check_complete(log.start(), &stored, &self.removable(was_compacted));
+            }
+            return;
+        }
         history.check(log, &stored, &self.removable(was_compacted), &self.source);
         history.check_retries_are_kept(&stored, deletable);
         for batch in &stored {

@@ -64,7 +64,9 @@ impl World {
             }
         }
         for index in 0..TOPICS.len() {
-            if self.topics[index].is_none() || self.has_overtaken_follower(index) {
+            if self.topics[index].as_ref().is_none_or(|it| it.is_inconsistent)
+                || self.has_overtaken_follower(index)
+            {
                 self.recreate(index);
                 self.check();
                 self.stop_ending_nodes();
@@ -187,6 +189,7 @@ impl World {
     fn drop_broker(&mut self, id: usize) -> Vec<Fault> {
         let node = &mut self.nodes[id];
         let faults = node.faults();
+        node.copies = Default::default();
         (node.broker, node.earlier_faults) = (None, 0);
         node.run(injection::restart);
         self.trace(|_| format!("End of node {id} after {faults:?}"));

@@ -41,9 +41,17 @@ pub(super) enum Step {
     Fetch {
         node: usize,
     },
+    /// One request of each copy that a member needs of the other's logs.
+    Refetch {
+        node: usize,
+    },
     /// A new leader epoch, with this member as the leader if it is in the ISR.
     Elect {
         node: usize,
+        topic: usize,
+    },
+    /// An unclean election of the follower, if it is outside the ISR.
+    ElectUnclean {
         topic: usize,
     },
     AdvanceTime {
@@ -136,6 +144,21 @@ impl Dice {
         Step::EndTransaction { topic, producer, commits: self.percent(50) }
     }
 
+    /// A follower joins the ISR and copies a log, while that takes writes, and often through a fault.
+    fn refetch(&mut self, node: usize, topic: usize) -> Vec<Step> {
+        let mut steps = vec![Step::Fetch { node }; 4];
+        if self.percent(50) {
+            let fault = self.pick(&[Fault::Kill, Fault::Kill, Fault::NoSpace, Fault::Io]);
+            steps.push(Step::Fault { node, fault, after: self.below(200), count: 1 });
+        }
+        for _ in 0..8 {
+            steps.extend(self.percent(25).then(|| self.write(topic)));
+            steps.extend(self.percent(50).then_some(Step::Fetch { node }));
+            steps.push(Step::Refetch { node });
+        }
+        steps
+    }
+
     fn fault(&mut self, node: usize) -> Step {
         use Fault::{FsyncIo, FsyncNoSpace, Io, Kill, NoSpace, ReadIo};
         let error = self.pick(&[NoSpace, NoSpace, Io, ReadIo, FsyncIo, FsyncNoSpace]);
@@ -209,7 +232,14 @@ impl Plan {
                 for _ in 0..=dice.below(3) {
                     steps.extend([Step::AdvanceTime { ms: 400 }, run(Task::Reclaim)]);
                 }
+                if node != other && dice.percent(30) {
+                    steps.extend(fetches(other).into_iter().take(1 + dice.below(3)));
+                    steps.push(Step::ElectUnclean { topic });
+                }
                 steps.extend(fetches(other));
+                if node != other {
+                    steps.extend(dice.refetch(other, topic));
+                }
                 steps.push(Step::SetPolicy { topic, policy: dice.pick(&POLICIES) });
             }
             // The leader gets a tail that the next one lacks, and truncates it.
@@ -261,6 +291,8 @@ impl Plan {
             80..85 => Step::Kill { node },
             85..88 => Step::Retry { topic, producer: dice.number(PRODUCERS - 1) },
             88..91 if !is_cluster => Step::AllocateProducerIds,
+            88..91 => Step::ElectUnclean { topic },
+            91..93 if is_cluster => Step::Refetch { node },
             _ if is_cluster => Step::Elect { topic, node },
             _ => dice.write(topic),
         };

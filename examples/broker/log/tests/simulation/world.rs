@@ -30,6 +30,9 @@ pub(super) struct Topic {
     pub(super) committed: i64,
     /// The highest log start offset that any replica has been allowed to have.
     pub(super) deletable: i64,
+    /// Whether deleted keys or aborted records may have returned, as in Kafka. The model does not
+    /// follow that, so the topic is created again.
+    pub(super) is_inconsistent: bool,
 }
 
 impl Topic {
@@ -122,6 +125,9 @@ fn run_task(shared: &Rc<RefCell<World>>, id: usize, task: Task, meanwhile: &[Ste
     let mut world = shared.borrow_mut();
     world.trace(|_| format!("{task:?} on node {id}"));
     let Some(broker) = world.nodes[id].broker.clone() else { return };
+    if matches!(task, Task::Compact | Task::Reclaim) {
+        world.topics.iter_mut().flatten().for_each(|it| it.replicas[id].note_compaction());
+    }
     let (machine, mut skipped) = (Rc::clone(&world.nodes[id].machine), world.dice.below(12));
     drop(world);
     let pending = Rc::new(RefCell::new(meanwhile.to_vec()));
@@ -202,7 +208,9 @@ impl World {
             Step::SetPolicy { topic, policy } => self.set_policy(topic, policy),
             Step::Recreate { topic } => self.recreate(topic),
             Step::Fetch { node } => self.fetch(node),
+            Step::Refetch { node } => (0..TOPICS.len()).for_each(|topic| self.refetch(node, topic)),
             Step::Elect { topic, node } => self.elect(topic, node),
+            Step::ElectUnclean { topic } => self.elect_unclean(topic),
             Step::AdvanceTime { ms } => self.advance_time(ms),
             Step::Background { .. } => unreachable!("it needs a shared world"),
             Step::Fault { node, fault, after, count } => {
@@ -236,7 +244,8 @@ impl World {
                 if id == topic.leader {
                     topic.committed = topic.committed.max(committed);
                 }
-                if !is_ending {
+                topic.is_inconsistent |= !is_ending && replica.has_given_up_refetch(&log);
+                if !is_ending && !topic.is_inconsistent {
                     topic.check_removals(id, &log, self.now, self.plan.nodes > 1);
                     let Topic { was_compacted, deletable, .. } = *topic;
                     topic.replicas[id].check(&log, was_compacted, deletable, &mut self.dice);
@@ -280,6 +289,14 @@ impl World {
             self.start_nodes(100);
             self.step(&Step::Fetch { node });
         }
+        let mut requests = 0..400;
+        while let Some(node) = self.nodes.iter().position(Node::needs_refetch) {
+            requests.next().expect("13, a copy does not finish");
+            self.start_nodes(100);
+            self.step(&Step::Fetch { node });
+            self.step(&Step::Refetch { node });
+        }
+        self.start_nodes(100);
         if self.plan.reorders {
             return self.check_reordered_power_failure();
         }
