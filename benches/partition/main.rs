@@ -1,7 +1,7 @@
 //! Replication on a broker with 100,000 partitions of three replicas, on the leader and on a
 //! follower.
 //!
-//! `cargo bench --features cluster --bench partition`
+//! `cargo bench --features cluster,wire --bench partition`
 
 #![allow(
     clippy::expect_used,
@@ -15,6 +15,7 @@
 #[allow(dead_code, reason = "no snapshot is loaded here")]
 mod metadata_log;
 #[path = "../../tests/support/replicating_broker.rs"]
+#[allow(dead_code, reason = "requests are built for `wire` here")]
 mod replicating_broker;
 #[path = "../support/timing.rs"]
 mod timing;
@@ -22,14 +23,18 @@ mod timing;
 use core::hint::black_box;
 use criterion::Criterion;
 use kafka_coordination::fetch::{
-    AnsweredTopic, FetchParams, FetcherSession, ResponseHead, SessionPartition,
+    AnsweredTopic, CacheConfig, ChangeTracking, FetchCache, FetchParams, FetcherSession,
+    ResponseHead, SessionPartition,
 };
 use kafka_coordination::partition::{
     Acks, FetchedBatch, FetchedPartition, FollowerFetch, LogState, PartitionKey, Registration,
     ReplicaManager, ReplicationConfig,
 };
-use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition, TopicName};
-use replicating_broker::{Broker, NOW, TOPIC};
+use kafka_coordination::wire::dispatch::{Context, FetchExchange, FetchSessions};
+use kafka_coordination::{ErrorCode, RequestId, SeededRandom, TopicIdPartition, TopicName};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::messages::{FetchRequest, RequestHeader};
+use replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC};
 
 const PARTITIONS: i32 = 100_000;
 
@@ -65,15 +70,54 @@ fn high_watermark(criterion: &mut Criterion, size: i32) {
 /// layer and a fetch session cache.
 fn idle(criterion: &mut Criterion, size: i32) {
     let mut broker = Broker::new("orders", size, 1);
-    broker.start_followers();
-    broker.serve(&[]);
+    let cache = FetchCache::new(CacheConfig::default().with_change_tracking(ChangeTracking::On));
+    let mut sessions = FetchSessions::new(cache);
+    let partitions = (0..size).map(|index| {
+        FetchPartition::default().with_partition(index).with_partition_max_bytes(1 << 20)
+    });
+    let topic = FetchTopic::default().with_topic_id(TOPIC.into());
+    let topics = vec![topic.with_partitions(partitions.collect())];
+    let mut request = FetchRequest::default().with_session_epoch(0).with_topics(topics);
+    for replica_id in [3, 2] {
+        let replica = ReplicaState::default().with_replica_id(replica_id.into());
+        request.replica_state = replica.with_replica_epoch(BROKER_EPOCH);
+        request.session_id = 0;
+        request.session_id = serve(&mut broker, &mut sessions, &request).0;
+    }
+    request.topics.clear();
+    let mut next_fetch = || {
+        request.session_epoch += 1;
+        serve(&mut broker, &mut sessions, &request).1
+    };
+    next_fetch();
     timing::measure(criterion, &format!("leader/idle fetch/{size}"), || {
-        assert_eq!(broker.serve(&[]), 0);
+        assert_eq!(next_fetch(), 0);
     });
     let later = NOW.saturating_add(60_000);
     timing::measure(criterion, &format!("leader/lag check/{size}"), || {
         broker.replication.handle_timeout(black_box(later));
     });
+}
+
+/// Serves a follower's fetch of empty logs. Returns the session id and the count of partitions read.
+fn serve(
+    broker: &mut Broker,
+    sessions: &mut FetchSessions,
+    request: &FetchRequest,
+) -> (i32, usize) {
+    let header = RequestHeader::default().with_request_api_key(1).with_request_api_version(18);
+    let context = Context::new(&header, [127, 0, 0, 1].into(), broker.loader.image(), 1, 1);
+    let mut fetch = FetchExchange::new(request, 0, &context, sessions, NOW);
+    let mut reads = 0;
+    while let Some(call) = fetch.next_call() {
+        let log = &mut broker.logs[call.partition().partition.unsigned_abs() as usize];
+        assert!(fetch.start_replicated(&call, &mut broker.replication, log, NOW).is_none());
+        reads += 1;
+    }
+    fetch.end_pass_replicated(&mut broker.replication, NOW);
+    let outcome = fetch.finish(&context, sessions, &mut SeededRandom::new(1), 0, NOW);
+    assert_eq!(outcome.without_records().error_code, 0);
+    (outcome.without_records().session_id, reads)
 }
 
 fn leader(criterion: &mut Criterion) {

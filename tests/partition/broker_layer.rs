@@ -4,6 +4,7 @@ mod compaction;
 mod empty_logs;
 mod failed_updates;
 mod refetch;
+mod session;
 
 use crate::replicating_broker::{BROKER_EPOCH, Broker, NOW, TOPIC, fetch_params, serialize};
 use allocation_counter::measure;
@@ -541,18 +542,18 @@ fn a_coordinator_loads_a_log_that_ends_in_a_compaction_gap() {
 #[test]
 fn a_leader_reads_only_partitions_with_writes_and_allocates_nothing() {
     let (mut broker, records) = (Broker::new("orders", 10_000, 1), non_idempotent_batch());
-    broker.start_followers();
-    assert_eq!([(); 2].map(|()| broker.serve(&[])), [10_000, 0]);
+    let mut session = session::Session::start(&mut broker);
+    assert_eq!([(); 2].map(|()| session.serve(&mut broker, &[])), [10_000, 0]);
     let mut write = || {
         produce(&mut broker, &records);
         assert_eq!(produce_errors(&mut broker).next(), None);
-        assert_eq!(broker.serve(&[]), 1);
+        assert_eq!(session.serve(&mut broker, &[]), 1);
         let params = fetch_params(broker.logs[0].end_offset());
-        assert_eq!(broker.serve(&[PartitionRequest { partition: 0, params }]), 1);
+        assert_eq!(session.serve(&mut broker, &[PartitionRequest { partition: 0, params }]), 1);
         let other = FetchOrigin::follower(18, 3, BROKER_EPOCH);
         drop(broker.replication.read(&mut broker.logs[0], &other, &params, NOW));
         assert!(produce_errors(&mut broker).eq([ErrorCode::None]));
-        assert_eq!([(); 2].map(|()| broker.serve(&[])), [1, 0]);
+        assert_eq!([(); 2].map(|()| session.serve(&mut broker, &[])), [1, 0]);
     };
     (0..10).for_each(|_| write());
     assert_eq!(measure(|| (0..100).for_each(|_| write())).count_total, 0);

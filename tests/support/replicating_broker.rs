@@ -2,20 +2,15 @@
 //! replicas 1, 2 and 3.
 
 use crate::metadata_log;
-use kafka_coordination::broker::{
-    FetchOrigin, MetadataStep, PartitionLog, ReadRecords, Replication, ReplicationEffect,
-};
-use kafka_coordination::fetch::{
-    CacheConfig, ChangeTracking, FetchCache, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
-    PartitionRead, PartitionRequest, RequestTopic,
-};
+use kafka_coordination::broker::{MetadataStep, PartitionLog, Replication, ReplicationEffect};
+use kafka_coordination::fetch::{CacheConfig, ChangeTracking, FetchCache, FetchParams};
 use kafka_coordination::metadata::MetadataLoader;
 use kafka_coordination::metadata::record::{
     MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use kafka_coordination::partition::ReplicationConfig;
 use kafka_coordination::producer::ProducerConfig;
-use kafka_coordination::{LeaderEpochs, Monotonic, SeededRandom, TopicId, TopicPartition};
+use kafka_coordination::{LeaderEpochs, Monotonic, TopicId, TopicPartition};
 
 pub(crate) const TOPIC: TopicId = TopicId::from_u128(7);
 pub(crate) const BROKER_EPOCH: i64 = 1;
@@ -25,11 +20,8 @@ pub(crate) struct Broker {
     pub(crate) replication: Replication,
     /// The logs, by partition index.
     pub(crate) logs: Vec<PartitionLog>,
-    loader: MetadataLoader,
-    cache: FetchCache,
-    /// The session id and epoch of follower 2's next fetch request.
-    session: FetchMetadata,
-    reads: Vec<PartitionRead>,
+    pub(crate) loader: MetadataLoader,
+    pub(crate) cache: FetchCache,
 }
 
 pub(crate) fn serialize<'a>(record: impl Into<MetadataRecord<'a>>) -> Vec<u8> {
@@ -53,8 +45,6 @@ impl Broker {
             logs: Vec::new(),
             loader: MetadataLoader::new(),
             cache: FetchCache::new(CacheConfig::default().with_change_tracking(ChangeTracking::On)),
-            session: FetchMetadata::INITIAL,
-            reads: Vec::new(),
         };
         broker.replication.set_broker_epoch(BROKER_EPOCH);
         let mut values = Vec::from([1, 2, 3].map(|broker_id| {
@@ -126,45 +116,5 @@ impl Broker {
             change.mark(cache, |_| {});
             false
         })
-    }
-
-    /// Serves the next request of follower 2's fetch session. Returns the count of partitions read.
-    pub(crate) fn serve(&mut self, partitions: &[PartitionRequest]) -> usize {
-        let topics = [RequestTopic { id: TOPIC, name: "", partitions }];
-        let request = FetchRequest {
-            fetcher: FetcherKind::Follower,
-            topics: if partitions.is_empty() { &[] } else { &topics },
-            ..FetchRequest::new(18, self.session)
-        };
-        let mut origin = FetchOrigin::follower(18, 2, BROKER_EPOCH);
-        let context = self.cache.begin(&request, self.loader.image(), NOW);
-        self.reads.clear();
-        for requested in self.cache.visit(&context) {
-            let log = &mut self.logs[requested.partition.unsigned_abs() as usize];
-            let read = self.replication.read(log, &origin, &requested.params, NOW);
-            #[allow(deprecated, reason = "the only read that builds without the feature `wire`")]
-            let result = log.read(read, |offsets| ReadRecords {
-                records: (),
-                size_bytes: 1,
-                end_offset: offsets.end,
-            });
-            self.reads.push(result.session_read(requested.slot));
-        }
-        self.replication.finish_read(&mut origin, NOW);
-        let head = self.cache.finish(context, &mut self.reads, &mut SeededRandom::new(1), NOW);
-        self.session =
-            FetchMetadata { session_id: head.session_id, ..self.session }.next_incremental();
-        self.reads.len()
-    }
-
-    /// Opens a fetch session for follower 2, and fetches each empty partition for both followers.
-    pub(crate) fn start_followers(&mut self) {
-        let indexes = (0..).take(self.logs.len());
-        let all = indexes.map(|partition| PartitionRequest { partition, params: fetch_params(0) });
-        self.serve(&all.collect::<Vec<_>>());
-        let origin = FetchOrigin::follower(18, 3, BROKER_EPOCH);
-        for log in &mut self.logs {
-            drop(self.replication.read(log, &origin, &fetch_params(0), NOW));
-        }
     }
 }
