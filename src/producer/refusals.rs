@@ -72,6 +72,8 @@ pub(crate) struct Refusal {
     batch: BatchSequence,
     code: ErrorCode,
     deadline: Timestamp,
+    /// Whether the batch has only waited for an earlier one.
+    is_held_back: bool,
 }
 
 impl Refusal {
@@ -79,7 +81,8 @@ impl Refusal {
     /// batch, and would also give up the later ones if they got that error.
     pub(crate) fn new(batch: BatchSequence, code: ErrorCode, now: Timestamp) -> Option<Self> {
         let is_retried = code.is_retriable() && code != ErrorCode::CorruptMessage;
-        is_retried.then_some(Self { batch, code, deadline: now.saturating_add(MAX_AGE_MS) })
+        let deadline = now.saturating_add(MAX_AGE_MS);
+        is_retried.then_some(Self { batch, code, deadline, is_held_back: false })
     }
 
     /// Starts the time for which it holds back later batches, and returns whether any is left. A
@@ -87,6 +90,12 @@ impl Refusal {
     pub(crate) fn holds_at(&mut self, now: Timestamp) -> bool {
         self.deadline = self.deadline.min(now.saturating_add(HOLD_MS));
         now < self.deadline
+    }
+
+    /// Whether it still counts once `next` has come. A client that has gone back sends the batches
+    /// that were held back in order, so any gap among them is its own.
+    pub(crate) fn outlasts(&self, next: BatchSequence) -> bool {
+        !self.is_held_back || self.batch.precedes(next) || next.epoch < self.batch.epoch
     }
 
     fn has_ended(&self, now: Timestamp) -> bool {
@@ -166,7 +175,7 @@ impl<K: Ord> Refusals<K> {
         let Some(batches) = self.0.get_mut(key) else { return };
         let earlier = batches.0.iter().filter(|it| it.batch.precedes(batch));
         if let Some(&cause) = earlier.max_by_key(|it| it.deadline) {
-            batches.insert(Refusal { batch, ..cause });
+            batches.insert(Refusal { batch, is_held_back: true, ..cause });
         }
     }
 
@@ -244,7 +253,8 @@ impl ProducerStates {
     ) -> Result<(), ProducerAppendError> {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
         let entry = self.table.get(batch.producer_id);
-        if let Some(refused) = self.refusals.retain_of(&batch.producer_id, |it| it.holds_at(now)) {
+        let holds = |it: &mut Refusal| it.holds_at(now) && it.outlasts(sequence);
+        if let Some(refused) = self.refusals.retain_of(&batch.producer_id, holds) {
             let order = refused.check(sequence, entry);
             return order
                 .inspect_err(|_| self.refusals.insert_held_back(&batch.producer_id, sequence));

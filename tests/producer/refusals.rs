@@ -51,6 +51,14 @@ fn no_batch_overtakes_a_refused_one() {
 }
 
 #[test]
+fn a_gap_after_the_retry_of_a_refused_batch_is_the_clients_own() {
+    let mut log = Log::without_verification();
+    log.refuse(1, 0, 0);
+    let outcomes = [1, 0, 5].map(|sequence| log.produce(1, 0, sequence));
+    assert_eq!(outcomes, [HELD_BACK, Accepted, OUT_OF_ORDER]);
+}
+
+#[test]
 fn earlier_batches_pass_a_refusal() {
     let mut log = Log::without_verification();
     assert_eq!(log.produce(1, 0, 0), Accepted);

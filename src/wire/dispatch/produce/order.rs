@@ -101,10 +101,10 @@ impl ProduceOrder {
     /// Only the log can tell whether a refused batch is still missing: it may have come by
     /// replication, or on another connection.
     fn attach_refusals(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
-        for Batch { position, key, has_old_refusal, .. } in &mut self.batches {
+        for Batch { position, key, sequence, has_old_refusal } in &mut self.batches {
             let refused = self.refusals.retain_of(key, |it| {
                 *has_old_refusal |= !it.holds_at(now);
-                true
+                it.outlasts(*sequence)
             });
             if let Some(refused) = refused
                 && let Some(write) = exchange.write_at(*position)
