@@ -100,6 +100,8 @@ STOPPED_BROKERS = [
     r'api="BrokerRegistration" error=DUPLICATE_BROKER_REGISTRATION',
     # Kafka closes some clients twice when it shuts down.
     r"Attempting to close NetworkClient that has already been closed",
+    # The leader compacts while a replica is down whose directory Kafka has written, and so has no caught-up time.
+    r'the log is not fetched again.*reason="it has no stored time"',
     # A kill can interrupt a write.
     r"bytes of a torn write are removed",
     # Writes wait for a follower that is still in the ISR, or find too few replicas in it.

@@ -37,7 +37,8 @@ SYNC_EACH = ".iter().try_for_each(|path| disk::sync(path))"
 # removes both.
 # Two rules have no effect in the states that the simulation makes, and have fixed tests in place of a row:
 # - A .swap beside a .cleaned is discarded. The cleaner fsyncs all files of its one new segment before the first rename,
-#   so either choice is right. Kafka and a refetch write several: see log/tests/gaps.rs, tests/replication/compaction.rs.
+#   so either choice is right. Kafka and a refetch write several: see log/tests/gaps.rs and
+#   tests/replication/compaction.rs.
 # - A folder's new name is fsynced before its files are deleted. A start sets the rest of a deleted topic aside
 #   anyway. It matters if the same partition is assigned to the broker again: see storage/removals.rs.
 BUGS = [

@@ -55,11 +55,16 @@ impl Listing {
         // A replacement is committed once none of its files is named `.cleaned`.
         let uncommitted = cleaned.first().map(|(offset, _)| swaps.split_off(&(*offset, "")));
         for (suffix, removed) in [(SWAP, uncommitted.unwrap_or_default()), (CLEANED, cleaned)] {
+            // A `.swap` file that outlasts the `.cleaned` ones in a power failure would count.
+            let must_sync = suffix == SWAP && !removed.is_empty();
             for (offset, extension) in removed {
                 files.queue([Operation::Remove(with_suffix(
                     &files.path(offset, extension),
                     suffix,
                 ))]);
+            }
+            if must_sync {
+                files.sync_folder();
             }
         }
         for base in offsets(&swaps, LOG) {

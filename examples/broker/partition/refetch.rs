@@ -68,8 +68,13 @@ impl Partition {
         let is_full = is_disk_full(&result);
         let Err(error) = result else { return log.swap_in_copy(segments).map(|()| None) };
         log.discard_copy(&segments);
-        // Another attempt would take the space that the logs need, or be denied again.
-        if is_full || error.kind() == ErrorKind::PermissionDenied {
+        // Another attempt would take the space that the logs need, be denied again, meet the same
+        // corrupt batch, or fall behind again.
+        let is_lasting = matches!(
+            error.kind(),
+            ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::ResourceBusy
+        );
+        if is_full || is_lasting {
             log.state.abandon_refetch(&error.to_string());
         }
         Err(error)

@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause doubles up to this while copies fail, since each starts from the beginning.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// For how long a copy may gain nothing on its log, which is not compacted meanwhile.
+const MAX_TIME_BEHIND: Duration = Duration::from_secs(600);
 
 static DISCARDED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
@@ -53,13 +55,24 @@ impl Replicator {
         let Some(mut copy) = block(|| partition.begin_refetch())? else { return Ok(()) };
         let mut leader = LeaderConnection::new(self, copy.refetch.leader_id(), "refetcher");
         let mut last_progress = Instant::now();
+        let mut least_lag = i64::MAX;
+        let mut last_gain = Instant::now();
         loop {
             let end_offset = copy.refetch.end_offset();
+            let lag = block(|| partition.log().state.end_offset()) - end_offset;
+            if lag < least_lag {
+                least_lag = lag;
+                last_gain = Instant::now();
+            }
             let response = match copy.refetch.request() {
                 // The log is not compacted during a copy, so none may wait for good.
                 _ if last_progress.elapsed() > self.socket_timeout => {
                     Err(ErrorKind::TimedOut.into())
                 }
+                _ if last_gain.elapsed() > MAX_TIME_BEHIND => Err(io::Error::new(
+                    ErrorKind::ResourceBusy,
+                    "the log grows faster than its copy",
+                )),
                 Some(request) => leader.call(REPLICA_FETCH_VERSIONS, request).await.map(Some),
                 None => Ok(None),
             };

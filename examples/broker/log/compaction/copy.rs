@@ -46,6 +46,7 @@ impl CopiedSegments {
         appended.map_err(|code| {
             let kind = match code {
                 ErrorCode::TopicAuthorizationFailed => ErrorKind::PermissionDenied,
+                ErrorCode::CorruptMessage => ErrorKind::InvalidData,
                 _ => ErrorKind::Other,
             };
             io::Error::new(kind, format!("the fetch has failed: {code}"))
@@ -88,15 +89,18 @@ impl CopiedSegments {
 
     /// Adds an empty segment for each old one that starts in a gap of the copy. A recovery replaces
     /// only the segments that start within a `.swap` file.
-    fn cover(&mut self, old_bases: &[i64], state: &PartitionLog, now: Timestamp) -> io::Result<()> {
+    ///
+    /// `old` has their base offsets and modification times. With the current time, an empty segment
+    /// would keep retention and compaction from the later ones.
+    fn cover(&mut self, old: &[(i64, Timestamp)], state: &PartitionLog) -> io::Result<()> {
         let copied = self.sealed.iter().map(|it| &it.new.segment);
         let copied: Vec<_> = copied.map(|it| it.base_offset..it.next_offset()).collect();
-        for &base in old_bases {
+        for &(base, modified) in old {
             let next = copied.get(copied.partition_point(|it| it.end <= base));
             if !next.is_some_and(|it| it.contains(&base)) {
                 self.bases.push(base);
-                self.active = Some(NewSegment::new(base, now));
-                self.seal(state, now)?;
+                self.active = Some(NewSegment::new(base, modified));
+                self.seal(state, modified)?;
             }
         }
         self.sealed.sort_by_key(|it| it.new.segment.base_offset);
@@ -172,9 +176,9 @@ impl Log {
         if end > local.segments.active_base() {
             local.roll(end, state, Priority::Normal, now)?;
         }
-        let old_bases: Vec<_> =
-            local.segments.within(0..end).iter().map(|it| it.base_offset).collect();
-        copy.cover(&old_bases, refetch.log(), now)?;
+        let old: Vec<_> =
+            local.segments.within(0..end).iter().map(|it| (it.base_offset, it.modified)).collect();
+        copy.cover(&old, refetch.log())?;
         // The snapshots may list a transaction whose marker the log has missed.
         local.delete_snapshots(|_| true);
         // The copy may have values that the cleaner has removed here. Unless it maps their keys
