@@ -355,6 +355,10 @@ impl PartitionLog {
         };
         let mut records = Bytes::new();
         let selection = limits.select(self, buffer, |kept| records = kept)?;
+        // An empty response would stall the consumer, without a sign of the lost batch.
+        if selection.lacks_batch && self.stored_batches.is_complete {
+            self.check_gap(&limits.offsets)?;
+        }
         Ok(self.fetched(records, offset..selection.end_offset, isolation))
     }
 

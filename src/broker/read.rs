@@ -34,7 +34,6 @@ pub(crate) struct Selection {
     #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` lets a fetch wait"))]
     pub(crate) is_full: bool,
     /// Whether no batch begins within the offsets, or before them.
-    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` expects a batch"))]
     pub(crate) lacks_batch: bool,
 }
 
@@ -123,7 +122,6 @@ impl Selection {
     }
 }
 
-#[cfg(feature = "wire")]
 impl PartitionLog {
     /// Fails if the storage, which has returned no batch for these offsets, must have one. A batch
     /// above the high watermark may still be queued.

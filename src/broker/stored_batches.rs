@@ -134,7 +134,6 @@ impl StoredBatches {
     }
 
     /// Whether the log can tell if this offset is in a batch.
-    #[cfg(feature = "wire")]
     pub(super) fn is_known(&self, offset: i64) -> bool {
         self.known.contains(&offset)
     }

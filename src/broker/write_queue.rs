@@ -102,12 +102,6 @@ struct OpenLog {
     refused: Refusals<i64>,
 }
 
-impl OpenLog {
-    const fn has_uncommitted(&self) -> bool {
-        self.stored_offset < self.end_offset
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LogState {
     Open,
@@ -118,6 +112,10 @@ enum LogState {
 }
 
 impl OpenLog {
+    const fn has_uncommitted(&self) -> bool {
+        self.stored_offset < self.end_offset
+    }
+
     /// Refuses a batch for which the queue has no room.
     fn refuse(&mut self, batch: &LogBatch<'_>) -> ErrorCode {
         let code = ErrorCode::NotEnoughReplicas;
@@ -434,7 +432,8 @@ impl WriteQueue {
     ///
     /// If a fetch reads a discarded batch in place of a later one, it gets `KAFKA_STORAGE_ERROR`.
     /// Within one leader epoch that is noticed only for the first 1,024 batches after the recovery,
-    /// and not by the next recovery. So prefer a higher epoch.
+    /// and not by the next recovery. So prefer a higher epoch, and store it: the epoch of a partition
+    /// must never fall, also across restarts.
     #[must_use = "the logs' requests wait until the updates are applied"]
     pub fn failed(&mut self, write: QueuedWrite) -> Vec<QueueUpdate> {
         let mut updates = core::mem::take(&mut self.unreported);

@@ -286,6 +286,11 @@ impl ProducerStates {
         remembered.err().unwrap_or(ProducerAppendError::Refused { code })
     }
 
+    #[cfg(feature = "cluster")]
+    pub(crate) fn take_refusals(&mut self) -> Refusals<i64> {
+        core::mem::take(&mut self.refusals)
+    }
+
     /// Takes over the refusals of a log that this one replaces.
     pub(crate) fn inherit_refusals(&mut self, refusals: Refusals<i64>) {
         for refusal in refusals.0.into_values().flat_map(|it| it.0) {

@@ -73,7 +73,9 @@ fn earlier_batches_pass_a_refusal() {
 fn the_earliest_refusal_counts_in_whatever_order_they_came() {
     for sequences in [[3, 4, 5], [5, 4, 3], [4, 5, 3], [3, 5, 4], [5, 3, 4], [4, 3, 5]] {
         let mut log = Log::without_verification();
-        sequences.into_iter().for_each(|it| log.refuse(1, 0, it));
+        for sequence in sequences {
+            log.refuse(1, 0, sequence);
+        }
         assert_eq!(log.produce(1, 0, 4), HELD_BACK, "{sequences:?}");
         assert_eq!(log.produce(1, 0, 3), Accepted);
     }
@@ -83,7 +85,9 @@ fn the_earliest_refusal_counts_in_whatever_order_they_came() {
 #[test]
 fn the_latest_refusal_counts_once_the_earliest_is_stored() {
     let mut log = Log::without_verification();
-    [0, 1, 2, 3, 4, 2].into_iter().for_each(|it| log.refuse(1, 0, it));
+    for sequence in [0, 1, 2, 3, 4, 2] {
+        log.refuse(1, 0, sequence);
+    }
     assert_eq!(log.append_as_follower(&data_batch(1, 0, 0, 1, 0)), Accepted);
     assert_eq!(log.produce(1, 0, 3), HELD_BACK);
 }

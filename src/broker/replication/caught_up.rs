@@ -50,6 +50,8 @@ pub(in crate::broker) struct CompactedReplica {
     /// The last monotonic time that was converted, and by how much the wall clock was ahead then.
     converted: Option<(Monotonic, i64)>,
     doubt: Option<Doubt>,
+    /// Whether it has reported a gap that it cannot judge without `caught_up`.
+    has_warned: bool,
 }
 
 /// Why a log may lack a tombstone or a marker.
@@ -180,7 +182,7 @@ impl PartitionLog {
 
     /// Restores the stored [`caught_up`](Self::caught_up), between [`recover`](Self::recover) and
     /// [`Replication::open`]. Without it the log is not fetched again, whatever the replica has
-    /// missed while it was stopped. O(1).
+    /// missed while it was stopped, and a fetch across a gap logs a warning. O(1).
     ///
     /// If the log has lost its tail, the value falls. Store it again before the log grows.
     pub fn restore_caught_up(&mut self, caught_up: CaughtUp) {
@@ -249,7 +251,13 @@ impl PartitionLog {
         let mut compacted = self.compacted.take();
         if let Some(replica) = &mut compacted {
             let has_gap = || lacks_offsets(self.end_offset, batches);
-            replica.detect_overtaken(self.partition(), has_gap, now);
+            if replica.caught_up.is_some() {
+                replica.detect_overtaken(self.partition(), has_gap, now);
+            } else if !replica.has_warned && !self.is_blank() && has_gap() {
+                replica.has_warned = true;
+                let TopicPartition { topic, partition, .. } = self.partition();
+                warn_not_refetched(topic, *partition, "it has no stored time");
+            }
         }
         self.compacted = compacted;
     }

@@ -154,6 +154,16 @@ fn a_log_that_was_opened_without_gaps_skips_no_batch_even_below_its_checkpoint()
     }
 }
 
+#[test]
+fn a_log_that_was_opened_without_gaps_notices_that_its_last_batch_is_missing() {
+    let mut host = Host::new(ROOM);
+    host.produce(-1, record(1, 0));
+    host.flush();
+    for way in WAYS {
+        assert_fails(way, &host.logs[ORDERS], 0, &[], MISSING);
+    }
+}
+
 /// A log whose storage has assigned these offsets.
 fn assigned(offsets: impl IntoIterator<Item = i64>) -> Replica {
     let mut replica = Replica::new(ORDERS);

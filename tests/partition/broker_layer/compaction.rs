@@ -219,6 +219,7 @@ fn only_a_committed_append_shows_that_a_leader_is_caught_up() {
 }
 
 #[test]
+#[cfg(feature = "std")]
 fn a_log_without_a_stored_time_needs_no_refetch_and_one_that_has_lost_its_tail_does() {
     let stored = |offset, ms| Some(CaughtUp { offset, time: START.saturating_add(ms) });
     for (caught_up, next_offset, is_overtaken) in [
@@ -237,7 +238,12 @@ fn a_log_without_a_stored_time_needs_no_refetch_and_one_that_has_lost_its_tail_d
             follower.broker.logs[0].restore_caught_up(caught_up);
         }
         follower.broker.apply(&[compacted()]);
-        assert_eq!(follower.is_overtaken_by(9, &value(next_offset)), is_overtaken, "{caught_up:?}");
+        let logged = crate::events::events(|| {
+            let found = follower.is_overtaken_by(9, &value(next_offset));
+            assert_eq!(found, is_overtaken, "{caught_up:?}");
+        });
+        let warns = logged.iter().any(|it| it.starts_with("WARN the log is not fetched again"));
+        assert_eq!(warns, caught_up.is_none(), "{logged:?}");
     }
 }
 

@@ -25,7 +25,8 @@ use crate::wire::dispatch::Context;
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
-/// after the end. [`ProduceExchange`] has an example.
+/// after the end, but a host with replicas should end the request after it: only then does this value
+/// remember a batch that is truncated before the next one is read. [`ProduceExchange`] has an example.
 ///
 /// It holds the refusals of 1,024 partitions and producers. After one more, the next request stores
 /// nothing, and [closes](super::ProduceOutcome::Close) the connection. So does a batch that follows a
