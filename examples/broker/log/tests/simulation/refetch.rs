@@ -36,7 +36,8 @@ impl World {
                 topic.replicas[id].refetched(source);
                 self.trace(|_| "  The log is replaced with its copy".to_owned());
             }
-            Err(error) => self.trace(|_| format!("  The copy has failed: {error}")),
+            // Its message may have a path, which differs between runs.
+            Err(error) => self.trace(|_| format!("  The copy has failed: {}", error.kind())),
         }
     }
 }
