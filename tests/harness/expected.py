@@ -70,6 +70,7 @@ METADATA_CHANGES = [
     # A coordinator's partition moves during a write. The client retries at the next coordinator.
     r"(the log has refused a write|transaction record refused).* code=NOT_(LEADER_OR_FOLLOWER|COORDINATOR)",
     r"The coordinator failed to write an epoch fence transition",
+    r"Failed to write empty metadata for group \S+ This is not the correct coordinator",
     r"coordinator fenced transactional_id=",
     RETRIED + r"(NotCoordinator|CoordinatorLoadInProgress|CoordinatorNotAvailable)Exception",
     # A partition refuses the marker of a transaction coordinator whose successor has already written one.
