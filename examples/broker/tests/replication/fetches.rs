@@ -288,7 +288,7 @@ async fn compaction_sets_no_delete_horizon_that_makes_a_batch_larger_than_a_segm
 
 /// The producer's compressor has found repetitions that are too far apart for the broker's.
 #[tokio::test]
-async fn compaction_fails_at_a_batch_that_it_compresses_to_more_than_a_segment() {
+async fn compaction_keeps_a_batch_that_it_would_compress_to_more_than_a_segment() {
     const PERIOD: u16 = 40_000;
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let noise: Vec<_> = (0..PERIOD).map(|index| hasher.hash_one(index).to_be_bytes()[0]).collect();
@@ -311,7 +311,8 @@ async fn compaction_fails_at_a_batch_that_it_compresses_to_more_than_a_segment()
     let produced_size = batch.len();
     let (result, stored) = compacted(batch).await;
     assert_eq!(stored.len(), produced_size);
-    assert!(result.unwrap_err().to_string().contains("segment.bytes"));
+    // A failure would end the compaction of the partition, where Kafka's goes on.
+    result.unwrap();
 }
 
 #[tokio::test]
