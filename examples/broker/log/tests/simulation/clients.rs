@@ -89,7 +89,10 @@ impl Leader<'_> {
 
     fn note_response(self, batch: Batch, sent: Result<i64, i16>) {
         let last = self.history().window(batch.header.producer_id).next();
-        if sent == Err(ErrorCode::OutOfOrderSequenceNumber.code())
+        // The retry of a forgotten batch is written like a new one. If the disk refuses it, the next
+        // batch gets the same error, since these producers do not repeat the retry as real ones do.
+        let after_gap = [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::KafkaStorageError];
+        if after_gap.iter().any(|code| sent == Err(code.code()))
             && last.is_some_and(|it| !self.has(it))
         {
             return;
