@@ -5,21 +5,27 @@ use crate::contents::has_missed_deletion;
 use crate::coverage::RareState;
 use crate::network::{Context, Node, Response};
 use crate::protocol;
+use crate::scenario::REPLICA_LAG_MAX_MS;
 use crate::storage::Storage;
-use kafka_coordination::TopicIdPartition;
 use kafka_coordination::broker::Refetch;
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::wire::partition::fetched_partitions;
+use kafka_coordination::{Monotonic, TopicIdPartition};
 use kafka_protocol::messages::ResponseKind;
 
 pub(super) struct LogCopy {
     refetch: Refetch,
     storage: Storage,
+    /// When its last request times out.
+    deadline: Monotonic,
 }
 
 impl Broker {
     /// Begins, continues or finishes the copy of each log that needs one.
     pub(super) fn poll_refetches(&mut self, cx: &mut Context) {
+        // A leader that crashes does not respond. The example broker then closes the connection.
+        self.in_flight
+            .retain(|_, it| !matches!(it, InFlightRequest::Refetch(it) if it.deadline <= cx.now));
         let ids = self.logs.iter().filter(|it| it.1.needs_refetch()).map(|it| *it.0);
         for id in ids.collect::<Vec<_>>() {
             let is_own =
@@ -31,12 +37,17 @@ impl Broker {
             let copy =
                 self.copies.remove(&id).filter(|it| it.refetch.is_current(log)).or_else(|| {
                     let refetch = self.replication.begin_refetch(log, cx.time())?;
-                    Some(Box::new(LogCopy { refetch, storage: Storage::default() }))
+                    Some(Box::new(LogCopy {
+                        refetch,
+                        storage: Storage::default(),
+                        deadline: cx.now,
+                    }))
                 });
-            let Some(copy) = copy else { continue };
+            let Some(mut copy) = copy else { continue };
             if let Some(request) = copy.refetch.request() {
                 let request = protocol::encode(request, cx.scenario.replica_fetch_version, cx);
                 let leader = Node::Broker(copy.refetch.leader_id());
+                copy.deadline = cx.now.saturating_add(REPLICA_LAG_MAX_MS);
                 self.send(leader, request, InFlightRequest::Refetch(copy), cx);
             } else if copy.refetch.has_caught_up(log) {
                 self.replace_log(id, cx, |broker, cx| broker.finish_refetch(id, *copy, cx));
@@ -54,7 +65,7 @@ impl Broker {
         cx: &mut Context,
     ) {
         let Ok(ResponseKind::Fetch(response)) = protocol::decode(response, cx) else { return };
-        let LogCopy { refetch, storage } = &mut *copy;
+        let LogCopy { refetch, storage, .. } = &mut *copy;
         let appended = fetched_partitions(&response).try_for_each(|(_, records)| {
             refetch.append_fetched(&records, cx.time(), |it, _| storage.push(it.bytes().to_vec()))
         });
@@ -64,7 +75,7 @@ impl Broker {
     }
 
     fn finish_refetch(&mut self, id: TopicIdPartition, copy: LogCopy, cx: &mut Context) {
-        let LogCopy { mut refetch, storage: mut copied } = copy;
+        let LogCopy { mut refetch, storage: mut copied, .. } = copy;
         let (log, storage) =
             (self.logs.get_mut(&id).unwrap(), self.disk.logs.get_mut(&id).unwrap());
         let appended =
