@@ -460,7 +460,7 @@ impl Leader {
     /// half fetch timeouts. 0 if it must resign now, [`i64::MAX`] if there is only one voter.
     pub fn check_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
         // A leader that has removed itself stays too. Until the last voter has fetched the removal
-        // it needs this replica's vote, and its log is too short to get that: nobody would lead.
+        // it needs this replica's vote, and its log is too short to get that: no replica would lead.
         if self.replicas.voters.len() == 1 {
             return i64::MAX;
         }

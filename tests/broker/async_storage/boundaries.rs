@@ -104,7 +104,7 @@ fn a_checkpoint_at_any_offset_with_any_log_start_offset_changes_nothing() {
 fn a_producer_expires_at_the_same_time_after_a_checkpoint() {
     let config = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
     let mut log = PartitionLog::new(orders(), config);
-    // The log hears of the producer a day before the timestamp of its batch.
+    // The batch is appended a day before its timestamp.
     let heard_of = NOW.saturating_add(-86_400_000);
     log.replay(&RecordBatch::read(&record(1, 0)).unwrap(), heard_of).unwrap();
     log.advance_high_watermark(1);
