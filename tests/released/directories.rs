@@ -1,6 +1,6 @@
 //! Directories that the broker and the controller of commit `0f22f80` wrote open whole.
 
-use crate::program::{Client, Directory, Program, output};
+use crate::program::{Client, Directory, Program, REPOSITORY, output};
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -162,7 +162,7 @@ const TRANSACTED: &str = "topics/5c1UdgHdGxYWaBq8JHDjog/0/00000000000000000000.l
 /// Leaves of the released broker's files what was there when it had decided to commit the third transaction, and had not
 /// written its marker.
 fn undo_third_commit(directory: &Directory, segment: &str) {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/directories/broker");
+    let released = Path::new(REPOSITORY).join("tests/released/directories/broker");
     let journal = fs::read_to_string(released.join("transactions.journal")).unwrap();
     let before: String = journal.split_inclusive('\n').take(9).collect();
     assert!(before.trim_end().ends_with(r#""transactional_id":"committer"}"#));

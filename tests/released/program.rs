@@ -11,6 +11,9 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+/// These tests belong to the package in `examples/hosts`.
+pub(crate) const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 /// How many copies were made.
 static COPIES: AtomicU32 = AtomicU32::new(0);
 
@@ -19,7 +22,7 @@ pub(crate) struct Directory(PathBuf);
 
 impl Directory {
     pub(crate) fn copy(name: &str) -> Self {
-        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/directories");
+        let from = Path::new(REPOSITORY).join("tests/released/directories");
         let copy_number = COPIES.fetch_add(1, Ordering::Relaxed);
         let to = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let to = to.join(format!("released-{}-{copy_number}", std::process::id()));
@@ -58,7 +61,7 @@ fn example(name: &str) -> PathBuf {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--locked", "--quiet", "--all-features"]);
         cargo.args(["--example", "broker", "--example", "controller"]);
-        cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
+        cargo.current_dir(REPOSITORY);
         cargo.arg("--target-dir").arg(profile.parent().unwrap());
         if profile.ends_with("release") {
             cargo.arg("--release");

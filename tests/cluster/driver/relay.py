@@ -18,7 +18,7 @@ IN_FLIGHT = 5
 
 def build_baseline(name: str) -> Path:
     """Builds a program of the package: `relay` or `codec`."""
-    command = "cargo", "build", "--locked", "--release", "--package", "relay", "--bin", name, "--message-format=json"
+    command = "cargo", "build", "--locked", "--release", "--package=relay", "--example", name, "--message-format=json"
     messages = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
     return Path(next(it["executable"] for it in map(json.loads, messages) if it.get("executable")))
 

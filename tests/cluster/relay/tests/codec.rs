@@ -1,12 +1,13 @@
 //! The program `codec` passes all records through the codec that it measures.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod example;
+
 use flate2::write::GzEncoder;
 use lz4_flex::frame::FrameEncoder;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
 
 const RECORDS: [u8; 5_000] = [7; 5_000];
 
@@ -17,7 +18,7 @@ fn output_bytes(codec: u8, payload: &[u8], to: Option<&str>) -> Option<usize> {
     let name = format!("codec-{codec}-{}", std::process::id());
     let segment = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::write(&segment, batch.repeat(3)).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_codec")).arg(&segment).args(to).output().unwrap();
+    let output = example::command("codec").arg(&segment).args(to).output().unwrap();
     fs::remove_file(segment).unwrap();
     let line = String::from_utf8(output.stdout).unwrap();
     output.status.success().then(|| line.trim().split_once(' ').unwrap().1.parse().unwrap())

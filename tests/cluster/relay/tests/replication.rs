@@ -1,12 +1,14 @@
 //! A floor is only as good as the work that it really does.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
+mod example;
+
 use core::time::Duration;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 /// A leader with two followers, and a connection to it.
 struct Relays {
@@ -22,7 +24,7 @@ impl Relays {
         fs::create_dir(&directory).unwrap();
         let mut processes = Vec::new();
         let mut start = |followers: &[String]| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_relay"));
+            let mut command = example::command("relay");
             command.arg(mode).arg(directory.join(processes.len().to_string())).args(followers);
             processes.push(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
             let output = processes.last_mut().unwrap().stdout.take().unwrap();

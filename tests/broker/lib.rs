@@ -36,7 +36,6 @@ mod replica;
 mod restart_mistakes;
 #[path = "../support/seed.rs"]
 mod seed;
-#[cfg(feature = "share")]
 mod share_coordinator;
 mod topology;
 
