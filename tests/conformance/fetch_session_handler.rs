@@ -1,8 +1,9 @@
 //! The client side of a fetch session: Kafka's `FetchSessionHandler`.
 
+use crate::fetch_params::fetch_params;
 use crate::fields::{Fields, check_eq, each_step, integer};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::{TopicIds, columns, error_code, fetch_params, optional_string};
+use crate::value::{TopicIds, columns, error_code, optional_string};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetcherSession, ForgottenPartition,

@@ -1,9 +1,10 @@
 //! The broker side of a fetch session: Kafka's `FetchManager`, `FetchSessionCache` and
 //! `FetchContext`.
 
+use crate::fetch_params::fetch_params;
 use crate::fields::{Fields, check_eq, each_step, integer};
 use crate::runner::{Outcome, VectorSuite};
-use crate::value::{TopicIds, columns, fetch_params, optional_string};
+use crate::value::{TopicIds, columns, optional_string};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, ChangeTracking, ContextKind, FetchCache, FetchContext, FetchMetadata,
     FetchParams, FetchRequest, FetcherKind, ForgottenTopic, PartitionRead, PartitionRequest,

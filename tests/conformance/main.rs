@@ -34,6 +34,7 @@ mod authorizer;
 mod broker_lifecycle;
 #[cfg(all(feature = "access", feature = "cluster", feature = "wire"))]
 mod client_quotas;
+mod fetch_params;
 mod fetch_session_handler;
 mod fetch_sessions;
 mod fields;

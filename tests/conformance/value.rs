@@ -1,7 +1,6 @@
 //! Values that the vectors of several folders share.
 
 use crate::fields::{Fields, integer};
-use kafka_coordination::fetch::FetchParams;
 use kafka_coordination::{ErrorCode, TopicId};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -58,19 +57,6 @@ pub(crate) fn optional_integer<T: TryFrom<i64>>(value: &Value) -> Result<Option<
         return Ok(None);
     }
     integer(value).map(Some)
-}
-
-/// Reads the fetch parameters of a tuple: the five columns after topic id, topic name and
-/// partition.
-pub(crate) fn fetch_params(columns: &[Value; 8]) -> Result<FetchParams, String> {
-    let [_, _, _, offset, log_start_offset, max_bytes, leader_epoch, last_fetched_epoch] = columns;
-    Ok(FetchParams {
-        fetch_offset: integer(offset)?,
-        log_start_offset: integer(log_start_offset)?,
-        max_bytes: integer(max_bytes)?,
-        leader_epoch: optional_integer(leader_epoch)?,
-        last_fetched_epoch: optional_integer(last_fetched_epoch)?,
-    })
 }
 
 /// The error with this name.

@@ -4,7 +4,7 @@
 #![allow(dead_code, reason = "each test program uses a part of it")]
 
 use core::ops::Range;
-use proptest::test_runner::{Config, RngSeed};
+use proptest::test_runner::{Config, RngAlgorithm, RngSeed};
 
 /// Returns the seed of this run: `PROPTEST_RNG_SEED`, or 0 if that is not set.
 pub(crate) fn seed() -> u64 {
@@ -33,5 +33,7 @@ pub(crate) fn storage_seeds(count: u64) -> Range<u64> {
 pub(crate) fn cases(cases: u32) -> Config {
     let requested = std::env::var("PROPTEST_CASES").ok();
     let cases = requested.and_then(|it| it.parse().ok()).unwrap_or(cases);
-    Config { failure_persistence: None, ..Config::with_cases(cases) }
+    // Without optimisation, the default generator takes a third of a property's time.
+    let rng_algorithm = RngAlgorithm::XorShift;
+    Config { failure_persistence: None, rng_algorithm, ..Config::with_cases(cases) }
 }

@@ -1,0 +1,126 @@
+"""A suite of `suites.toml`, and the small crate in which its mutants are built.
+
+Each mutant costs an incremental build, whose time grows with all the code in the crate. So the crate has only the
+modules that the suite needs, and its test programs are modules of the library: one compilation and one link.
+"""
+
+import os
+import re
+import shutil
+import sys
+import tomllib
+from dataclasses import dataclass, field
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+OUTPUT = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "mutants"
+DEV_DEPENDENCIES = ["allocation-counter", "crc32c", "proptest", "rand_pcg", "serde_json"]
+ATTRIBUTES = r"^(?: *(?:#\[.*|///.*)\n)*"
+
+
+@dataclass(frozen=True)
+class Suite:
+    """`suites.toml` explains the fields."""
+
+    name: str
+    mutate: list[str]
+    programs: list[str]
+    modules: dict[str, str]
+    skip: list[str] = field(default_factory=list)
+    features: list[str] = field(default_factory=list)
+    dependencies: list[str] = field(default_factory=list)
+    cases: int | None = None
+
+    @property
+    def directory(self) -> Path:
+        return OUTPUT / self.name
+
+    @property
+    def crate(self) -> Path:
+        return self.directory / "crate"
+
+    @property
+    def cargo_options(self) -> list[str]:
+        return ["--lib", "--features=" + ",".join(["serde", *self.features])]
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return {
+            **({"PROPTEST_CASES": str(self.cases)} if self.cases else {}),
+            **os.environ,
+            "CARGO_INCREMENTAL": "1",
+            "CARGO_TARGET_DIR": str(self.directory / "target"),
+            "CARGO_TARGET_TMPDIR": str(self.directory / "target/tmp"),
+            # Huge pages save the compiler a sixth of its time.
+            "MALLOC_CONF": "thp:always,metadata_thp:always",
+            "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1",
+            "PROPTEST_RNG_ALGORITHM": "xs",
+            # For `--fail-fast`, and for panics without a line: a mutant moves the lines below it.
+            "RUSTC_BOOTSTRAP": "1",
+            "RUSTFLAGS": "--cap-lints=allow -Zlocation-detail=file",
+            "RUST_BACKTRACE": "0",
+        }
+
+    def write_crate(self) -> None:
+        shutil.rmtree(self.crate, ignore_errors=True)
+        shutil.copytree(ROOT / "src", self.crate / "src", copy_function=shutil.copy)
+        shutil.copy(ROOT / "Cargo.lock", self.crate)
+        # The vectors and their pins.
+        (self.crate / "tests").symlink_to(ROOT / "tests")
+        (self.crate / "Cargo.toml").write_text(manifest(DEV_DEPENDENCIES + self.dependencies))
+        declarations = "#[cfg(test)]\nextern crate self as kafka_coordination;\n"
+        for program in self.programs:
+            declarations += self._copy_program(program)
+        for file, pattern in self.modules.items():
+            if file.startswith("tests/"):
+                keep_modules(self.crate / "programs" / file.split("/")[1] / file, pattern)
+            else:
+                keep_modules(self.crate / file, pattern)
+        library = self.crate / "src/lib.rs"
+        library.write_text(library.read_text().replace("#![no_std]", "") + declarations)
+
+    def _copy_program(self, program: str) -> str:
+        """Copies a test program with the shared support code, and returns its declaration as a module."""
+        copy = self.crate / "programs" / program / "tests"
+        for folder in program, "support":
+            shutil.copytree(ROOT / "tests" / folder, copy / folder, copy_function=shutil.copy)
+        for file in copy.rglob("*.rs"):
+            file.write_text(re.sub(r"\bcrate::", f"crate::{program}_tests::", file.read_text()))
+        root = next(it for it in (copy / program / "main.rs", copy / program / "lib.rs") if it.exists())
+        return f'#[cfg(test)]\n#[path = "{root}"]\nmod {program}_tests;\n'
+
+
+def load_suites() -> dict[str, Suite]:
+    tables = tomllib.loads((HERE / "suites.toml").read_text())
+    return {name: Suite(name, **table) for name, table in tables.items()}
+
+
+def manifest(dev_dependencies: list[str]) -> str:
+    """The library's manifest, without the other packages and targets."""
+    text = (ROOT / "Cargo.toml").read_text()
+    text = re.sub(r"^(default-)?members = \[[^\]]*\]\n", "", text, flags=re.MULTILINE)
+    text = re.sub(r"^(\[\[\w+\]\]|\[dev-dependencies\])\n(.+\n)*", "", text, flags=re.MULTILINE)
+    text = text.replace("[package]\n", "[package]\nautotests = false\n")
+    return text + "\n[dev-dependencies]\n" + "".join(f"{it}.workspace = true\n" for it in dev_dependencies)
+
+
+def keep_modules(file: Path, pattern: str) -> None:
+    """Removes the modules of a file whose names do not match, with their imports and their lines in a list."""
+    text = file.read_text()
+    declared = re.findall(r"^(?:pub(?:\(crate\))? )?mod (\w+)(?:;| \{)$", text, flags=re.MULTILINE)
+    removed = "|".join(it for it in declared if not re.fullmatch(pattern, it))
+    if not removed:
+        sys.exit(f"suites.toml: {pattern} keeps all modules of {file}")
+    visibility = r"(?:pub(?:\(crate\))? )?"
+    items = [
+        rf"{visibility}mod (?:{removed});",
+        rf"{visibility}mod (?:{removed}) \{{\n(?:.*\n)*?\}}",
+        rf"{visibility}use (?:{removed})::[^;]*;",
+        rf"    (?:{removed}),",
+    ]
+    # The lines keep their numbers, for the compiler's messages.
+    blank = re.sub(
+        rf"{ATTRIBUTES}(?:{'|'.join(items)})$", lambda it: "\n" * it[0].count("\n"), text, flags=re.MULTILINE
+    )
+    file.write_text(blank)
