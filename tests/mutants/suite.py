@@ -68,6 +68,8 @@ class Suite:
         shutil.copy(ROOT / "Cargo.lock", self.crate)
         # The vectors and their pins.
         (self.crate / "tests").symlink_to(ROOT / "tests")
+        # The diagrams that the docs include.
+        (self.crate / "docs").symlink_to(ROOT / "docs")
         (self.crate / "Cargo.toml").write_text(manifest(DEV_DEPENDENCIES + self.dependencies))
         declarations = "#[cfg(test)]\nextern crate self as kafka_coordination;\n"
         for program in self.programs:
