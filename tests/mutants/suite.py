@@ -118,7 +118,7 @@ def keep_modules(file: Path, pattern: str) -> None:
     items = [
         rf"{visibility}mod (?:{removed});",
         rf"{visibility}mod (?:{removed}) \{{\n(?:.*\n)*?\}}",
-        rf"{visibility}use (?:{removed})::[^;]*;",
+        rf"{visibility}(?:use|type \w+ =) (?:{removed})::[^;]*;",
         rf"    (?:{removed}),",
     ]
     # The lines keep their numbers, for the compiler's messages.
