@@ -114,7 +114,7 @@ impl Host {
     }
 }
 
-pub(crate) fn allocations(operation: impl FnOnce()) -> u64 {
+fn allocations(operation: impl FnOnce()) -> u64 {
     allocation_counter::measure(operation).count_total
 }
 

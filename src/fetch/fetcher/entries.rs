@@ -270,3 +270,16 @@ impl Entries {
 fn hash(hasher: &FixedState, topic: u32, partition: i32) -> u64 {
     hasher.hash_one((u64::from(topic) << 32) | u64::from(partition.cast_unsigned()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::collections::BTreeSet;
+
+    #[test]
+    fn the_hashes_of_neighbouring_partitions_do_not_collide() {
+        let hasher = &FixedState::with_seed(1);
+        let hashes = (0..8).flat_map(|topic| (-4..4).map(move |index| hash(hasher, topic, index)));
+        assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 64);
+    }
+}

@@ -294,3 +294,49 @@ impl TopicIdMap {
 fn hash(hasher: &FixedState, id: TopicId) -> u64 {
     id.seeded_hash(hasher)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::collections::BTreeSet;
+
+    #[test]
+    fn names_that_differ_in_their_length_or_in_any_byte_are_not_equal() {
+        for len in 0..20 {
+            let name = "a".repeat(len);
+            assert!(names_equal(&name, &"a".repeat(len)), "{len}");
+            assert!(!names_equal(&name, &"a".repeat(len + 1)), "{len}");
+            for index in 0..len {
+                let mut other = name.clone();
+                other.replace_range(index..=index, "b");
+                assert!(!names_equal(&name, &other), "{other}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_hashes_of_neighbouring_ids_do_not_collide() {
+        let hasher = FixedState::with_seed(1);
+        let hashes = (0..64).map(|id| hash(&hasher, TopicId::from_u128(id)));
+        assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 64);
+    }
+
+    /// Dropping them costs O(ids), which the replaced ids must amortise.
+    #[test]
+    fn unused_ids_are_dropped_only_when_they_outnumber_the_used_ids() {
+        const USED_IDS: u32 = 40;
+        let mut map = TopicIdMap::new(FixedState::with_seed(1));
+        let mut drops = 0;
+        // Each builder replaces one id.
+        for generation in 1..=3 * USED_IDS {
+            let len = map.len();
+            map.begin();
+            drops += u32::from(map.len() < len);
+            for topic in generation..generation + USED_IDS {
+                map.bind(TopicId::from_u128(topic.into()), NO_SLOT, topic, generation);
+            }
+            map.finish(Some(generation));
+        }
+        assert!((1..=3).contains(&drops), "{drops}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Allocations of a fetcher: none in a steady state.
 
-use crate::allocations::allocations;
+use allocation_counter::measure;
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchParams, FetchPlan, FetcherSession, PartitionRequest, ResponseHead,
     ResponseVerdict,
@@ -83,7 +83,7 @@ fn open_session() -> (FetcherSession, Vec<(&'static str, i32)>) {
 #[test]
 fn a_round_that_changes_nothing_allocates_nothing() {
     let (mut session, _) = open_session();
-    let count = allocations(|| {
+    let allocated = measure(|| {
         for _ in 0..ROUNDS {
             let requested_partitions =
                 all_partitions().map(|(topic, partition)| (topic, request(partition, 0)));
@@ -91,7 +91,7 @@ fn a_round_that_changes_nothing_allocates_nothing() {
             assert_eq!(item_count, 33, "30 partitions and 3 names");
         }
     });
-    assert_eq!(count, 0);
+    assert_eq!(allocated.count_total, 0);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_round_that_alters_every_partition_allocates_nothing() {
     };
     // The first rounds size the buffers.
     rounds(1..3);
-    assert_eq!(allocations(|| rounds(3..ROUNDS)), 0);
+    assert_eq!(measure(|| rounds(3..ROUNDS)).count_total, 0);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn adding_and_removing_partitions_allocates_only_topic_names() {
     // The first rounds size the buffers.
     rounds(0..12);
     let round_count = u64::try_from(ROUNDS - 12).unwrap_or_default();
-    let count = allocations(|| rounds(12..ROUNDS));
+    let count = measure(|| rounds(12..ROUNDS)).count_total;
     assert!(count <= round_count, "{count}: at most the name of the added topic per round");
 }
 
@@ -146,5 +146,15 @@ fn a_full_request_after_an_error_allocates_nothing() {
         }
     };
     rounds(2);
-    assert_eq!(allocations(|| rounds(ROUNDS)), 0);
+    assert_eq!(measure(|| rounds(ROUNDS)).count_total, 0);
+}
+
+#[test]
+fn a_session_that_keeps_replacing_its_partitions_costs_bounded_memory() {
+    let (mut session, _) = open_session();
+    let mut replace_partition = |partition| {
+        fetch_round(&mut session, [("foo", request(partition, 0))].into_iter(), &[]);
+    };
+    (0..100).for_each(&mut replace_partition);
+    assert_eq!(measure(|| (100..400).for_each(&mut replace_partition)).bytes_current, 0);
 }

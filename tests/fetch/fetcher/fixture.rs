@@ -14,6 +14,9 @@ pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 /// A partition: topic id, topic name, index.
 pub(crate) type PartitionKey = (TopicId, String, i32);
 
+/// An element of a topic array: topic id, name, partitions.
+pub(crate) type TopicEntry = (TopicId, String, Vec<i32>);
+
 /// A requested partition: topic id, topic name, index, fetch parameters.
 pub(crate) type RequestedPartition<'a> = (TopicId, &'a str, i32, FetchParams);
 

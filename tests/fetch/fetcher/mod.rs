@@ -3,6 +3,7 @@
 mod allocations;
 mod fixture;
 mod model;
+mod operation;
 mod properties;
 mod requests;
 mod responses;

@@ -1,8 +1,11 @@
 //! A reference model of the fetcher's side (Kafka's `FetchSessionHandler`): plain lists and maps,
 //! without derived state.
 
-use crate::fetcher::fixture::{NO_ID, PartitionKey, metadata};
-use kafka_coordination::fetch::{FetchMetadata, FetchParams, LeakedSession};
+use crate::fetcher::fixture::{NO_ID, PartitionKey, TopicEntry, metadata};
+use kafka_coordination::fetch::{
+    FetchMetadata, FetchParams, FetcherStats, LeakedSession, Mismatch, PartitionRequest,
+    ResponseHead, ResponseVerdict,
+};
 use kafka_coordination::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +23,8 @@ pub(crate) struct Model {
     pub(crate) partitions: Vec<(NameKey, PartitionData)>,
     pub(crate) names: BTreeMap<TopicId, String>,
     pub(crate) leaked_session: LeakedSession,
+    /// The counters, without the number of partitions.
+    pub(crate) stats: FetcherStats,
 }
 
 /// The result of `build`: Kafka's `FetchRequestData`.
@@ -38,7 +43,34 @@ impl Model {
             partitions: Vec::new(),
             names: BTreeMap::new(),
             leaked_session,
+            stats: FetcherStats::default(),
         }
+    }
+
+    /// The session's partitions, as a request lists them.
+    pub(crate) fn requested_partitions(&self) -> Vec<(PartitionKey, FetchParams)> {
+        self.partitions.iter().map(to_send_entry).collect()
+    }
+
+    /// Whether both have the same partitions with the same topic ids, in any order.
+    pub(crate) fn has_same_partitions(&self, other: &Self) -> bool {
+        let keys = |model: &Self| -> BTreeSet<_> {
+            model.requested_partitions().into_iter().map(|(key, _)| key).collect()
+        };
+        keys(self) == keys(other)
+    }
+
+    /// Builds a request of the changed partitions, and of all others that are not removed.
+    pub(crate) fn update(
+        &mut self,
+        removed: &[PartitionKey],
+        changed: &[(PartitionKey, FetchParams)],
+    ) -> RequestData {
+        let mut unchanged = self.requested_partitions();
+        unchanged.retain(|(key, _)| {
+            !removed.contains(key) && !changed.iter().any(|(it, _)| it.1 == key.1 && it.2 == key.2)
+        });
+        self.build(&[changed, &unchanged].concat())
     }
 
     pub(crate) fn build(
@@ -53,9 +85,14 @@ impl Model {
         };
         for ((id, name, partition), params) in requested_partitions {
             let key = (name.clone(), *partition);
+            let params = FetchParams {
+                leader_epoch: params.leader_epoch.filter(|epoch| *epoch >= 0),
+                last_fetched_epoch: params.last_fetched_epoch.filter(|epoch| *epoch >= 0),
+                ..*params
+            };
             match requested.iter_mut().find(|(existing_key, _)| *existing_key == key) {
-                Some((_, data)) => *data = (*id, *params),
-                None => requested.push((key, (*id, *params))),
+                Some((_, data)) => *data = (*id, params),
+                None => requested.push((key, (*id, params))),
             }
             names.entry(*id).or_insert_with(|| name.clone());
         }
@@ -98,51 +135,98 @@ impl Model {
         request_data
     }
 
-    /// Handles a response. Returns whether it may be processed.
     pub(crate) fn handle_response(
         &mut self,
-        version: i16,
-        error: ErrorCode,
-        session_id: i32,
-        throttle_time_ms: i32,
-        topics: &[(TopicId, String, Vec<i32>)],
-    ) -> bool {
-        let close_existing = metadata(self.next.session_id, 0);
-        if error != ErrorCode::None {
-            self.next = match error {
-                ErrorCode::FetchSessionIdNotFound => metadata(0, 0),
-                _ => close_existing,
-            };
-            return false;
-        }
-        let mut decoded = BTreeSet::new();
-        let mut has_extra_ids = false;
-        for (id, name, partitions) in topics {
-            let name = if version < 13 { Some(name) } else { self.names.get(id) };
-            has_extra_ids |= name.is_none() && *id != NO_ID;
-            let keys = partitions.iter().filter_map(|partition| Some((name?.clone(), *partition)));
-            decoded.extend(keys);
-        }
-        let cached: BTreeSet<_> = self.partitions.iter().map(|(key, _)| key.clone()).collect();
-        let has_extra = has_extra_ids || !decoded.is_subset(&cached);
-        let (is_processable, next) = if self.next.is_full() {
-            if decoded.is_empty() && throttle_time_ms > 0 {
-                (false, metadata(0, 0))
-            } else if has_extra || decoded != cached {
-                let id = if self.leaked_session == LeakedSession::Close { session_id } else { 0 };
-                (false, metadata(id, 0))
-            } else {
-                (true, metadata(session_id, i32::from(session_id != 0)))
-            }
-        } else if has_extra {
-            (false, close_existing)
-        } else if session_id == 0 {
-            (true, metadata(0, 0))
-        } else {
-            (true, metadata(self.next.session_id, FetchMetadata::next_epoch(self.next.epoch)))
-        };
+        header: ResponseHead,
+        topics: &[TopicEntry],
+    ) -> ResponseVerdict {
+        let (verdict, next) = self.verdict_and_next(header, topics);
         self.next = next;
-        is_processable
+        *match verdict {
+            ResponseVerdict::Opened => &mut self.stats.sessions_opened,
+            ResponseVerdict::Sessionless => &mut self.stats.sessionless_responses,
+            ResponseVerdict::Throttled => &mut self.stats.throttled_responses,
+            ResponseVerdict::Failed(_) => &mut self.stats.error_responses,
+            ResponseVerdict::Invalid(_) => &mut self.stats.invalid_responses,
+            _ => &mut self.stats.incremental_responses,
+        } += 1;
+        verdict
+    }
+
+    fn verdict_and_next(
+        &self,
+        header: ResponseHead,
+        topics: &[TopicEntry],
+    ) -> (ResponseVerdict, FetchMetadata) {
+        let ResponseHead { version, error, session_id, throttle_time_ms } = header;
+        let (initial, close_existing) = (metadata(0, 0), metadata(self.next.session_id, 0));
+        match error {
+            ErrorCode::None => {}
+            ErrorCode::FetchSessionIdNotFound => return (ResponseVerdict::Failed(error), initial),
+            _ => return (ResponseVerdict::Failed(error), close_existing),
+        }
+        let mut decoded = Vec::new();
+        let mut mismatch = Mismatch::default();
+        for (id, name, partitions) in topics {
+            match if version < 13 { Some(name) } else { self.names.get(id) } {
+                Some(name) => decoded.extend(partitions.iter().map(|it| (name.clone(), *it))),
+                None => mismatch.extra_topic_ids += usize::from(*id != NO_ID),
+            }
+        }
+        let cached: Vec<_> = self.partitions.iter().map(|(key, _)| key).collect();
+        mismatch.extra_partitions = decoded.iter().filter(|key| !cached.contains(key)).count();
+
+        if self.next.epoch > 0 {
+            return if mismatch != Mismatch::default() {
+                (ResponseVerdict::Invalid(mismatch), close_existing)
+            } else if session_id == 0 {
+                (ResponseVerdict::Closed, initial)
+            } else {
+                let epoch = self.next.epoch.checked_add(1).unwrap_or(1);
+                (ResponseVerdict::Continued, metadata(self.next.session_id, epoch))
+            };
+        }
+        mismatch.missing_partitions = cached.iter().filter(|key| !decoded.contains(key)).count();
+        if decoded.is_empty() && throttle_time_ms > 0 {
+            (ResponseVerdict::Throttled, initial)
+        } else if mismatch != Mismatch::default() {
+            let id = if self.leaked_session == LeakedSession::Close { session_id } else { 0 };
+            (ResponseVerdict::Invalid(mismatch), metadata(id, 0))
+        } else if session_id == 0 {
+            (ResponseVerdict::Sessionless, initial)
+        } else {
+            (ResponseVerdict::Opened, metadata(session_id, 1))
+        }
+    }
+}
+
+impl RequestData {
+    /// The request's topics: adjacent partitions share one if the wire cannot tell them apart.
+    pub(crate) fn topics(&self, version: i16) -> Vec<(TopicId, String, Vec<PartitionRequest>)> {
+        let mut topics: Vec<(TopicId, String, Vec<PartitionRequest>)> = Vec::new();
+        for &((id, ref name, partition), params) in &self.to_send {
+            let request = PartitionRequest { partition, params };
+            match topics.last_mut() {
+                Some(last) if last.1 == *name && (version < 13 || last.0 == id) => {
+                    last.2.push(request);
+                }
+                _ => topics.push((id, name.clone(), vec![request])),
+            }
+        }
+        topics
+    }
+
+    /// The forgotten topics: a partition joins the last topic of its name if that has its id.
+    pub(crate) fn forgotten(&self, version: i16) -> Vec<TopicEntry> {
+        let replaced = self.to_replace.iter().filter(|_| version >= 13);
+        let mut topics: Vec<TopicEntry> = Vec::new();
+        for (id, name, partition) in self.to_forget.iter().chain(replaced) {
+            match topics.iter_mut().rfind(|topic| topic.1 == *name) {
+                Some(last) if last.0 == *id => last.2.push(*partition),
+                _ => topics.push((*id, name.clone(), vec![*partition])),
+            }
+        }
+        topics
     }
 }
 

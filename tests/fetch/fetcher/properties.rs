@@ -1,294 +1,270 @@
 //! Compares `FetcherSession` with a reference model, over random sequences of operations.
 
-use crate::fetcher::fixture::{NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, at_offset, keys};
-use crate::fetcher::model::{Model, RequestData};
-use kafka_coordination::fetch::{
-    AnsweredTopic, FetchParams, FetchPlan, FetcherSession, LeakedSession, PartitionRequest,
-    ResponseHead,
+use crate::fetcher::fixture::{
+    NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset, keys,
 };
-use kafka_coordination::{ErrorCode, TopicId};
+use crate::fetcher::model::{Model, RequestData};
+use crate::fetcher::operation::{
+    NAMES, Operation, PARTITIONS, RequestedPartitions, Target, operation,
+};
+use kafka_coordination::fetch::{
+    AnsweredTopic, FetchParams, FetchPlan, FetcherSession, FetcherStats, LeakedSession,
+    PartitionRequest, PlannedPartitions, ResponseHead, SessionPartition, WishList,
+};
+use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition, TopicName};
 use proptest::prelude::*;
-use proptest::sample::select;
 use std::collections::BTreeMap;
-
-#[derive(Clone, Debug)]
-enum Operation {
-    /// Builds a request, adding one partition at a time.
-    Build(Vec<(PartitionKey, FetchParams)>),
-    /// Builds a request, adding one topic at a time.
-    BuildByTopic(Vec<(TopicId, String, Vec<i32>)>),
-    /// Builds the previous request again, in another order or with a small change.
-    RepeatBuild {
-        rotation: usize,
-        altered_index: usize,
-        removed_index: usize,
-    },
-    /// Fills a request builder and drops it.
-    DropBuilder(Vec<(PartitionKey, FetchParams)>),
-    /// A response with exactly these topics.
-    Respond {
-        version: i16,
-        error: ErrorCode,
-        session_id: i32,
-        throttle_ms: i32,
-        topics: Vec<(TopicId, String, Vec<i32>)>,
-    },
-    /// A response that lists all partitions of the session, as the broker would give it.
-    RespondAll {
-        session_id: i32,
-        uses_topic_ids: bool,
-    },
-    Error,
-    Close,
-    /// The session is exported and restored with another seed.
-    Restore {
-        seed: u64,
-    },
-}
-
-fn topic_ids() -> impl Strategy<Value = TopicId> {
-    prop_oneof![1 => Just(NO_ID), 6 => Just(TOPIC_ID_A), 3 => Just(TOPIC_ID_B)]
-}
-
-fn names() -> impl Strategy<Value = String> {
-    select(vec!["a", "bar", "foo-bar", "a-longer-name", "a name of more than sixteen bytes"])
-        .prop_map(String::from)
-}
-
-fn requested_partitions() -> impl Strategy<Value = Vec<(PartitionKey, FetchParams)>> {
-    let params = (0..3_i64, prop::option::of(-1..2_i32)).prop_map(|(offset, epoch)| FetchParams {
-        leader_epoch: epoch.filter(|epoch| *epoch >= 0),
-        ..at_offset(offset)
-    });
-    prop::collection::vec(((topic_ids(), names(), 0..4_i32), params), 0..12)
-}
-
-fn topics() -> impl Strategy<Value = Vec<(TopicId, String, Vec<i32>)>> {
-    prop::collection::vec((topic_ids(), names(), prop::collection::vec(0..4_i32, 0..4)), 0..5)
-}
-
-fn operations() -> impl Strategy<Value = Operation> {
-    let errors = select(vec![
-        ErrorCode::None,
-        ErrorCode::None,
-        ErrorCode::None,
-        ErrorCode::FetchSessionIdNotFound,
-        ErrorCode::InvalidFetchSessionEpoch,
-    ]);
-    let response = (select(vec![6_i16, 12, 13, 18]), errors, 0..3_i32, 0..2_i32, topics());
-    prop_oneof![
-        4 => requested_partitions().prop_map(Operation::Build),
-        2 => topics().prop_map(Operation::BuildByTopic),
-        6 => (0..8_usize, 0..8_usize, 0..12_usize)
-            .prop_map(|(rotation, altered_index, removed_index)| {
-                Operation::RepeatBuild { rotation, altered_index, removed_index }
-            }),
-        1 => requested_partitions().prop_map(Operation::DropBuilder),
-        2 => response.prop_map(|(version, error, session_id, throttle_ms, topics)| {
-            Operation::Respond { version, error, session_id, throttle_ms, topics }
-        }),
-        6 => (prop_oneof![1 => Just(0), 9 => 1..4_i32], any::<bool>())
-            .prop_map(|(session_id, uses_topic_ids)| {
-                Operation::RespondAll { session_id, uses_topic_ids }
-            }),
-        1 => Just(Operation::Error),
-        1 => Just(Operation::Close),
-        1 => any::<u64>().prop_map(|seed| Operation::Restore { seed }),
-    ]
-}
 
 /// The `FetcherSession` under test, and the reference model.
 struct SessionAndModel {
     session: FetcherSession,
     model: Model,
-    last_requested: Vec<(PartitionKey, FetchParams)>,
 }
 
 impl SessionAndModel {
     fn run(&mut self, operation: Operation) {
         match operation {
-            Operation::Build(requested_partitions) => self.build(requested_partitions),
+            Operation::Build(requested_partitions) => self.build(&requested_partitions),
             Operation::BuildByTopic(topics) => self.build_by_topic(&topics),
-            Operation::RepeatBuild { rotation, altered_index, removed_index } => {
-                let mut requested_partitions = self.last_requested.clone();
-                if removed_index < requested_partitions.len() {
-                    requested_partitions.remove(removed_index);
+            Operation::Rebuild { rotation, removed_index, changed, adds_twice } => {
+                let mut requested = self.model.requested_partitions();
+                if removed_index < requested.len() {
+                    requested.remove(removed_index);
                 }
-                if let Some((_, params)) = requested_partitions.get_mut(altered_index) {
-                    params.fetch_offset += 1;
+                for (key, params) in self.resolve_all(changed) {
+                    let place = requested.iter_mut().find(|(it, _)| it.1 == key.1 && it.2 == key.2);
+                    match place.filter(|_| !adds_twice) {
+                        Some(place) => *place = (key, params),
+                        None => requested.push((key, params)),
+                    }
                 }
-                if rotation < requested_partitions.len() {
-                    requested_partitions.rotate_left(rotation);
+                if rotation < requested.len() {
+                    requested.rotate_left(rotation);
                 }
-                self.build(requested_partitions);
+                self.build(&requested);
             }
-            Operation::DropBuilder(requested_partitions) => {
-                let mut builder = self.session.wish();
-                for ((id, name, partition), params) in requested_partitions {
-                    builder.add(id, &name, &PartitionRequest { partition, params });
-                }
+            Operation::Update { removed, changed } => {
+                let removed: Vec<_> =
+                    removed.into_iter().filter_map(|it| self.resolve(it)).collect();
+                self.update(&removed, &self.resolve_all(changed));
             }
-            Operation::Respond { version, error, session_id, throttle_ms, topics } => {
-                self.handle_response(version, error, session_id, throttle_ms, &topics);
+            Operation::DropBuilder(requested) => {
+                let requested = self.resolve_all(requested);
+                drop(builder_with(&mut self.session, &requested));
             }
-            Operation::RespondAll { session_id, uses_topic_ids } => {
-                let partitions = self.model.partitions.iter();
-                let topics: Vec<_> = partitions
-                    .map(|((name, partition), (id, _))| (*id, name.clone(), vec![*partition]))
-                    .collect();
-                self.handle_response(
-                    if uses_topic_ids { 13 } else { 12 },
-                    ErrorCode::None,
-                    session_id,
-                    0,
-                    &topics,
-                );
+            Operation::Respond(header, topics) => self.handle_response(header, &topics),
+            Operation::RespondAll { session_id } => {
+                let partitions = self.model.requested_partitions().into_iter();
+                let topics: Vec<_> =
+                    partitions.map(|((id, name, index), _)| (id, name, vec![index])).collect();
+                let version = if self.model.names.is_empty() { 12 } else { 13 };
+                let error = ErrorCode::None;
+                let header = ResponseHead { version, error, session_id, throttle_time_ms: 0 };
+                self.handle_response(header, &topics);
             }
             Operation::Error => {
                 self.session.handle_error();
                 self.model.next.epoch = 0;
+                self.model.stats.failed_requests += 1;
             }
             Operation::Close => {
                 self.session.notify_close();
                 self.model.next.epoch = -1;
             }
-            Operation::Restore { seed } => {
-                let (next, session) = (self.session.next_metadata(), &self.session);
-                let restored = FetcherSession::restore(
-                    seed,
-                    next,
-                    session.partitions(),
-                    session.topic_names(),
-                );
-                self.session = restored
+            Operation::Restore { seed, skips_to_last_epoch } => {
+                if skips_to_last_epoch && self.model.next.epoch > 0 {
+                    self.model.next.epoch = i32::MAX;
+                }
+                let (partitions, names) = (self.session.partitions(), self.session.topic_names());
+                self.session = FetcherSession::restore(seed, self.model.next, partitions, names)
                     .expect("every state of a session can be restored")
                     .with_leaked_session(self.model.leaked_session);
+                self.model.stats = FetcherStats::default();
             }
+            Operation::Clone => self.session = self.session.clone(),
         }
         self.compare();
     }
 
-    fn build(&mut self, requested_partitions: Vec<(PartitionKey, FetchParams)>) {
-        let expected = self.model.build(&requested_partitions);
-        let mut builder = self.session.wish();
-        for ((id, name, partition), params) in &requested_partitions {
-            let (partition, params) = (*partition, *params);
-            builder.add(*id, name, &PartitionRequest { partition, params });
+    /// `None` if the target is a partition of an empty session.
+    fn resolve(&self, target: Target) -> Option<PartitionKey> {
+        match target {
+            Target::Any(key) => Some(key),
+            Target::Cached(index, other_id) => {
+                let partitions = &self.model.partitions;
+                let ((name, partition), (id, _)) =
+                    &partitions[index.checked_rem(partitions.len())?];
+                Some((other_id.unwrap_or(*id), name.clone(), *partition))
+            }
         }
-        assert_eq!(request_data(builder.build()), expected);
-        self.last_requested = requested_partitions;
     }
 
-    fn build_by_topic(&mut self, topics: &[(TopicId, String, Vec<i32>)]) {
+    fn resolve_all(&self, targets: Vec<(Target, FetchParams)>) -> RequestedPartitions {
+        targets.into_iter().filter_map(|(it, params)| Some((self.resolve(it)?, params))).collect()
+    }
+
+    fn build(&mut self, requested: &RequestedPartitions) {
+        let expected = self.model.build(requested);
+        let plan = builder_with(&mut self.session, requested).build();
+        assert_eq!(request_data(plan, &self.model), expected);
+    }
+
+    fn build_by_topic(&mut self, topics: &[TopicEntry]) {
         let params = at_offset(1);
-        let mut requested_partitions = Vec::new();
+        let mut requested = Vec::new();
         let mut builder = self.session.wish();
         for (id, name, partitions) in topics {
-            let requests = partitions
-                .iter()
-                .map(|partition| PartitionRequest { partition: *partition, params });
+            let requests =
+                partitions.iter().map(|&partition| PartitionRequest { partition, params });
             builder.add_topic(*id, name, requests);
-            requested_partitions.extend(
-                partitions.iter().map(|partition| ((*id, name.clone(), *partition), params)),
-            );
+            requested.extend(partitions.iter().map(|&it| ((*id, name.clone(), it), params)));
         }
-        assert_eq!(request_data(builder.build()), self.model.build(&requested_partitions));
-        self.last_requested = requested_partitions;
+        let expected = self.model.build(&requested);
+        assert_eq!(request_data(builder.build(), &self.model), expected);
     }
 
-    fn handle_response(
-        &mut self,
-        version: i16,
-        error: ErrorCode,
-        session_id: i32,
-        throttle_ms: i32,
-        topics: &[(TopicId, String, Vec<i32>)],
-    ) {
-        let header = ResponseHead { version, error, session_id, throttle_time_ms: throttle_ms };
+    fn update(&mut self, removed: &[PartitionKey], changed: &RequestedPartitions) {
+        let previous = self.model.clone();
+        let mut expected = self.model.update(removed, changed);
+
+        let name = |key: &PartitionKey| TopicName::from(key.1.as_str());
+        let removed: Vec<_> = removed.iter().map(|key| (key, name(key))).collect();
+        let changed: Vec<_> =
+            changed.iter().map(|(key, params)| (key, name(key), *params)).collect();
+        let plan = self.session.update(
+            removed.iter().map(|(key, topic)| (TopicIdPartition::new(key.0, key.2), topic)),
+            changed.iter().map(|&(&(id, _, partition), ref topic, params)| SessionPartition {
+                id,
+                topic,
+                partition,
+                params,
+            }),
+        );
+
+        // An update may list its partitions in any order. That order decides the order of a new
+        // session, and which of two names for one id wins.
+        let to_send = listed(plan.to_send());
+        let position = |name: &str, partition: i32| {
+            to_send.iter().position(|(key, _)| key.1 == name && key.2 == partition)
+        };
+        expected.to_send.sort_by_key(|(key, _)| position(&key.1, key.2));
+        if self.model.next.is_full() {
+            self.model.partitions.sort_by_key(|(key, _)| position(&key.0, key.1));
+        }
+        if self.model.has_same_partitions(&previous)
+            && expected.can_use_topic_ids
+            && !previous.names.is_empty()
+            && names_by_id(plan.topic_names()) == previous.names
+        {
+            self.model.names = previous.names;
+        }
+        assert_eq!(request_data(plan, &self.model), expected);
+    }
+
+    fn handle_response(&mut self, header: ResponseHead, topics: &[TopicEntry]) {
         let response_topics = topics.iter().map(|(id, name, partitions)| AnsweredTopic {
             id: *id,
             name,
             partitions: partitions.iter().copied(),
         });
         let verdict = self.session.handle_response(header, response_topics);
-        let expected = self.model.handle_response(version, error, session_id, throttle_ms, topics);
-        assert_eq!(verdict.is_processable(), expected, "{verdict:?}");
+        assert_eq!(verdict, self.model.handle_response(header, topics));
     }
 
     /// Compares all observable state of the session with the model.
     fn compare(&self) {
         let (session, model) = (&self.session, &self.model);
         assert_eq!(session.next_metadata(), model.next);
-        let cached = session.partitions().map(|cached| {
-            ((cached.topic.to_string(), cached.partition), (cached.id, cached.params))
-        });
-        assert_eq!(cached.collect::<Vec<_>>(), model.partitions);
-        let names: Vec<_> = session.topic_names().collect();
-        assert_eq!(names.len(), model.names.len());
-        let names: BTreeMap<_, _> =
-            names.iter().map(|(id, name)| (*id, name.to_string())).collect();
-        assert_eq!(names, model.names);
-        for id in [TOPIC_ID_A, TOPIC_ID_B, NO_ID] {
-            assert_eq!(
-                session.topic_name(id).map(ToString::to_string),
-                model.names.get(&id).cloned()
-            );
+        assert_eq!(listed(session.partitions()), model.requested_partitions());
+        assert_eq!(names_by_id(session.topic_names()), model.names);
+        for id in model.names.keys().chain(&[TOPIC_ID_A, TOPIC_ID_B, NO_ID]) {
+            let name = session.topic_name(*id).map(TopicName::as_str);
+            assert_eq!(name, model.names.get(id).map(String::as_str));
         }
-        for name in ["bar", "a-longer-name"] {
-            for partition in 0..4 {
-                let cached = model
-                    .partitions
-                    .iter()
-                    .find(|((topic, index), _)| topic == name && *index == partition);
-                assert_eq!(session.params(name, partition), cached.map(|(_, (_, params))| *params));
-            }
+        for (name, partition) in NAMES.into_iter().zip(PARTITIONS) {
+            let cached =
+                model.partitions.iter().find(|(key, _)| key.0 == name && key.1 == partition);
+            assert_eq!(session.params(name, partition), cached.map(|(_, (_, params))| *params));
         }
+        let mut stats = model.stats;
+        stats.partitions = model.partitions.len() as u64;
+        assert_eq!(session.stats(), stats);
     }
 }
 
-/// Returns the contents of a `FetchPlan`, and checks that its per-topic lists agree with them.
-fn request_data(plan: FetchPlan<'_>) -> RequestData {
-    let to_send: Vec<_> = plan
-        .to_send()
-        .map(|sent| ((sent.id, sent.topic.to_string(), sent.partition), sent.params))
-        .collect();
-    let mut listed = Vec::new();
-    for topic in plan.topics(13) {
-        let key = |partition| (topic.id, topic.name.to_string(), partition);
-        listed.extend(topic.partitions.map(|request| (key(request.partition), request.params)));
+fn builder_with<'a>(
+    session: &'a mut FetcherSession,
+    requested: &RequestedPartitions,
+) -> WishList<'a> {
+    let mut builder = session.wish();
+    for &((id, ref name, partition), params) in requested {
+        builder.add(id, name, &PartitionRequest { partition, params });
     }
-    assert_eq!(listed, to_send, "the wire has the order of `to_send`");
+    builder
+}
 
-    let (to_forget, to_replace) = (keys(plan.to_forget()), keys(plan.to_replace()));
-    let mut forgotten_and_replaced = [to_forget.as_slice(), &to_replace].concat();
-    let mut only_forgotten = to_forget.clone();
-    for (version, expected) in [(12, &mut only_forgotten), (13, &mut forgotten_and_replaced)] {
-        let mut listed = Vec::new();
-        for topic in plan.forgotten(version) {
-            listed.extend(
-                topic.partitions.map(|partition| (topic.id, topic.name.to_string(), partition)),
-            );
-        }
-        listed.sort();
-        expected.sort();
-        assert_eq!(listed, *expected, "version {version}");
+fn listed(partitions: PlannedPartitions<'_>) -> RequestedPartitions {
+    let len = partitions.len();
+    let listed: Vec<_> = partitions
+        .map(|it| ((it.id, it.topic.as_str().to_owned(), it.partition), it.params))
+        .collect();
+    assert_eq!(len, listed.len());
+    listed
+}
+
+fn names_by_id<'a>(
+    names: impl Iterator<Item = (TopicId, &'a TopicName)>,
+) -> BTreeMap<TopicId, String> {
+    let mut by_id = BTreeMap::new();
+    for (id, name) in names {
+        assert_eq!(by_id.insert(id, name.as_str().to_owned()), None, "{id:?} is listed twice");
     }
-    RequestData { to_send, to_forget, to_replace, can_use_topic_ids: plan.can_use_topic_ids() }
+    by_id
+}
+
+/// Returns the lists of a `FetchPlan`. Checks that its other contents agree with those lists, and
+/// with the model after the same request.
+fn request_data(plan: FetchPlan<'_>, model: &Model) -> RequestData {
+    let data = RequestData {
+        to_send: listed(plan.to_send()),
+        to_forget: keys(plan.to_forget()),
+        to_replace: keys(plan.to_replace()),
+        can_use_topic_ids: plan.can_use_topic_ids(),
+    };
+    assert_eq!(plan.to_forget().len(), data.to_forget.len());
+    assert_eq!(plan.metadata(), model.next);
+    assert_eq!(plan.partitions().len(), model.partitions.len());
+    assert_eq!(plan.topic_names().count(), model.names.len());
+    assert_eq!(plan.is_empty(), model.partitions.is_empty() && data.to_forget.is_empty());
+    let versions = if data.can_use_topic_ids { [11, 12, 13, 18] } else { [11, 12, 12, 12] };
+    assert_eq!([11, 12, 13, 18].map(|latest| plan.version(latest)), versions);
+    for version in [12, 13] {
+        let topics = plan
+            .topics(version)
+            .map(|it| (it.id, it.name.as_str().to_owned(), it.partitions.collect::<Vec<_>>()));
+        assert_eq!(topics.collect::<Vec<_>>(), data.topics(version), "version {version}");
+        let forgotten = plan
+            .forgotten(version)
+            .map(|it| (it.id, it.name.as_str().to_owned(), it.partitions.collect::<Vec<_>>()));
+        assert_eq!(forgotten.collect::<Vec<_>>(), data.forgotten(version), "version {version}");
+    }
+    data
 }
 
 proptest! {
+    #![proptest_config(crate::seed::cases(256))]
+
     #[test]
     fn a_fetcher_session_matches_the_reference_model(
         seed: u64,
         closes_leaked_session in any::<bool>(),
-        operations in prop::collection::vec(operations(), 1..40),
+        operations in prop::collection::vec(operation(), 1..40),
     ) {
         let leaked_session =
             if closes_leaked_session { LeakedSession::Close } else { LeakedSession::Leave };
         let mut pair = SessionAndModel {
             session: FetcherSession::new(seed).with_leaked_session(leaked_session),
             model: Model::new(leaked_session),
-            last_requested: Vec::new(),
         };
         for operation in operations {
             pair.run(operation);

@@ -2,13 +2,11 @@
 //! bug reports.
 
 use crate::fetcher::fixture::{
-    NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, at_offset, build_request, handle_success, key,
+    NO_ID, PartitionKey, TOPIC_ID_A, TOPIC_ID_B, TopicEntry, at_offset, build_request,
+    handle_success, key,
 };
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchParams, FetchPlan, FetcherSession, ResponseVerdict};
-
-/// An element of a request's topic array: topic id, name, partitions.
-type TopicEntry = (TopicId, String, Vec<i32>);
 
 fn topic_entry(id: TopicId, name: &str, partitions: &[i32]) -> TopicEntry {
     (id, name.to_owned(), partitions.to_vec())

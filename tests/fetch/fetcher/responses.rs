@@ -135,3 +135,28 @@ fn stats_count_each_kind_of_response() {
     assert_eq!((stats.throttled_responses, stats.sessionless_responses), (4, 5));
     assert_eq!(stats.invalid_responses, 6);
 }
+
+#[test]
+fn a_mismatch_is_displayed_with_its_counts() {
+    let mut mismatch = Mismatch::default();
+    mismatch.missing_partitions = 1;
+    mismatch.extra_partitions = 2;
+    mismatch.extra_topic_ids = 3;
+    let expected = "1 partitions missing, 2 partitions and 3 topic ids not asked for";
+    assert_eq!(mismatch.to_string(), expected);
+}
+
+#[cfg(feature = "std")]
+#[test]
+fn only_a_response_that_is_not_processed_is_logged() {
+    let (mut session, _) = session_with_request_in_flight(true);
+    let evicted = ResponseHead { error: ErrorCode::FetchSessionIdNotFound, ..HEADER };
+    let logged = crate::events::events(|| {
+        for header in [HEADER, evicted] {
+            let _ = handle_with_header(&mut session, header, &[]);
+        }
+    });
+    let expected = "DEBUG fetch response is not processed session_id=5 epoch=2 \
+                    verdict=Failed(FetchSessionIdNotFound)";
+    assert_eq!(logged, [expected]);
+}
