@@ -270,9 +270,9 @@ impl Host {
                 return letter.to_ascii_lowercase();
             }
             // Java converts case one character at a time, so a character that would expand to
-            // several stays unchanged.
+            // several stays unchanged. Only `İ` expands in lower case, and Java takes its `i`.
             let upper = single_char(letter.to_uppercase()).unwrap_or(letter);
-            single_char(upper.to_lowercase()).unwrap_or(upper)
+            upper.to_lowercase().next().unwrap_or(upper)
         })
     }
 }
