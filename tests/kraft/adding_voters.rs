@@ -1,8 +1,8 @@
 //! `AddRaftVoter`: the leader sends `ApiVersions` to the new voter, then appends a `VotersRecord`.
 
+use crate::nodes::{endpoints, key, key_with_directory, listener};
 use crate::quorum::{
-    CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, endpoints, key,
-    key_with_directory, listener,
+    CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{

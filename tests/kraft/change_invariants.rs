@@ -1,8 +1,7 @@
 //! The invariants of voter changes under random requests: one test per invariant.
 
-use crate::quorum::{
-    LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory, update_voter,
-};
+use crate::nodes::{key, key_with_directory};
+use crate::quorum::{LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, update_voter};
 use crate::seed::cases;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::ProbeOutcome;

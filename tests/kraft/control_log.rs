@@ -1,13 +1,14 @@
 //! `ControlLog`: the voter sets in a log, and which offsets are re-read after a truncation or
 //! snapshot.
 
-use crate::quorum::{voter, voters};
+use crate::events::events;
+use crate::nodes::{voter, voters};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
-    ControlLog, ControlLogError, ControlRecord, LeaderChange, NextRead, OffsetAndEpoch,
-    SnapshotHeader,
+    ControlBatch, ControlLog, ControlLogError, ControlRecord, ControlRecordType, LeaderChange,
+    LogHistory, MetadataBatches, NextRead, OffsetAndEpoch, SnapshotHeader, VoterHistory,
 };
-use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
+use kafka_coordination::kraft::voters::{KRaftVersion, UnknownKRaftVersion, VoterSet};
 
 fn leader_change() -> ControlRecord {
     ControlRecord::LeaderChange(LeaderChange::default())
@@ -118,4 +119,47 @@ fn a_snapshot_without_voters_restores_the_static_voters() {
     assert!(log.ignores_static_voters());
     log.load_snapshot(5, []).unwrap();
     assert_eq!((log.ignores_static_voters(), log.voters()), (false, &voters([1, 2])));
+}
+
+#[test]
+fn a_batch_with_an_invalid_record_changes_nothing() {
+    let mut bytes = Vec::new();
+    let mut batch = ControlBatch::new(0, 1, Timestamp::from_millis(0), &mut bytes);
+    batch.push(&voters_record([1])).unwrap();
+    batch.push_value(ControlRecordType::KRaftVersion, &[0, 0, 0, 7, 0]).unwrap();
+    batch.finish().unwrap();
+    let mut log = ControlLog::new(VoterSet::empty());
+    let read = log.on_batch(&MetadataBatches::new(&bytes).next().unwrap().unwrap());
+    assert_eq!(read, Err(ControlLogError::Record(UnknownKRaftVersion { level: 7 }.into())));
+    assert_eq!(log, ControlLog::new(VoterSet::empty()));
+}
+
+#[test]
+fn a_history_counts_its_entries() {
+    let mut history = LogHistory::default();
+    for count in 0..3 {
+        assert_eq!((history.len(), history.is_empty()), (count, count == 0));
+        history.add_at(count.try_into().unwrap(), ()).unwrap();
+    }
+}
+
+/// The bootstrap checkpoint is not replicated, so the voters of the log need not resemble its own.
+#[test]
+fn voters_that_may_not_overlap_the_previous_ones_of_the_log_cause_a_warning() {
+    for (previous_offset, next_ids, is_warned) in [
+        (-1, [3, 4], false),
+        (0, [3, 4], true),
+        (1, [3, 4], true),
+        (0, [1, 2], false),
+        // The offset of the next voters is refused.
+        (5, [3, 4], false),
+    ] {
+        let logged = events(|| {
+            let mut history = VoterHistory::new(voters([9]));
+            history.add_at(previous_offset, voters([1])).unwrap();
+            assert_eq!(history.add_at(5, voters(next_ids)).is_ok(), previous_offset < 5);
+        });
+        assert_eq!(logged.len(), usize::from(is_warned), "{previous_offset} {next_ids:?}");
+        assert!(logged.iter().all(|it| it.starts_with("WARN") && it.contains("offset=5")));
+    }
 }

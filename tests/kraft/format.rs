@@ -1,6 +1,6 @@
 //! Formatting a node's storage (`kafka-storage.sh format`), and validating its quorum config.
 
-use crate::quorum::listener;
+use crate::nodes::listener;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::{
     Address, AddressError, BootstrapServers, DirectoryKind, DynamicVoter, DynamicVoters,

@@ -1,6 +1,7 @@
 //! The invariants of a leader's state under random operations: one test per invariant.
 
-use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER, key_with_directory};
+use crate::nodes::key_with_directory;
+use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER};
 use crate::seed::cases;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::voter_changes::{

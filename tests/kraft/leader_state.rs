@@ -1,6 +1,7 @@
 //! The leader's replica states: check quorum, the high watermark and `DescribeQuorum`.
 
-use crate::quorum::{LEADER, Quorum, key, key_with_directory, voters};
+use crate::nodes::{key, key_with_directory, voters};
+use crate::quorum::{LEADER, Quorum};
 use kafka_coordination::kraft::DescribeVersion;
 use kafka_coordination::kraft::voter_changes::{Election, Leader, LeaderError};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
@@ -104,7 +105,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
     assert_eq!(v2.voters[2].directory_id, key(3).directory_id);
     assert_eq!(v2.voters[2].last_caught_up_timestamp, fetch_ms);
     assert_eq!(v2.nodes.len(), 3);
-    assert_eq!(v2.nodes[2].endpoints, crate::quorum::endpoints(3));
+    assert_eq!(v2.nodes[2].endpoints, crate::nodes::endpoints(3));
     assert!(v2.observers.is_empty());
 
     // A voter that is removed has no endpoints any more, and is an observer.

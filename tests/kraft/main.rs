@@ -7,7 +7,8 @@
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
-//! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
+//! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
+//! | comparisons with a model | `voter_set_model`, `control_log_model` |
 //!
 //! The vectors of the `conformance` test program compare the crate with Kafka, and are not repeated
 //! here. Names such as `testLeaderGracefulShutdown` refer to Kafka's own tests.
@@ -35,7 +36,9 @@ mod any_input;
 mod appends;
 mod auto_join_and_update;
 mod change_invariants;
+mod choices;
 mod control_log;
+mod control_log_model;
 mod elections;
 mod epoch_limit;
 mod fetches;
@@ -48,6 +51,7 @@ mod leadership;
 mod log_index;
 mod monitoring;
 mod new_leaders;
+mod nodes;
 mod operations;
 mod peer_requests;
 mod peers;
@@ -65,7 +69,9 @@ mod startup;
 mod state_machine;
 mod updating_voters;
 mod upgrade;
+mod upgrade_invariants;
 mod voter_invariants;
+mod voter_set_model;
 mod voters;
 mod votes;
 mod zero_timeouts;

@@ -1,8 +1,7 @@
 //! Voter changes across a leader change.
 
-use crate::quorum::{
-    EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, control_log, key, voter, voters,
-};
+use crate::nodes::{key, voter, voters};
+use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, control_log};
 use kafka_coordination::kraft::log::LogVoters;
 use kafka_coordination::kraft::message::RemoveVoter;
 use kafka_coordination::kraft::voter_changes::ChangeEffect;

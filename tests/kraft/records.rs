@@ -1,6 +1,6 @@
 //! Control records, their batches and the control batches of snapshots: valid and malformed bytes.
 
-use crate::quorum::voters;
+use crate::nodes::{key, voters};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::DynamicVoters;
 use kafka_coordination::kraft::log::{
@@ -26,6 +26,13 @@ fn bytes(hex: &str) -> Vec<u8> {
 fn leader_change() -> ControlRecord {
     let (voters, granting_voters) = (vec![1], vec![1]);
     ControlRecord::LeaderChange(LeaderChange { leader_id: 1, voters, granting_voters })
+}
+
+fn record_voter(
+    endpoints: Vec<RecordEndpoint<'_>>,
+) -> RecordVoter<std::vec::IntoIter<RecordEndpoint<'_>>> {
+    let endpoints = endpoints.into_iter();
+    RecordVoter { key: key(1), endpoints, min_supported_version: 0, max_supported_version: 1 }
 }
 
 fn batch(base_offset: i64, epoch: i32, timestamp_ms: i64, records: &[ControlRecord]) -> Vec<u8> {
@@ -131,6 +138,8 @@ fn every_truncated_value_is_rejected() {
     // Logs contain version 0, which has no directory ids.
     assert_eq!(message.encode(0, &mut value), Err(EncodeError::DirectoryId { id: 1 }));
     assert_eq!(message.encode(2, &mut value), Err(EncodeError::Version { version: 2 }));
+    let unknown_version = LeaderChangeMessage::decode(2, &mut value.as_slice());
+    assert_eq!(unknown_version, Err(RecordError::Version { version: 2 }));
 }
 
 // Kafka allocates an array for the declared length before it checks the remaining bytes.
@@ -167,6 +176,83 @@ fn a_huge_array_length_causes_no_large_allocation() {
         assert!(!error.is_corrupt());
     });
     assert!(measured.bytes_total < 4_096, "{}", measured.bytes_total);
+}
+
+/// Checks that `decode` refuses the count of an array exactly if the bytes after it cannot hold
+/// that many elements of `size` bytes. `prefix` has the bytes before the count.
+fn check_count_limit(prefix: &[u8], size: usize, decode: fn(&[u8]) -> Option<RecordError>) {
+    for (remaining, is_refused) in [(3 * size - 1, true), (3 * size, false)] {
+        // The count of three elements, which cannot be read.
+        let value = [prefix, &[4], &vec![0xff; remaining]].concat();
+        let error = decode(&value).unwrap();
+        assert_eq!(matches!(error, RecordError::Count { .. }), is_refused, "{remaining}: {error}");
+    }
+}
+
+#[test]
+fn an_array_is_refused_at_once_if_even_its_smallest_elements_do_not_fit() {
+    let size = |voters: &[&[RecordEndpoint<'_>]]| {
+        let voters = voters.iter().map(|endpoints| record_voter(endpoints.to_vec()));
+        let mut value = Vec::new();
+        encode_voters(0, voters, &mut value).unwrap();
+        value.len()
+    };
+    let voter_size = size(&[&[]]) - size(&[]);
+    let endpoint_size = size(&[&[RecordEndpoint { name: "", host: "", port: 0 }]]) - size(&[&[]]);
+    let voters: fn(&[u8]) -> _ = |mut value| VotersRecord::decode(&mut value).err();
+    check_count_limit(&[0, 0], voter_size, voters);
+    // One voter, up to its directory id.
+    check_count_limit(&[&[0, 0, 2], &[0; 4 + 16][..]].concat(), endpoint_size, voters);
+    // An id, from version 1 on a directory id, and the count of tagged fields.
+    check_count_limit(&[0; 6], 4 + 1, |mut it| LeaderChangeMessage::decode(0, &mut it).err());
+    check_count_limit(&[0; 6], 4 + 16 + 1, |mut it| LeaderChangeMessage::decode(1, &mut it).err());
+}
+
+#[test]
+fn the_endpoints_of_a_record_know_how_many_remain() {
+    let mut value = Vec::new();
+    let voter = record_voter(vec![RecordEndpoint { name: "c", host: "h", port: 1 }; 2]);
+    encode_voters(0, [voter].into_iter(), &mut value).unwrap();
+    let record = VotersRecord::decode(&mut value.as_slice()).unwrap();
+    let mut endpoints = record.voters().next().unwrap().endpoints;
+    for remaining in [2, 1, 0] {
+        assert_eq!(endpoints.len(), remaining);
+        assert_eq!(endpoints.next().is_some(), remaining > 0);
+    }
+}
+
+#[test]
+fn every_control_record_round_trips_through_its_key_and_value() {
+    let (ids, granting_voters) = (vec![3, i32::MIN, 3], vec![i32::MAX]);
+    for record in [
+        ControlRecord::LeaderChange(LeaderChange { leader_id: -1, voters: ids, granting_voters }),
+        ControlRecord::SnapshotHeader { last_contained_log_timestamp: Timestamp::from_millis(-7) },
+        ControlRecord::SnapshotFooter,
+        ControlRecord::KRaftVersion(KRaftVersion::V0),
+        ControlRecord::KRaftVersion(KRaftVersion::V1),
+        ControlRecord::Voters(VoterSet::empty()),
+        ControlRecord::Voters(voters(0..3)),
+    ] {
+        let mut value = Vec::new();
+        record.encode_value(&mut value).unwrap();
+        let message = ControlMessage::decode(&record.control_type().key(), &value).unwrap();
+        assert_eq!(message.to_record(), Ok(record));
+    }
+}
+
+#[test]
+fn a_record_whose_upper_cased_listener_name_is_too_long_is_invalid() {
+    // Upper-cased, each of these characters has six bytes instead of two: 32,766 in all.
+    let prefix = "\u{390}".repeat(5_461);
+    for (suffix, rejected_length) in [("a", None), ("aa", Some(32_768)), ("aaa", Some(32_769))] {
+        let name = format!("{prefix}{suffix}");
+        let voter = record_voter(vec![RecordEndpoint { name: &name, host: "h", port: 1 }]);
+        let mut bytes = Vec::new();
+        encode_voters(0, [voter].into_iter(), &mut bytes).unwrap();
+        let record = VotersRecord::decode(&mut bytes.as_slice()).unwrap();
+        let too_long = |length| RecordError::StringTooLong { field: "name", length }.into();
+        assert_eq!(record.to_voter_set().err(), rejected_length.map(too_long));
+    }
 }
 
 #[test]

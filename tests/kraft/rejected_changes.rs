@@ -1,14 +1,12 @@
 //! Voter change requests that fail validation, and the order of the checks.
 
+use crate::nodes::{key, key_with_directory, listener, voters};
 use crate::quorum::{
-    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory,
-    listener, update_voter, voters,
+    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, update_voter,
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
-use kafka_coordination::kraft::log::{
-    LogVoters, RecordEndpoint, RecordError, RecordVoter, VotersRecord, encode_voters,
-};
+use kafka_coordination::kraft::log::LogVoters;
 use kafka_coordination::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::{
     PendingChange, Receiver, ReceiverRole, Situation, admit_add, admit_remove, admit_update,
@@ -134,7 +132,7 @@ fn a_voter_key_needs_a_valid_id_and_a_directory_id() {
     {
         let is_valid = voter == key(3);
         let mut quorum = Quorum::caught_up([1, 2, 3]);
-        let endpoints = crate::quorum::endpoints(3);
+        let endpoints = crate::nodes::endpoints(3);
         let add = AddVoter { voter, endpoints: endpoints.clone(), ..add_voter(key(3)) };
         let update = UpdateVoter { voter, endpoints, ..update_voter(key(3)) };
         let requests = [
@@ -322,17 +320,4 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
             .update(&UpdateVoter { endpoints: with_endpoint(update.endpoints.clone()), ..update });
         assert_eq!(quorum.error_code(request), INVALID_REQUEST.filter(|_| is_rejected));
     }
-}
-
-#[test]
-fn a_record_whose_upper_cased_listener_name_is_too_long_is_invalid() {
-    let name = "\u{390}".repeat(5_462);
-    let endpoints = [RecordEndpoint { name: &name, host: "h", port: 1 }].into_iter();
-    let voter =
-        RecordVoter { key: key(1), endpoints, min_supported_version: 0, max_supported_version: 1 };
-    let mut bytes = Vec::new();
-    encode_voters(0, [voter].into_iter(), &mut bytes).unwrap();
-    let record = VotersRecord::decode(&mut bytes.as_slice()).unwrap();
-    let too_long = RecordError::StringTooLong { field: "name", length: 32_772 };
-    assert_eq!(record.to_voter_set(), Err(too_long.into()));
 }

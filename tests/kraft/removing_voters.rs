@@ -1,6 +1,7 @@
 //! Removing a voter.
 
-use crate::quorum::{CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS, key, key_with_directory};
+use crate::nodes::{key, key_with_directory};
+use crate::quorum::{CHECK_QUORUM_MS, Quorum, REQUEST_TIMEOUT_MS};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
 

@@ -1,9 +1,9 @@
 //! `UpdateRaftVoter`: a voter reports new endpoints or supported versions. The leader first sends
 //! `ApiVersions` to the voter's new endpoint.
 
+use crate::nodes::{key, key_with_directory, listener, voter};
 use crate::quorum::{
-    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory,
-    listener, update_voter, voter,
+    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, update_voter,
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;

@@ -1,6 +1,6 @@
 //! The invariants of voter sets, their encoding and their history: one test per invariant.
 
-use crate::quorum::{key_with_directory, voters};
+use crate::nodes::{key_with_directory, voters};
 use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
