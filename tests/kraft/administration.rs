@@ -18,7 +18,7 @@ use kafka_coordination::{ErrorCode, RequestId, Timestamp};
 const KRAFT_VERSIONS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
 
 /// The leader of voters 1, 2 and 3. The voters and observer 4 have caught up.
-fn leader() -> Host {
+pub(crate) fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     for (correlation, _, _) in host.take_requests() {
@@ -29,20 +29,20 @@ fn leader() -> Host {
     host
 }
 
-fn catch_up_all(host: &mut Host) {
+pub(crate) fn catch_up_all(host: &mut Host) {
     let end = host.replica.log().end();
     for id in [2, 3, 4] {
         host.serve_fetch(&fetch_request(id, (end.offset, end.epoch), end.epoch));
     }
 }
 
-fn add_voter(host: &mut Host, id: i32) -> RequestId {
+pub(crate) fn add_voter(host: &mut Host, id: i32) -> RequestId {
     host.effects.clear();
     host.request_add_voter(id)
 }
 
 /// Sends `UpdateRaftVoter` from voter `id` with `endpoints`.
-fn update_voter(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
+pub(crate) fn update_voter(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     host.effects.clear();
     let request = UpdateVoter {
         cluster_id: None,
@@ -64,7 +64,7 @@ fn unreachable_endpoints() -> Endpoints {
 }
 
 /// The correlation id and destination of the first `ApiVersions` request in `host.effects`.
-fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
+pub(crate) fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
             Some((*correlation, to.id))
@@ -74,7 +74,7 @@ fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
 }
 
 /// The result of the voter change with this request id, if its response is in `host.effects`.
-fn change_result(host: &Host, id: RequestId) -> Option<&Result<(), ChangeError>> {
+pub(crate) fn change_result(host: &Host, id: RequestId) -> Option<&Result<(), ChangeError>> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Reply { request, reply: Reply::VoterChange { result, .. } }
             if *request == id =>
@@ -85,7 +85,7 @@ fn change_result(host: &Host, id: RequestId) -> Option<&Result<(), ChangeError>>
     })
 }
 
-fn voter_ids(host: &Host) -> Vec<i32> {
+pub(crate) fn voter_ids(host: &Host) -> Vec<i32> {
     host.replica.control_log().voters().ids().collect()
 }
 

@@ -4,11 +4,11 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
-//! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
+//! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `upgrade_invariants`, `any_input` |
-//! | comparisons with a model | `voter_set_model`, `control_log_model` |
+//! | comparisons with a model | `voter_set_model`, `control_log_model`, `change_model` |
 //!
 //! The vectors of the `conformance` test program compare the crate with Kafka, and are not repeated
 //! here. Names such as `testLeaderGracefulShutdown` refer to Kafka's own tests.
@@ -36,6 +36,7 @@ mod any_input;
 mod appends;
 mod auto_join_and_update;
 mod change_invariants;
+mod change_model;
 mod choices;
 mod control_log;
 mod control_log_model;
@@ -60,6 +61,7 @@ mod quorum;
 mod records;
 mod rejected_changes;
 mod removing_voters;
+mod replica_changes;
 mod resignation;
 #[path = "../support/seed.rs"]
 mod seed;

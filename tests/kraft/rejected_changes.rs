@@ -321,3 +321,26 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
         assert_eq!(quorum.error_code(request), INVALID_REQUEST.filter(|_| is_rejected));
     }
 }
+
+#[test]
+fn a_host_may_have_32_767_bytes_and_all_names_and_hosts_128_kib() {
+    let default_listener = listener();
+    let role = ReceiverRole::Leader;
+    let receiver =
+        Receiver { cluster_id: CLUSTER, default_listener: &default_listener, epoch: EPOCH, role };
+    // With the five names, which have 14 bytes, these hosts leave 758 bytes of 128 KiB.
+    let hosts = |last| [32_767, 32_767, 32_767, 31_999, last];
+    for (lengths, rejected_bytes) in [
+        (hosts(758), None),
+        (hosts(759), Some(131_073)),
+        (hosts(760), Some(131_074)),
+        ([32_768, 1, 1, 1, 1], Some(32_768)),
+        ([1, 1, 1, 1, 32_769], Some(32_769)),
+    ] {
+        let named = ["CONTROLLER", "A", "B", "C", "D"].into_iter().zip(lengths);
+        let endpoints = named.map(|(name, length)| Endpoint::new(name, "h".repeat(length), 1));
+        let add = AddVoter { endpoints: endpoints.collect(), ..add_voter(key(4)) };
+        let expected = rejected_bytes.map(|bytes| ChangeError::EndpointTooLong { bytes });
+        assert_eq!(admit_add(&add, &receiver).err(), expected);
+    }
+}

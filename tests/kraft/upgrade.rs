@@ -3,7 +3,7 @@
 use crate::nodes::{key, key_with_directory, voter, voters};
 use crate::quorum::{EPOCH, Quorum, SUPPORTS_ALL_VERSIONS, update_voter};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
+use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
 use kafka_coordination::kraft::message::UpdateVoter;
 use kafka_coordination::kraft::voter_changes::ProbeOutcome;
 use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions};
@@ -128,4 +128,33 @@ fn volatile_voter_updates_are_lost_on_a_leader_change() {
     let next = Quorum::elected(voter(1), quorum.log.clone());
     let volatile_voters = next.leader.volatile_voters().unwrap();
     assert_eq!(volatile_voters.get(2).unwrap().key.directory_id, None);
+}
+
+#[test]
+fn a_log_that_contradicts_the_leaders_election_is_not_upgraded() {
+    for (mut quorum, ids, error) in [
+        (Quorum::caught_up([1]), 1..=1, UpgradeError::NothingCollected),
+        (Quorum::static_caught_up([1]), 1..=2, UpgradeError::OtherVoters),
+    ] {
+        quorum.log = ControlLog::new(voters(ids));
+        assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Err(error));
+        assert!(quorum.queued_batches.is_empty());
+    }
+}
+
+/// Kafka throws `NotLeaderException`, `IllegalStateException`, or an exception of an invalid update.
+#[test]
+fn a_refused_upgrade_has_kafkas_error_code() {
+    let (epoch, level) = (EPOCH, KRaftVersion::V1);
+    for (error, code) in [
+        (UpgradeError::NotLeader, ErrorCode::NotLeaderOrFollower),
+        (UpgradeError::StaleEpoch { epoch, received: 0 }, ErrorCode::NotLeaderOrFollower),
+        (UpgradeError::OtherVoters, ErrorCode::UnknownServerError),
+        (UpgradeError::NoDirectoryId { id: 1 }, ErrorCode::UnknownServerError),
+        (UpgradeError::FutureEpoch { epoch, received: 9 }, ErrorCode::InvalidUpdateVersion),
+        (UpgradeError::NothingCollected, ErrorCode::InvalidUpdateVersion),
+        (UpgradeError::LevelUnsupported { id: 1, level }, ErrorCode::InvalidUpdateVersion),
+    ] {
+        assert_eq!(error.code(), code, "{error}");
+    }
 }
