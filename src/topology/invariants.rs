@@ -48,3 +48,29 @@ impl TopologyManager {
         }
     }
 }
+
+#[cfg(test)]
+#[cfg(debug_assertions)]
+mod tests {
+    use super::*;
+    use crate::time::Monotonic;
+    use crate::topology::{BackoffWindow, TopologyConfig};
+
+    #[test]
+    #[should_panic(expected = "a group has state without a loaded shard")]
+    fn a_window_of_an_unloaded_shard_is_detected() {
+        let mut manager = TopologyManager::new(TopologyConfig::default());
+        let window = BackoffWindow { epoch: 0, attempts: 0, ends: Monotonic::from_millis(0) };
+        manager.push_backoff.insert("g".into(), window);
+        manager.check_invariants(None);
+    }
+
+    #[test]
+    #[should_panic(expected = "a lock or a plugin call has outlived its operation")]
+    fn a_lock_without_an_operation_is_detected() {
+        let mut manager = TopologyManager::new(TopologyConfig::default());
+        manager.loaded(0, Monotonic::from_millis(0)).unwrap();
+        manager.locks.insert("g".into(), OperationId(0));
+        manager.check_invariants(None);
+    }
+}

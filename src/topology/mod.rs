@@ -207,6 +207,14 @@
 //! host.manager.observe("words", Some(&group));
 //! host.push();
 //! assert_eq!(stored_epoch(&host), current.map(StoredEpoch::Held));
+//!
+//! // The last member leaves. `DeleteGroups` deletes the description, and then the group.
+//! let group = host.log.0.get_mut("words").ok_or("no such group")?;
+//! group.life = Life::Empty;
+//! host.manager.observe("words", Some(group));
+//! host.manager.delete_groups(["words"], &host.log, host.now);
+//! host.execute_effects();
+//! assert_eq!((stored_epoch(&host), host.plugin.epoch("words")), (None, None));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -1,33 +1,51 @@
 //! Export and import of a manager's state.
 
-use crate::driver::broker_with_groups;
 use crate::fixtures::{
-    PUSH_REQUEST, SingleGroup, UniformGroups, ZeroRandom, at_ms, drain, manager,
+    PUSH_REQUEST, SingleGroup, UniformGroups, ZeroRandom, at_ms, drain, heartbeat, manager,
 };
-use crate::streams_broker::{Behaviour, Group};
 use kafka_coordination::Monotonic;
 #[cfg(feature = "serde")]
 use kafka_coordination::topology::Operation;
 use kafka_coordination::topology::{
-    BackoffWindow, Belief, CallState, Ending, Fencing, Life, Token, TopologyEffect, TopologyEpoch,
-    TopologyManager, TopologyState, TopologyStateError,
+    BackoffWindow, CallState, Ending, Fencing, Heartbeat, Life, OperationId, PushRequest, Token,
+    TopologyEffect, TopologyManager, TopologyState, TopologyStateError,
 };
 
-fn group(stored_epoch: i32, members: &[&str]) -> Group {
-    let mut group = Group { current: TopologyEpoch::new(3), ..Group::new("streams") };
-    group.description_epochs = Belief::from_record(stored_epoch, -1).unwrap();
-    group.members = members.iter().map(|it| (*it).to_owned()).collect();
-    group
+/// Returns a manager that waits for the plugin, in a push of `a` and in a cleanup of `b` and `c`.
+fn state() -> (TopologyManager, TopologyState) {
+    let (mut manager, now) = (manager(Fencing::Tokens, None), at_ms(0));
+    let [live, empty] =
+        [Life::Live, Life::Empty].map(|life| UniformGroups(SingleGroup::new(-2, life).0.unwrap()));
+    manager.heartbeat(&Heartbeat { group_id: "a", ..heartbeat() }, &live, &mut ZeroRandom, now);
+    manager.push(&PushRequest { group_id: "a", ..PUSH_REQUEST }, &live, &mut ZeroRandom, now);
+    for group_id in ["b", "c"] {
+        manager.observe(group_id, Some(&empty.0));
+    }
+    manager.start_cleanup(&empty, now);
+    while let Some(effect) = manager.poll_effect() {
+        if let TopologyEffect::AwaitCommit { operation } = effect {
+            manager.written(operation, Ok(()), &empty, &mut ZeroRandom, now);
+        }
+    }
+    let state = manager.export().unwrap();
+    (manager, state)
 }
 
-fn state() -> (TopologyManager, TopologyState) {
-    let mut broker =
-        broker_with_groups(&[("a", group(2, &["m"])), ("b", group(2, &[])), ("c", group(2, &[]))]);
-    broker.heartbeat(0, "a", "n", 0, 1, None);
-    broker.push(1, "a", "m", 3);
-    broker.cleanup(2);
-    let state = broker.manager.export().unwrap();
-    (broker.manager, state)
+/// Returns a manager whose deletion has deleted the description of `g`, and waits for `slow`.
+fn with_unlocked_group() -> TopologyManager {
+    let (mut manager, now) = (manager(Fencing::Tokens, None), at_ms(0));
+    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
+    let deletion = manager.delete_groups(["g", "slow"], &groups, now);
+    while let Some(effect) = manager.poll_effect() {
+        match effect {
+            TopologyEffect::Delete(call) if &**call.group_id() == "slow" => {}
+            TopologyEffect::Delete(call) => {
+                manager.delete_ended(&call, Ending::Done, &groups, &mut ZeroRandom, now);
+            }
+            _ => manager.written(deletion, Ok(()), &groups, &mut ZeroRandom, now),
+        }
+    }
+    manager
 }
 
 fn import_error(change: impl FnOnce(&mut TopologyState)) -> TopologyStateError {
@@ -47,18 +65,7 @@ fn a_state_with_every_field_in_use_round_trips() {
 /// Otherwise the deletion's last record would mark the new description as absent.
 #[test]
 fn a_push_after_an_import_supersedes_a_deletion_that_waits_for_another_group() {
-    let (mut original, now) = (manager(Fencing::Tokens, None), at_ms(0));
-    let groups = UniformGroups(SingleGroup::new(-2, Life::Empty).0.unwrap());
-    let deletion = original.delete_groups(["g", "slow"], &groups, now);
-    while let Some(effect) = original.poll_effect() {
-        match effect {
-            TopologyEffect::Delete(call) if &**call.group_id() == "slow" => {}
-            TopologyEffect::Delete(call) => {
-                original.delete_ended(&call, Ending::Done, &groups, &mut ZeroRandom, now);
-            }
-            _ => original.written(deletion, Ok(()), &groups, &mut ZeroRandom, now),
-        }
-    }
+    let (original, now) = (with_unlocked_group(), at_ms(0));
     assert_eq!((original.is_busy("g"), original.is_busy("slow")), (false, true));
     let imported = TopologyManager::import(original.config().clone(), &original.export().unwrap());
     let [original, imported] = [original, imported.unwrap()].map(|mut manager| {
@@ -70,11 +77,25 @@ fn a_push_after_an_import_supersedes_a_deletion_that_waits_for_another_group() {
     assert_eq!(imported, original);
 }
 
+/// Both operations would write a last record for the group.
+#[test]
+fn a_push_beside_a_deletion_that_it_has_not_superseded_is_not_imported() {
+    let mut manager = with_unlocked_group();
+    let deletion = manager.export().unwrap().operations.remove(0);
+    let mut group = SingleGroup::new(-2, Life::Live);
+    manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
+    drain(&mut manager, &mut group, at_ms(0));
+    let mut state = manager.export().unwrap();
+    state.operations[0] = deletion;
+    let error = TopologyManager::import(manager.config().clone(), &state).unwrap_err();
+    assert_eq!(error, TopologyStateError::TwoOperations("g".into()));
+}
+
 #[test]
 fn a_state_is_not_exported_while_effects_are_unpolled() {
-    let mut broker = broker_with_groups(&[]);
-    broker.manager.delete_groups(["g"], &broker.log.groups(), Monotonic::from_millis(0));
-    assert_eq!(broker.manager.export(), None);
+    let mut manager = manager(Fencing::Tokens, None);
+    manager.delete_groups(["g"], &SingleGroup(None), at_ms(0));
+    assert_eq!(manager.export(), None);
 }
 
 #[test]
@@ -99,8 +120,13 @@ fn each_invalid_state_fails_the_import_with_its_error() {
         (it.shard, it.push_windows, it.uncleaned) = (None, Vec::new(), Vec::new());
     };
     assert_eq!(import_error(unload), not_loaded("operations"));
+    let without_cycle = import_error(|it| {
+        unload(it);
+        it.cycle = None;
+    });
+    assert_eq!(without_cycle, not_loaded("operations"));
     assert_eq!(import_error(|it| it.next_operation = 1), invalid_counter("operations"));
-    assert_eq!(import_error(|it| it.next_token = Token::new(0, 1)), invalid_counter("calls"));
+    assert_eq!(import_error(|it| it.next_token = Token::new(0, 2)), invalid_counter("calls"));
     let above_limit = u64::MAX / 2 + 1;
     assert_eq!(import_error(|it| it.next_operation = above_limit), invalid_counter("operations"));
     assert_eq!(
@@ -120,6 +146,12 @@ fn each_invalid_state_fails_the_import_with_its_error() {
     let [push, cycle] = [state.operations[0].0, state.operations[1].0];
     assert_eq!(import_error(|it| it.cycle = None), Error::Cycle(cycle));
     assert_eq!(import_error(|it| it.cycle = Some(push)), Error::Cycle(push));
+    let unknown = OperationId::from_number(7);
+    let unknown_cycle = import_error(|it| {
+        it.operations.pop();
+        it.cycle = Some(unknown);
+    });
+    assert_eq!(unknown_cycle, Error::Cycle(unknown));
     assert_eq!(import_error(|it| it.calls.truncate(2)), Error::Calls(cycle));
     assert_eq!(import_error(|it| it.calls[2].index = 0), Error::Calls(cycle));
     let wrong_call_index = import_error(|it| {
@@ -132,7 +164,7 @@ fn each_invalid_state_fails_the_import_with_its_error() {
 
 #[test]
 fn the_highest_importable_counters_can_still_grow() {
-    let (_, mut state) = state();
+    let (original, mut state) = state();
     state.next_operation = u64::MAX / 2;
     state.next_token = Token::new(i32::MAX, u64::MAX / 2);
     state.counters.cleanup_cycles = u64::MAX;
@@ -140,17 +172,19 @@ fn the_highest_importable_counters_can_still_grow() {
     for (_, window) in &mut state.push_windows {
         (window.attempts, window.ends) = (i32::MAX, Monotonic::from_millis(i64::MIN));
     }
-    let mut broker = broker_with_groups(&[("a", group(3, &["m"])), ("d", group(2, &[]))]);
-    broker.manager = TopologyManager::import(broker.manager.config().clone(), &state).unwrap();
-    broker.manager.unloaded();
-    broker.manager.loaded(i32::MAX, Monotonic::from_millis(0)).unwrap();
-    broker.plugin.on_delete = Behaviour::Success;
-    broker.delete_groups(0, ["a", "d"].map(str::to_owned).into());
-    assert_eq!(broker.log.latest.streams("d"), None, "deleted with the next id and token");
-    broker.cleanup(1);
-    let counters = broker.manager.stats().counters;
+    let mut manager = TopologyManager::import(original.config().clone(), &state).unwrap();
+    manager.unloaded();
+    manager.loaded(i32::MAX, at_ms(0)).unwrap();
+    let mut group = SingleGroup::new(2, Life::Empty);
+    manager.delete_groups(["g"], &group, at_ms(0));
+    let call = drain(&mut manager, &mut group, at_ms(0)).delete_calls.remove(0);
+    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at_ms(0));
+    drain(&mut manager, &mut group, at_ms(0));
+    assert!(manager.may_remove("g", group.0.as_ref()), "deleted with the next id and token");
+    manager.start_cleanup(&group, at_ms(0));
+    let counters = manager.stats().counters;
     assert_eq!((counters.deletes, counters.cleanup_cycles), (u64::MAX, u64::MAX));
-    let after = broker.manager.export().unwrap();
+    let after = manager.export().unwrap();
     assert_eq!(after.next_token, Token::new(i32::MAX, u64::MAX / 2 + 1));
     assert_eq!(after.next_operation, u64::MAX / 2 + 1);
 }
@@ -179,6 +213,8 @@ fn an_inconsistent_stored_operation_is_not_imported() {
         r#"[
             {"kind": {"Push": {"group_id": "a", "epoch": 3, "step": {"Marking": {"group_id": "b"}}}}, "is_lost": false},
             {"kind": {"Deletion": {"trigger": "Answered", "step": {"Calling": {"groups": [], "awaited": 0}}}},
+             "is_lost": false},
+            {"kind": {"Deletion": {"trigger": "Answered", "step": {"Calling": {"groups": [], "awaited": 1}}}},
              "is_lost": false}
         ]"#,
     )
@@ -196,4 +232,16 @@ fn an_inconsistent_stored_operation_is_not_imported() {
     }
     let negative_epoch = r#"{"kind": {"Push": {"group_id": "a", "epoch": -1, "step": "Calling"}}, "is_lost": false}"#;
     assert!(serde_json::from_str::<Operation>(negative_epoch).is_err());
+}
+
+/// Nothing would end the operation: an unloaded shard reports no write.
+#[cfg(feature = "serde")]
+#[test]
+fn an_unloaded_operation_that_waits_for_no_call_is_not_imported() {
+    let (manager, mut state) = state();
+    let unloaded = r#"{"kind": {"Doubt": "a"}, "is_lost": true}"#;
+    state.operations[0].1 = serde_json::from_str(unloaded).unwrap();
+    state.calls.remove(0);
+    let error = TopologyManager::import(manager.config().clone(), &state).unwrap_err();
+    assert_eq!(error, TopologyStateError::Calls(state.operations[0].0));
 }

@@ -1,6 +1,6 @@
 //! Tests of `topology` (topology descriptions of streams groups, KIP-1331) through its public API:
-//! invariants over random operations, Kafka bug reports, deviations (intended differences from
-//! Kafka), edge cases, export and import.
+//! a model, invariants over random operations, Kafka bug reports, deviations (intended differences
+//! from Kafka), edge cases, export and import.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,6 +12,8 @@
     reason = "a test has the standard library, and may fail by panicking"
 )]
 
+mod arbitrary_calls;
+mod backoff;
 mod cleanup;
 mod commit_waits;
 mod deviations;
@@ -25,6 +27,7 @@ mod fixtures;
 mod invariants;
 mod monitoring;
 mod operations;
+mod protocol;
 mod reported_cases;
 #[path = "../support/seed.rs"]
 mod seed;
