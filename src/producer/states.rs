@@ -101,7 +101,7 @@ impl ProducerStates {
     /// ```
     /// use kafka_coordination::Timestamp;
     /// use kafka_coordination::producer::{
-    ///     Origin, ProducerAppendError, ProducerBatch, ProducerStates, ProducerVerdict,
+    ///     Content, Origin, ProducerAppendError, ProducerBatch, ProducerStates, ProducerVerdict,
     /// };
     ///
     /// fn write(
@@ -118,6 +118,22 @@ impl ProducerStates {
     ///     append.commit(now);
     ///     Ok(batch.base_offset)
     /// }
+    ///
+    /// let (mut states, now) = (ProducerStates::default(), Timestamp::from_millis(1_000));
+    /// let batch = ProducerBatch {
+    ///     producer_id: 7,
+    ///     producer_epoch: 0,
+    ///     base_offset: 100,
+    ///     last_offset: 109,
+    ///     content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
+    ///     position: None,
+    /// };
+    /// assert_eq!(write(&mut states, &batch, now), Ok(100));
+    ///
+    /// // A retry gets the offset of the original, and is not written.
+    /// let retry = ProducerBatch { base_offset: 110, last_offset: 119, ..batch };
+    /// assert_eq!(write(&mut states, &retry, now), Ok(100));
+    /// assert_eq!(states.map_end_offset(), 110);
     /// ```
     pub const fn append(&mut self, origin: Origin) -> HeldAppend<'_> {
         let append = self.begin(origin);
@@ -283,10 +299,8 @@ impl ProducerStates {
             .map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_transactions_delta));
         let (producers, max) = (self.table.len(), self.config.producers_max);
         let open_transactions =
-            self.transactions.ongoing_count().saturating_add_signed(open_transactions);
-        if producers + new_producers >= max as usize
-            && open_transactions + new_producers >= max as usize
-        {
+            self.transactions.open_count().saturating_add_signed(open_transactions);
+        if open_transactions + new_producers >= max as usize {
             return Err(ProducerAppendError::TooManyProducers { producers, max });
         }
         Ok(())
@@ -426,21 +440,24 @@ impl ProducerStates {
                 let last_seen = expiry_timestamp(&self.config, entry, now);
                 let previous = mem::replace(timestamp, last_seen);
                 self.update_eviction_heap(updated.id, previous, last_seen);
+                self.forget_settled_refusals(updated.id);
             }
         }
         // Evict only now: eviction moves producers to other slots, which invalidates the buffered
         // slots that the loop above uses.
-        self.evict_for(buffer.new_producers);
+        if buffer.new_producers > 0 {
+            self.evict_for(buffer.new_producers);
+        }
         for updated in &buffer.producers {
             if updated.slot.is_none() {
                 let timestamp = expiry_timestamp(&self.config, &updated.entry, now);
                 self.table.insert(updated.id, &updated.entry, timestamp);
                 self.update_eviction_heap(updated.id, NEVER_EXPIRES, timestamp);
+                self.forget_settled_refusals(updated.id);
             }
             if let Some(guard) = updated.verification_guard {
                 self.verifications.remove_if_guard(updated.id, guard);
             }
-            self.forget_settled_refusals(updated.id);
         }
         for transaction in buffer.started_transactions.drain(..) {
             self.transactions.start(transaction);

@@ -187,6 +187,11 @@ impl Transactions {
         self.ongoing.len()
     }
 
+    /// The number of ongoing transactions that have no marker.
+    pub(super) fn open_count(&self) -> usize {
+        self.ongoing.len().saturating_sub(self.unconfirmed.len())
+    }
+
     pub(super) fn unreplicated_count(&self) -> usize {
         self.unreplicated.by_marker_offset.len()
     }
@@ -465,7 +470,7 @@ impl UnreplicatedQueue {
 }
 
 #[cfg(test)]
-mod tests {
+mod properties {
     use super::*;
     use alloc::collections::BTreeMap;
     use proptest::prelude::*;
@@ -521,6 +526,46 @@ mod tests {
             }
             unreplicated.clear();
             prop_assert!(unreplicated.is_empty() && unreplicated.first().is_none());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_are_reused_and_compacted_once_they_make_up_about_half_of_the_slots() {
+        let mut map = OffsetMap::new();
+        (0..100).for_each(|key| map.insert(key, ()));
+        map.remove(50);
+        map.insert(50, ());
+        assert_eq!((map.len(), map.slots.len()), (100, 100));
+        for key in 1..60 {
+            let gaps = map.slots.len() - map.len() + 1;
+            map.remove(key);
+            assert_eq!(map.slots.len() == map.len(), gaps > map.len() + 8, "{key}");
+        }
+    }
+
+    #[test]
+    fn structures_that_disagree_are_inconsistent() {
+        let corruptions: [fn(&mut Transactions); 4] = [
+            |it| it.ongoing.slots.push_back((9, None)),
+            |it| it.ongoing.len = 0,
+            |it| it.unreplicated.first_offsets.clear(),
+            |it| it.unreplicated.min_queue.clear(),
+        ];
+        for corrupt in corruptions {
+            let (producer_id, position) = (7, None);
+            let mut transactions = Transactions::new();
+            transactions.start(OngoingTransaction { first_offset: 5, producer_id, position });
+            let unreplicated =
+                UnreplicatedTransaction { first_offset: 0, producer_id, last_offset: 4, position };
+            transactions.add_unreplicated(unreplicated);
+            assert!(transactions.is_consistent());
+            corrupt(&mut transactions);
+            assert!(!transactions.is_consistent(), "{transactions:?}");
         }
     }
 }

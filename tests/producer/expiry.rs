@@ -173,3 +173,31 @@ fn removed_producers_are_reported_whatever_removed_them() {
     assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!((log.expire(0), removed_ids(&mut log)), (1, vec![]), "not reported by default");
 }
+
+#[test]
+fn a_producer_can_be_evicted_as_soon_as_its_marker_is_appended() {
+    let mut log = Log::with_max_producers(1);
+    assert_eq!(log.append_from_client(&transactional(data_batch(1, 0, 0, 0, 0))), ACCEPTED);
+    assert_eq!(log.append_as_follower(&marker(1, 0, MarkerKind::Commit, 0, 1)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 0, 2)), ACCEPTED);
+    assert_eq!(log.producer_ids(), [2]);
+    assert_eq!(log.complete_transactions().len(), 1);
+}
+
+#[test]
+fn batches_of_known_producers_evict_none_however_they_are_split_into_appends() {
+    let mut log = Log::without_verification();
+    log.replicate(&[data_batch(1, 0, 0, 0, 0), data_batch(2, 0, 0, 0, 1)]);
+    log.states.reconfigure(ProducerConfig::default().with_producers_max(1).unwrap());
+    log.replicate(&[data_batch(1, 0, 1, 1, 2)]);
+    log.replicate(&[data_batch(1, 0, 2, 2, 3), data_batch(2, 0, 1, 1, 4)]);
+    assert_eq!(log.producer_ids(), [1, 2]);
+}
+
+#[test]
+fn a_producer_with_an_open_transaction_does_not_expire_at_the_end_of_time() {
+    let mut log = Log::new(expiring_after(0));
+    let latest = with_timestamp(data_batch(2, 0, 0, 0, 1), i64::MAX);
+    log.replicate(&[transactional(data_batch(1, 0, 0, 0, 0)), latest]);
+    assert_eq!((log.expire(i64::MAX), log.producer_ids()), (1, vec![1]));
+}

@@ -86,6 +86,15 @@ impl Log {
         self.append(Origin::Replication, None, batch)
     }
 
+    /// Appends batches as a follower, in one append.
+    pub(crate) fn replicate(&mut self, batches: &[ProducerBatch]) {
+        let mut append = self.states.append(Origin::Replication);
+        for batch in batches {
+            assert_eq!(append.push(batch), Ok(ProducerVerdict::New));
+        }
+        append.commit(Timestamp::from_millis(self.now));
+    }
+
     /// Appends a transaction marker from the coordinator.
     pub(crate) fn append_marker(
         &mut self,

@@ -122,6 +122,15 @@ fn a_refusal_ends_when_replication_brings_the_batch() {
 }
 
 #[test]
+fn a_refusal_ends_also_if_the_append_that_brings_the_batch_evicts_its_producer() {
+    let mut log = Log::with_max_producers(1);
+    assert_eq!(log.produce(1, 0, 0), Accepted);
+    log.refuse(1, 0, 1);
+    log.replicate(&[data_batch(1, 0, 1, 1, 1), data_batch(2, 0, 0, 0, 2)]);
+    assert_eq!(log.produce(1, 0, 2), Accepted);
+}
+
+#[test]
 fn the_refusal_of_a_stored_batch_holds_nothing_back() {
     let mut log = Log::with_max_producers(1);
     assert_eq!(log.produce(1, 0, 0), Accepted);
@@ -220,5 +229,22 @@ fn beyond_the_limit_of_refusals_no_batch_may_follow_a_gap() {
         assert_eq!(log.produce(0, 0, 3), OUT_OF_ORDER);
         log.now += 4 * MINUTE;
         (1..=max).for_each(|producer| log.refuse(6_000 + producer, 0, 0));
+    }
+}
+
+#[test]
+fn refusals_that_have_ended_take_no_memory() {
+    let mut log = Log::without_verification();
+    assert_eq!(log.produce(1, 0, 0), Accepted);
+    let endings: [fn(&mut Log); 2] = [
+        |log| assert_eq!(log.expire(5 * MINUTE), 0),
+        |log| assert_eq!(log.produce(1, 0, 1), Accepted),
+    ];
+    for end in endings {
+        let memory = allocation_counter::measure(|| {
+            log.refuse(1, 0, 1);
+            end(&mut log);
+        });
+        assert_eq!(memory.bytes_current, 0);
     }
 }
