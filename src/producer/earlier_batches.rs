@@ -65,3 +65,43 @@ impl EarlierBatches {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::ProducerConfig;
+    use crate::producer::fixtures::{NOW, batch, replicated};
+    use alloc::vec::Vec;
+
+    /// Loads the snapshot at the end of `log` at this time, and then reads the log. Returns the
+    /// offsets of each producer's cached batches.
+    fn restore(log: &[ProducerBatch], config: ProducerConfig, now: Timestamp) -> Vec<Vec<i64>> {
+        let original = replicated(log);
+        let snapshot: Vec<_> =
+            original.producers().map(|(id, entry)| SnapshotEntry::new(id, entry)).collect();
+        let mut states = ProducerStates::new(config);
+        states.load_snapshot(original.map_end_offset(), snapshot.iter().copied(), now).unwrap();
+        let mut earlier = EarlierBatches::new(&snapshot);
+        for batch in log {
+            earlier.push(batch, &mut states, now);
+        }
+        let offsets =
+            |entry: &ProducerEntry| entry.window().iter().map(|it| it.last_offset).collect();
+        states.producers().map(|(_, entry)| offsets(entry)).collect()
+    }
+
+    #[test]
+    fn a_producer_gets_its_latest_batches_that_are_in_sequence() {
+        let log = [batch(1, 0, 0), batch(2, 0, 1), batch(1, 1, 2), batch(2, 0, 3), batch(2, 1, 4)];
+        assert_eq!(restore(&log, ProducerConfig::default(), NOW), [[0, 2], [3, 4]]);
+    }
+
+    #[test]
+    fn producers_that_the_load_has_skipped_return_up_to_the_limit() {
+        let log = [batch(1, 0, 0), batch(1, 1, 1), batch(2, 0, 2), batch(2, 1, 3)];
+        let a_day_later = NOW.saturating_add(86_400_000);
+        assert_eq!(restore(&log, ProducerConfig::default(), a_day_later), [[0, 1], [2, 3]]);
+        let limited = ProducerConfig::default().with_producers_max(1).unwrap();
+        assert_eq!(restore(&log, limited, a_day_later), [[0, 1]]);
+    }
+}

@@ -147,9 +147,7 @@ impl ProducerEntry {
                 if self.is_unknown() {
                     self.last_timestamp = max_timestamp;
                 }
-                if batch.producer_epoch > self.epoch {
-                    self.set_epoch(batch.producer_epoch);
-                }
+                self.set_epoch(self.epoch.max(batch.producer_epoch));
                 TransactionChange::Unchanged
             }
         }
@@ -471,7 +469,7 @@ impl BatchWindow {
     #[inline]
     pub fn last_sequence(&self) -> i32 {
         let newest = self.last_sequences.get(self.position(0)).copied();
-        if self.is_empty() { -1 } else { newest.unwrap_or(-1) }
+        newest.filter(|_| !self.is_empty()).unwrap_or(-1)
     }
 
     /// The batch that was appended last.

@@ -182,18 +182,38 @@ impl EvictionHeap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::producer::entry::{BatchWindow, ProducerEntry};
+    use crate::producer::entry::ProducerEntry;
+
+    const PRODUCERS: usize = 320;
+
+    /// A table of producers that were last seen at 5, with their heap.
+    fn table_and_heap() -> (ProducerTable, EvictionHeap) {
+        let mut table = ProducerTable::new(7);
+        assert!((0..).take(PRODUCERS).all(|id| table.insert(id, &ProducerEntry::UNKNOWN, 5)));
+        let heap = EvictionHeap::from_table(&table);
+        (table, heap)
+    }
 
     #[test]
     fn the_heap_is_rebuilt_after_about_one_push_for_each_producer() {
-        let entry = ProducerEntry::new(0, -1, Timestamp::from_millis(5), None, BatchWindow::EMPTY);
-        let mut table = ProducerTable::new(7);
-        (0..1_000).for_each(|id| assert!(table.insert(id, &entry, 5)));
-        let mut heap = EvictionHeap::from_table(&table);
-        let pushes = (0..2_000).position(|_| {
+        let (table, mut heap) = table_and_heap();
+        let pushes = (0..2 * PRODUCERS).position(|_| {
             heap.push(0, 5, &table);
             heap.entries.len() == table.len()
         });
-        assert!(matches!(pushes, Some(1_000..1_100)), "{pushes:?}");
+        assert_eq!(pushes, Some(PRODUCERS + EvictionHeap::MIN_ENTRIES));
+    }
+
+    #[test]
+    fn the_heap_is_rebuilt_if_about_a_sixteenth_of_it_is_outdated() {
+        let limit = PRODUCERS / 16 + EvictionHeap::MIN_ENTRIES;
+        for (outdated, is_rebuilt) in [(limit - 1, false), (limit, true)] {
+            let (table, mut heap) = table_and_heap();
+            // Only a rebuild removes this entry, which is at the bottom.
+            heap.push(0, 9, &table);
+            (1_000..).take(outdated).for_each(|removed_id| heap.push(removed_id, 1, &table));
+            assert_eq!(heap.pop_oldest(&table), table.find(0));
+            assert_eq!(heap.entries.len() < PRODUCERS, is_rebuilt, "{outdated}");
+        }
     }
 }

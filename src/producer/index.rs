@@ -216,7 +216,7 @@ impl<T: Copy> PagedVec<T> {
 }
 
 #[cfg(test)]
-mod tests {
+mod properties {
     use super::*;
     use alloc::collections::BTreeMap;
     use proptest::prelude::*;
@@ -264,6 +264,82 @@ mod tests {
             }
         }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(key: u32) -> u32 {
+        SlotIndex::hash(&FixedState::with_seed(7), key)
+    }
+
+    /// Probing starts in the last two and the first two of eight buckets, so it wraps around.
+    #[test]
+    fn slots_with_colliding_hashes_are_found_after_any_removal() {
+        const HASHES: [u32; 4] = [6 << 29, 7 << 29, 0, 1 << 29];
+        for choices in 0_usize..1 << 8 {
+            let hash = |slot: u32| HASHES[(choices >> (2 * slot)) % 4];
+            for removed in 0..4 {
+                let mut index = SlotIndex::default();
+                (0..4).for_each(|slot| index.insert(hash(slot), slot));
+                index.remove(hash(removed), removed);
+                assert_eq!(index.len, 3);
+                for slot in 0..4 {
+                    let found = index.find(hash(slot), |it| it == slot);
+                    assert_eq!(found, (slot != removed).then_some(slot), "{index:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_index_has_about_two_buckets_for_a_slot_and_probes_few() {
+        let mut index = SlotIndex::default();
+        for slot in 0..1_000 {
+            index.insert(hash(slot), slot);
+            let buckets = index.buckets.len();
+            assert!(buckets <= 2 * index.len + MIN_BUCKETS, "{buckets} for {slot}");
+        }
+        let probes = |slot| {
+            let (position, _) = index.probe(hash(slot), |it| it == slot).unwrap();
+            1 + index.distance(index.probe_start(hash(slot)), position)
+        };
+        let probes: usize = (0..1_000).map(probes).sum();
+        assert!(probes < 10_000, "{probes}");
+    }
+
+    #[test]
+    fn an_index_with_a_capacity_holds_that_many_slots_without_growing() {
+        assert!(SlotIndex::with_capacity(0).buckets.is_empty());
+        let mut index = SlotIndex::with_capacity(100);
+        let buckets = index.buckets.len();
+        (0..100).for_each(|slot| index.insert(hash(slot), slot));
+        assert_eq!(index.buckets.len(), buckets);
+        assert!(buckets <= 200, "{buckets}");
+    }
+
+    #[test]
+    fn pages_with_a_capacity_have_none_to_spare() {
+        for elements in [0, 5, PAGE_LEN, PAGE_LEN + 5] {
+            let pages = PagedVec::<u8>::with_capacity(elements).pages;
+            assert_eq!(pages.iter().map(Vec::capacity).sum::<usize>(), elements);
+        }
+    }
+
+    #[test]
+    fn elements_keep_their_indexes_across_pages() {
+        let mut elements = PagedVec::with_capacity(0);
+        (0..PAGE_LEN + 9).for_each(|index| elements.push(index, index));
+        for len in [PAGE_LEN + 9, PAGE_LEN + 5, PAGE_LEN, 5, 0] {
+            elements.truncate(len);
+            for index in (0..10).chain(PAGE_LEN - 1..PAGE_LEN + 10) {
+                let expected = (index < len).then_some(index);
+                assert_eq!(elements.get(index).copied(), expected);
+                assert_eq!(elements.get_mut(index).copied(), expected);
+            }
+        }
+    }
 
     #[test]
     fn pages_grow_geometrically_with_an_eighth_to_spare() {
@@ -277,5 +353,6 @@ mod tests {
         }
         capacities.dedup();
         assert!(capacities.len() < 70, "{} allocations", capacities.len());
+        assert!(elements.pages.iter().all(|page| page.capacity() == PAGE_LEN));
     }
 }

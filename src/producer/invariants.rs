@@ -33,3 +33,18 @@ impl ProducerStates {
         self.table.ids_where(|_| true)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::fixtures::{NOW, batch, replicated};
+
+    #[test]
+    #[cfg_attr(debug_assertions, should_panic = "never expire")]
+    fn a_debug_build_finds_a_producer_that_cannot_expire_without_a_transaction() {
+        let mut states = replicated(&[batch(5, 0, 0), batch(7, 0, 1)]);
+        let slot = states.table.find(7).unwrap();
+        *states.table.slot_mut(slot, 7).unwrap().1 = NEVER_EXPIRES;
+        assert_eq!(states.expire(NOW.saturating_add(86_400_000)), 1);
+    }
+}

@@ -364,7 +364,7 @@ mod states;
 mod append;
 mod batch;
 mod config;
-#[cfg(feature = "cluster")]
+#[cfg(any(feature = "cluster", test))]
 mod earlier_batches;
 mod entry;
 mod expiry;
@@ -445,3 +445,6 @@ pub use validation::ProducerAppendError as AppendError;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerVerdict`")]
 pub use validation::ProducerVerdict as Verdict;
+
+#[cfg(test)]
+mod fixtures;

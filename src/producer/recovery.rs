@@ -138,9 +138,7 @@ impl ProducerStates {
     #[doc(alias = "onLogStartOffsetIncremented")]
     pub fn on_log_start(&mut self, offset: i64) {
         self.transactions.remove_with_marker_below(offset);
-        if self.pending_map_end_offset < offset {
-            self.pending_map_end_offset = offset;
-        }
+        self.pending_map_end_offset = self.pending_map_end_offset.max(offset);
         self.advance_map_end_offset();
         self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
         self.check_invariants(None);
@@ -453,17 +451,14 @@ impl Rebuild {
         index: usize,
         wrote_snapshot: bool,
     ) -> Option<RebuildStep> {
-        let map_end_offset = states.map_end_offset();
-        let base_offset =
-            self.segments.get(index).copied().filter(|&base_offset| base_offset < self.log_end);
-        let Some(base_offset) = base_offset.filter(|_| map_end_offset < self.log_end) else {
+        let Some(&base_offset) = self.segments.get(index) else {
             self.phase = RebuildPhase::Finish;
             return None;
         };
         let until =
             self.segments.get(index + 1).map_or(self.log_end, |&next| next.min(self.log_end));
         self.phase = RebuildPhase::Replay(index + 1, false);
-        let from = base_offset.max(map_end_offset).max(self.log_start);
+        let from = base_offset.max(states.map_end_offset()).max(self.log_start);
         if from >= until {
             return None;
         }

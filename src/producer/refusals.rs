@@ -156,13 +156,23 @@ impl<K: Ord> Refusals<K> {
         self.0.is_empty()
     }
 
-    /// Returns whether `key` fits among `max` keys. If not at once, keeps only the live refusals.
-    fn make_room(&mut self, key: &K, max: usize, is_live: impl Fn(&Refusal) -> bool) -> bool {
-        if self.0.len() < max || self.0.contains_key(key) {
-            return true;
+    /// Inserts a refusal if `key` fits among `max` keys, and returns whether it did. If it does not
+    /// fit at once, only the live refusals are kept.
+    fn try_insert_within(
+        &mut self,
+        max: usize,
+        key: K,
+        refusal: Refusal,
+        is_live: impl Fn(&Refusal) -> bool,
+    ) -> bool {
+        if self.0.len() >= max && !self.0.contains_key(&key) {
+            self.retain(is_live);
+            if self.0.len() >= max {
+                return false;
+            }
         }
-        self.retain(is_live);
-        self.0.len() < max
+        self.insert(key, refusal);
+        true
     }
 
     fn insert(&mut self, key: K, refusal: Refusal) {
@@ -202,11 +212,7 @@ impl<K: Ord> Refusals<K> {
 
     /// Inserts a refusal if there is room, and returns whether there was.
     pub(crate) fn try_insert(&mut self, key: K, refusal: Refusal, now: Timestamp) -> bool {
-        let has_room = self.make_room(&key, MAX_REFUSALS, |it| !it.has_ended(now));
-        if has_room {
-            self.insert(key, refusal);
-        }
-        has_room
+        self.try_insert_within(MAX_REFUSALS, key, refusal, |it| !it.has_ended(now))
     }
 
     fn retain(&mut self, keep: impl Fn(&Refusal) -> bool) {
@@ -286,7 +292,7 @@ impl ProducerStates {
         remembered.err().unwrap_or(ProducerAppendError::Refused { code })
     }
 
-    #[cfg(feature = "cluster")]
+    #[cfg(any(feature = "cluster", test))]
     pub(crate) fn take_refusals(&mut self) -> Refusals<i64> {
         core::mem::take(&mut self.refusals)
     }
@@ -313,8 +319,8 @@ impl ProducerStates {
             return Ok(());
         }
         let max = MAX_REFUSALS.min(self.config.producers_max as usize);
-        if self.refusals.make_room(&producer_id, max, |it| it.is_live(&self.table, now)) {
-            self.refusals.insert(producer_id, refusal);
+        let is_live = |it: &Refusal| it.is_live(&self.table, now);
+        if self.refusals.try_insert_within(max, producer_id, refusal, is_live) {
             return Ok(());
         }
         if !self.refusals.0.contains_key(&ANY_PRODUCER) {
@@ -349,4 +355,62 @@ fn leaves_gap(entry: Option<&ProducerEntry>, batch: &ProducerBatch) -> bool {
     };
     let verdict = judge(entry.unwrap_or(&ProducerEntry::UNKNOWN), batch, &strict);
     verdict.is_err_and(|error| error.code() == ErrorCode::OutOfOrderSequenceNumber)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::fixtures::{NOW, batch, replicated};
+
+    const CODE: ErrorCode = ErrorCode::NotEnoughReplicas;
+
+    fn sequence(producer_id: i64, sequence: i32) -> BatchSequence {
+        BatchSequence::new(producer_id, 0, sequence).unwrap()
+    }
+
+    fn try_refuse(refusals: &mut Refusals<i64>, producer_id: i64, now: Timestamp) -> bool {
+        let refusal = Refusal::new(sequence(producer_id, 5), CODE, now).unwrap();
+        refusals.try_insert(producer_id, refusal, now)
+    }
+
+    #[test]
+    fn a_header_has_a_sequence_only_with_a_producer() {
+        let anonymous = BatchHeader::new(NOW);
+        assert_eq!(BatchSequence::of_header(&anonymous), None);
+        let header =
+            BatchHeader { producer_id: 7, producer_epoch: 0, base_sequence: 5, ..anonymous };
+        assert_eq!(BatchSequence::of_header(&header), Some(sequence(7, 5)));
+    }
+
+    #[test]
+    fn an_appended_batch_settles_the_refusals_up_to_its_sequence() {
+        for (appended, is_settled) in [(4, false), (5, true), (6, true)] {
+            let mut refusals = Refusals::default();
+            assert!(try_refuse(&mut refusals, 7, NOW));
+            refusals.settle(&7, sequence(7, appended));
+            assert_eq!(refusals.is_empty(), is_settled, "{appended}");
+        }
+    }
+
+    #[test]
+    fn at_the_limit_a_new_key_fits_once_a_refusal_has_ended() {
+        let mut refusals = Refusals::default();
+        assert!((0..).take(MAX_REFUSALS).all(|id| try_refuse(&mut refusals, id, NOW)));
+        assert!(try_refuse(&mut refusals, 7, NOW), "the key is known");
+        assert!(!try_refuse(&mut refusals, 5_000, NOW.saturating_add(MAX_AGE_MS - 1)));
+        assert!(try_refuse(&mut refusals, 5_000, NOW.saturating_add(MAX_AGE_MS)));
+    }
+
+    #[test]
+    fn a_log_inherits_the_refusals_of_the_batches_that_it_lacks() {
+        let mut old = ProducerStates::default();
+        for producer_id in [1, 2] {
+            old.remember_refusal(sequence(producer_id, 0), CODE, NOW).unwrap();
+        }
+        let mut new = replicated(&[batch(1, 0, 0)]);
+        new.inherit_refusals(old.take_refusals());
+        assert!(new.truncate_fully(0).is_empty());
+        let next = |id| new.check_order(&batch(id, 1, 0), NOW).map_err(|error| error.code());
+        assert_eq!([1, 2].map(next), [Ok(()), Err(CODE)]);
+    }
 }

@@ -186,14 +186,14 @@ impl<'a> Snapshot<'a> {
         if (actual as u64) < expected {
             return Err(ProducerSnapshotError::Truncated { expected, actual });
         }
-        let (entries, rest) = body.as_chunks::<ENTRY_SIZE>();
-        if actual as u64 > expected || !rest.is_empty() {
+        if actual as u64 > expected {
             return Err(ProducerSnapshotError::Trailing { expected, actual });
         }
         let actual = crc32c(&[bytes.get(CRC_RANGE_START..).unwrap_or_default()]);
         if actual != checksum {
             return Err(ProducerSnapshotError::Checksum { expected: checksum, actual });
         }
+        let (entries, _) = body.as_chunks::<ENTRY_SIZE>();
         let snapshot = Self { entries };
         snapshot.iter().try_for_each(|entry| check_entry(&entry))?;
         Ok(snapshot)

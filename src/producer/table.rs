@@ -244,7 +244,7 @@ fn as_slot(index: usize) -> u32 {
 }
 
 #[cfg(test)]
-mod tests {
+mod properties {
     use super::*;
     use crate::producer::entry::BatchWindow;
     use crate::time::Timestamp;
@@ -294,11 +294,74 @@ mod tests {
             table.check();
         }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A full table of the ids from 0 on. Each producer's timestamp equals its id.
+    fn table(producers: usize) -> ProducerTable {
+        let mut table = ProducerTable::with_capacity(producers, 7);
+        assert!((0..).take(producers).all(|id| table.insert(id, &ProducerEntry::UNKNOWN, id)));
+        table
+    }
+
+    #[test]
+    fn consecutive_ids_have_different_hashes() {
+        let table = table(0);
+        assert!((0..100).all(|id| table.hash(id) != table.hash(id + 1)));
+    }
+
+    #[test]
+    fn ascending_ids_need_no_sorting_until_a_producer_moves() {
+        let mut table = table(4);
+        table.remove(3);
+        assert!(table.is_sorted);
+        table.remove(0);
+        assert!(!table.is_sorted);
+        table.clear();
+        assert!(table.is_sorted);
+    }
+
+    /// A compaction visits all producers, and keeps their order.
+    #[test]
+    fn the_table_is_compacted_only_to_remove_more_than_an_eighth() {
+        for (count, is_compacted) in [(10, false), (11, true)] {
+            let mut table = table(80);
+            table.remove_where(|timestamp| timestamp < count, usize::try_from(count).unwrap());
+            table.check();
+            assert_eq!(table.is_sorted, is_compacted);
+            assert!((0..80).all(|id| table.find(id).is_some() == (id >= count)));
+        }
+    }
+
+    #[test]
+    fn timestamps_grow_geometrically_with_a_quarter_to_spare() {
+        let mut table = table(0);
+        let mut capacities = Vec::new();
+        for id in 0..500 {
+            table.insert(id, &ProducerEntry::UNKNOWN, 5);
+            let (len, capacity) = (table.len(), table.timestamps.capacity());
+            assert!(capacity <= len + len / 4 + 4, "{capacity} for {len}");
+            capacities.push(capacity);
+        }
+        capacities.dedup();
+        assert!(capacities.len() < 25, "{capacities:?}");
+    }
+
+    #[test]
+    fn memory_is_freed_once_less_than_a_quarter_is_in_use() {
+        for (len, capacity) in [(20, 80), (19, 19)] {
+            let mut table = table(80);
+            table.truncate(len);
+            assert_eq!(table.timestamps.capacity(), capacity);
+        }
+    }
 
     #[test]
     fn removals_free_memory_in_a_few_steps() {
-        let mut table = ProducerTable::new(7);
-        (0..1_000).for_each(|id| assert!(table.insert(id, &entry(0), 5)));
+        let mut table = table(1_000);
         let mut capacities = Vec::new();
         for len in (0..1_000).rev() {
             table.remove(0);

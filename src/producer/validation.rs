@@ -491,3 +491,23 @@ impl ProducerAppendError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::producer::fixtures::batch;
+
+    #[test]
+    fn the_fast_path_takes_the_next_batch_and_a_retry_and_no_invalid_batch() {
+        for epoch in [-1, 0, 1] {
+            let batch = |sequence| ProducerBatch { producer_epoch: epoch, ..batch(1, sequence, 0) };
+            let mut entry = ProducerEntry::UNKNOWN;
+            let _ = entry.apply(&batch(0));
+            for sequence in -1..3 {
+                let batch = batch(sequence);
+                let accepted = judge(&entry, &batch, &Circumstances::new(Origin::Client)).ok();
+                assert_eq!(validate_fast_path(&entry, &batch), accepted, "{batch:?}");
+            }
+        }
+    }
+}
