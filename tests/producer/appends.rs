@@ -4,7 +4,7 @@
 use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data_batch, marker, transactional};
 use kafka_coordination::producer::{
     Append, FirstSequence, MarkerKind, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
-    ProducerEntry, ProducerVerdict, TransactionVersion,
+    ProducerEntry, ProducerVerdict, TransactionVersion, VerificationError,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -183,4 +183,52 @@ fn an_append_that_borrows_the_state_commits_infallibly() {
     assert_eq!(append.push(&marker(2, 1, MarkerKind::Commit, 0, 10)), Ok(ProducerVerdict::New));
     drop(append);
     assert_eq!(log.states.first_undecided_offset(), Some(5), "dropped");
+}
+
+/// Both partitions have committed one append, so only the producers tell them apart.
+#[test]
+fn an_append_of_another_partition_adds_no_producer_twice_and_evicts_none() {
+    for (max, producers) in [(1, &[2][..]), (8, &[2]), (8, &[3, 2]), (8, &[3, 1])] {
+        let (mut one, mut other) = (Log::with_max_producers(8), Log::with_max_producers(max));
+        assert_eq!(one.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
+        assert_eq!(other.append_from_client(&data_batch(2, 0, 0, 0, 0)), ACCEPTED);
+        let mut append = one.states.begin(Origin::Client);
+        for (&producer, offset) in producers.iter().zip(1..) {
+            let batch = data_batch(producer, 0, 1, 1, offset);
+            assert_eq!(one.states.push(&mut append, &batch), Ok(ProducerVerdict::New));
+        }
+        let before = other.states.export();
+        assert!(other.states.commit(append, Timestamp::from_millis(0)).is_err(), "{producers:?}");
+        assert_eq!(other.states.export(), before);
+    }
+}
+
+#[test]
+fn errors_have_kafkas_codes() {
+    use ProducerAppendError as Error;
+
+    let (producer_id, epoch, current, base_sequence) = (1, 2, 3, 4);
+    for (error, code) in [
+        (Error::Offsets { base_offset: 1, last_offset: 0 }, 87),
+        (Error::Sequence { producer_id, base_sequence }, 87),
+        (Error::Epoch { producer_id, epoch }, 87),
+        (Error::MarkerFromClient { producer_id }, 87),
+        (Error::StaleEpoch { producer_id, epoch, current }, 47),
+        (Error::LateMarker { producer_id, epoch }, 47),
+        (Error::OutOfOrder { producer_id, base_sequence, last_sequence: 0 }, 45),
+        (Error::EpochStart { producer_id, epoch, base_sequence }, 45),
+        (Error::ProducerStart { producer_id, base_sequence }, 45),
+        (Error::AboveTentative { producer_id, base_sequence, lowest_sequence: 0 }, 45),
+        (Error::Unverified { producer_id }, 48),
+        (Error::OutsideTransaction { producer_id, first_offset: 0 }, 48),
+        (Error::EpochInTransaction { producer_id, epoch, current }, 48),
+        (Error::CoordinatorFenced { coordinator_epoch: 0, current: 1 }, 52),
+        (Error::TooManyProducers { producers: 1, max: 1 }, 19),
+        (Error::NoTransactionVersion { producer_id }, -1),
+        (Error::TransactionOffset { first_offset: 0 }, -1),
+        (Error::Superseded, -1),
+    ] {
+        assert_eq!(error.code().code(), code, "{error}");
+    }
+    assert_eq!(VerificationError::StaleEpoch { producer_id, epoch, current }.code().code(), 47);
 }

@@ -37,6 +37,12 @@ fn import(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateErro
     ProducerStates::import(ProducerConfig::default(), state)
 }
 
+fn import_error(change: fn(&mut ExportedProducers)) -> ProducerStateError {
+    let mut state = populated_state();
+    change(&mut state);
+    import(&state).unwrap_err()
+}
+
 #[test]
 fn a_valid_state_is_imported() {
     let state = populated_state();
@@ -51,11 +57,6 @@ fn a_valid_state_is_imported() {
 
 #[test]
 fn an_inconsistent_state_is_not_imported() {
-    let import_error = |change: fn(&mut ExportedProducers)| {
-        let mut state = populated_state();
-        change(&mut state);
-        import(&state).unwrap_err()
-    };
     let duplicate_producer = import_error(|it| it.producers.push(it.producers[0]));
     assert_eq!(duplicate_producer, ProducerStateError::DuplicateProducer { producer_id: 1 });
     let negative_producer_id = import_error(|it| it.producers[0].producer_id = -1);
@@ -102,6 +103,33 @@ fn an_inconsistent_state_is_not_imported() {
         it.ongoing.pop();
     });
     assert_eq!(invalid_map_end_offset, ProducerStateError::Offset { offset: 16 });
+}
+
+#[test]
+fn values_beyond_their_ranges_are_not_imported() {
+    let with_producer = |epoch, last_sequence, offset_delta| {
+        let timestamp = Timestamp::from_millis(0);
+        let batch = CachedBatch { last_sequence, last_offset: 4, offset_delta, timestamp };
+        let entry = ProducerEntry::new(epoch, -1, timestamp, None, [batch].into_iter().collect());
+        ProducerStates::with_producers(ProducerConfig::default(), vec![(0, entry)]).err()
+    };
+    assert_eq!(with_producer(-1, -1, 4), None);
+    let error = ProducerStateError::Producer { producer_id: 0, epoch: -2 };
+    assert_eq!(with_producer(-2, 0, 0), Some(error));
+    let error = ProducerStateError::Batch { producer_id: 0, last_offset: 4 };
+    assert_eq!([with_producer(0, -2, 0), with_producer(0, 0, -1)], [Some(error); 2]);
+
+    let transaction =
+        |producer_id, first_offset| ProducerStateError::Transaction { producer_id, first_offset };
+    let verification = |producer_id| ProducerStateError::Verification { producer_id, guard: 1 };
+    assert_eq!(import_error(|it| it.ongoing[0].first_offset = -1), transaction(1, -1));
+    assert_eq!(import_error(|it| it.unconfirmed[0].last_offset = i64::MAX), transaction(3, 10));
+    assert_eq!(import_error(|it| it.unconfirmed.push(it.unconfirmed[0])), transaction(3, 10));
+    assert_eq!(import_error(|it| it.unreplicated[0].first_offset = -1), transaction(2, -1));
+    assert_eq!(import_error(|it| it.unreplicated.push(it.unreplicated[0])), transaction(2, 5));
+    assert_eq!(import_error(|it| it.verifications[0].0 = -1), verification(-1));
+    let shared_guard = import_error(|it| it.verifications.push((8, it.verifications[0].1)));
+    assert_eq!(shared_guard, verification(8));
 }
 
 #[test]

@@ -47,3 +47,61 @@ fn a_request_is_repeated_at_once_after_a_timeout_and_backs_off_after_an_error() 
     assert_eq!((ids.take(NOW.saturating_add(49)), ids.poll_request()), (NO_ID, false));
     assert_eq!((ids.take(NOW.saturating_add(50)), ids.poll_request()), (NO_ID, true));
 }
+
+/// A broker whose controller's responses come late, twice, out of order or not at all.
+#[derive(Clone, Debug)]
+struct Broker {
+    ids: ProducerIds,
+    /// The end of the blocks that the controller has granted.
+    granted_end: i64,
+    /// The last id that was assigned.
+    assigned: i64,
+}
+
+impl Broker {
+    fn take(&mut self, now: Monotonic) -> bool {
+        let Ok(id) = self.ids.take(now) else { return false };
+        assert!((self.assigned + 1..self.granted_end).contains(&id), "{id} from {self:?}");
+        self.assigned = id;
+        true
+    }
+
+    fn grant(&mut self, length: i32) {
+        let block = ProducerIdBlock::new(self.granted_end, length).unwrap();
+        self.granted_end = block.end();
+        self.ids.granted(block, NOW);
+    }
+
+    /// Checks that ids are assigned again once the controller responds, also after further calls.
+    fn explore(&self, calls_left: u8) {
+        let mut recovered = self.clone();
+        recovered.ids.timed_out();
+        let gets_id = (0..3).any(|_| {
+            if recovered.ids.poll_request() {
+                recovered.grant(2);
+            }
+            recovered.take(NOW.saturating_add(50))
+        });
+        assert!(gets_id, "{self:?}");
+        let Some(calls_left) = calls_left.checked_sub(1) else { return };
+        let calls: [fn(&mut Self); 7] = [
+            |it| _ = it.take(NOW),
+            |it| _ = it.ids.poll_request(),
+            |it| it.grant(0),
+            |it| it.grant(2),
+            |it| it.ids.granted(ProducerIdBlock::new(it.granted_end - 2, 2).unwrap(), NOW),
+            |it| it.ids.refused(NOW),
+            |it| it.ids.timed_out(),
+        ];
+        for call in calls {
+            let mut next = self.clone();
+            call(&mut next);
+            next.explore(calls_left);
+        }
+    }
+}
+
+#[test]
+fn no_short_run_of_calls_repeats_an_id_or_stalls_the_allocator() {
+    Broker { ids: ProducerIds::new(), granted_end: 2, assigned: -1 }.explore(5);
+}

@@ -29,8 +29,10 @@ mod recovery;
 mod refusals;
 #[path = "../support/seed.rs"]
 mod seed;
+mod sequences;
 #[cfg(feature = "serde")]
 #[path = "../support/serde_check.rs"]
 mod serde_check;
+mod snapshots;
 mod transactions;
 mod verification;

@@ -19,6 +19,7 @@ fn stats_follow_producers_and_verifications() {
 #[test]
 fn an_expiration_of_zero_is_an_invalid_config() {
     assert_eq!(ProducerConfig::default().validate(), Ok(()));
+    assert_eq!(ProducerConfig::default().with_expiration_ms(1).unwrap().validate(), Ok(()));
     let error = ProducerConfig::default().with_expiration_ms(0).unwrap().validate().unwrap_err();
     assert!(error.to_string().starts_with("expiration_ms is 0"), "{error}");
 }
@@ -37,4 +38,54 @@ fn rejected_batches_and_expired_producers_are_logged() {
         "{events:?}"
     );
     assert_eq!(events[1..], ["DEBUG producers expired count=1"]);
+}
+
+#[cfg(feature = "std")]
+#[test]
+fn what_a_follower_accepts_despite_the_rules_is_logged() {
+    use crate::log::{marker, transactional};
+    use kafka_coordination::producer::MarkerKind;
+
+    let mut log = Log::without_verification();
+    let mut events = |batch| crate::events::events(|| log.replicate(&[batch]));
+    for (epoch, offset) in [(3, 0), (3, 1), (4, 2)] {
+        assert!(events(data_batch(1, epoch, 0, 0, offset)).is_empty());
+    }
+    assert_eq!(
+        events(transactional(data_batch(1, 3, 0, 0, 3))),
+        ["DEBUG a replicated batch has an older epoch producer_id=1 epoch=3 current=4"]
+    );
+    let accepted = "DEBUG a replicated batch is accepted despite an error producer_id=1 error=";
+    assert_eq!(
+        events(data_batch(1, 3, 1, 1, 4)),
+        [format!("{accepted}producer 1 has had a transaction open since offset 3")]
+    );
+    assert!(events(marker(1, 3, MarkerKind::Abort, 7, 5)).is_empty());
+    assert_eq!(
+        events(marker(1, 3, MarkerKind::Abort, 6, 6)),
+        [format!("{accepted}coordinator epoch 6 is fenced by 7")]
+    );
+}
+
+#[cfg(feature = "std")]
+#[test]
+fn evictions_are_logged_and_the_limit_of_refusals_warns_once() {
+    use crate::events::events;
+    use crate::log::transactional;
+    use kafka_coordination::{ErrorCode, Timestamp};
+
+    let mut log = Log::with_max_producers(1);
+    let mut append = |id| events(|| log.replicate(&[transactional(data_batch(id, 0, 0, 0, id))]));
+    assert!(append(1).is_empty() && append(2).is_empty(), "no producer can be evicted");
+
+    let mut log = Log::with_max_producers(1);
+    let mut append = |id| events(|| log.replicate(&[data_batch(id, 0, 0, 0, id)]));
+    assert!(append(1).is_empty());
+    assert_eq!(append(2), ["DEBUG producers evicted at the producer limit count=1 max=1"]);
+
+    let (code, now) = (ErrorCode::NotEnoughReplicas, Timestamp::from_millis(0));
+    let mut refuse = |id| events(|| _ = log.states.refuse(&data_batch(id, 0, 0, 0, 3), code, now));
+    assert!(refuse(3).is_empty());
+    assert_eq!(refuse(4), ["WARN batches of too many producers are refused max=1"]);
+    assert!(refuse(5).is_empty());
 }

@@ -111,5 +111,7 @@ fn errors_of_a_coordinator_are_translated_for_the_request_version() {
         assert_eq!(commit_support.map(|it| it.offset_commit_error(error)), commit);
         assert_eq!(produce_support.map(TransactionSupport::adds_partitions), [false, false, true]);
         assert_eq!(commit_support, produce_support);
+        let bumps = [EpochBump::Unsupported, EpochBump::Unsupported, EpochBump::Supported];
+        assert_eq!(produce_support.map(TransactionSupport::epoch_bump), bumps);
     }
 }

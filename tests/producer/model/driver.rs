@@ -1,35 +1,35 @@
-//! Runs operations on a `ProducerStates` and on its model, and passes each step to a check.
+//! Runs a leader's operations on a `ProducerStates` and on its model, and passes each step to a
+//! check.
 
+use super::checked::{Call, Checked};
 use super::operation::{AppendOutcome, DataSpec, GuardSpec, MarkerSpec, Operation, SequenceSpec};
-use super::reference::{AppendContext, Model, Outcome};
+use super::reference::{AppendContext, Producer, Settings, first_sequence, guard_of, wrap};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    CompletedTransaction, Content, EndMarker, ExportedProducers, Guard, MAX_SEQUENCE, Origin,
-    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
-    TransactionVersion, VerificationError, Verify,
+    CompletedTransaction, Content, EndMarker, ExportedProducers, Guard, MAX_SEQUENCE,
+    ProducerAppendError, ProducerBatch, ProducerConfig, ProducerVerdict, TransactionVersion,
+    VerificationError, Verify,
 };
 use proptest::test_runner::TestCaseResult;
 
-pub(crate) const EXPIRATION_MS: i32 = 100;
+pub(crate) const EXPIRATION_MS: i64 = 100;
 
-/// A state and its model.
+/// A leader's log.
 pub(crate) struct Driver {
-    pub(crate) states: ProducerStates,
-    pub(crate) model: Model,
-    pub(crate) now: i64,
+    pub(crate) checked: Checked,
+    pub(crate) high_watermark: i64,
     /// All written batches, in order.
     pub(crate) log: Vec<ProducerBatch>,
     /// The transaction index: each completed transaction with its last stable offset.
     pub(crate) transaction_index: Vec<(CompletedTransaction, i64)>,
 }
 
-/// One batch that was pushed to an append, with the results of the state and of the model.
+/// One batch that was pushed to an append, with its result.
 #[derive(Debug)]
 pub(crate) struct PushedBatch {
     pub(crate) batch: ProducerBatch,
     pub(crate) context: AppendContext,
     pub(crate) verdict: Result<ProducerVerdict, ProducerAppendError>,
-    pub(crate) expected: Outcome,
     /// Whether the state before the append had an open transaction of this producer.
     pub(crate) had_open_transaction: bool,
 }
@@ -37,18 +37,9 @@ pub(crate) struct PushedBatch {
 /// The outcome of a step.
 #[derive(Debug)]
 pub(crate) enum StepOutcome {
-    Appended {
-        pushes: Vec<PushedBatch>,
-        append_outcome: AppendOutcome,
-    },
-    Verified {
-        producer: i64,
-        response: Result<Option<Guard>, VerificationError>,
-        expected: Result<Option<u64>, kafka_coordination::ErrorCode>,
-    },
-    Expired {
-        removed: usize,
-    },
+    Appended { pushes: Vec<PushedBatch>, append_outcome: AppendOutcome },
+    Verified { producer: i64, response: Result<Option<Guard>, VerificationError> },
+    Expired { removed: usize },
     Snapshot(Option<i64>),
     Other,
 }
@@ -61,8 +52,7 @@ pub(crate) struct Step {
 }
 
 pub(crate) fn config(verify: Verify) -> ProducerConfig {
-    let config = ProducerConfig::default().with_verification(verify).with_hash_seed(11);
-    config.with_expiration_ms(EXPIRATION_MS).unwrap()
+    Settings::new(verify, EXPIRATION_MS).config()
 }
 
 /// Runs the operations, and calls `check` after each step.
@@ -72,66 +62,63 @@ pub(crate) fn run(
     mut check: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
 ) -> Result<Driver, proptest::test_runner::TestCaseError> {
     let mut driver = Driver {
-        states: ProducerStates::new(config(verify)),
-        model: Model::new(EXPIRATION_MS.into(), verify),
-        now: 1_000,
+        checked: Checked::new(Settings::new(verify, EXPIRATION_MS), 1_000),
+        high_watermark: 0,
         log: Vec::new(),
         transaction_index: Vec::new(),
     };
     for operation in operations {
-        let before = driver.states.export();
+        let before = driver.checked.states.export();
         let outcome = driver.operate(operation);
-        let after = driver.states.export();
+        let after = driver.checked.states.export();
         check(&mut driver, &Step { before, outcome, after })?;
     }
     Ok(driver)
 }
 
 impl Driver {
+    pub(crate) const fn now(&self) -> i64 {
+        self.checked.reference.now
+    }
+
     fn operate(&mut self, operation: &Operation) -> StepOutcome {
-        match operation {
-            Operation::Append { origin, guard, batches, append_outcome } => {
-                let producer = batches.first().map_or(0, |spec| spec.producer);
-                let guard = self.guard(*guard, producer);
-                let context = AppendContext { origin: *origin, guard, txn_version: 0 };
-                self.append(context, *append_outcome, batches, data_batch)
+        match *operation {
+            Operation::Append { origin, guard, ref batches, append_outcome } => {
+                let guard = self.guard(guard, batches[0].producer);
+                let context = AppendContext { origin, guard, version: None };
+                self.append(context, append_outcome, batches, Self::data_batch)
             }
             Operation::Marker { origin, spec, version, append_outcome } => {
-                let context = AppendContext { origin: *origin, guard: None, txn_version: *version };
-                self.append(context, *append_outcome, &[*spec], marker)
+                let version = Some(TransactionVersion::new(version));
+                let context = AppendContext { origin, guard: None, version };
+                self.append(context, append_outcome, &[spec], Self::marker)
             }
             Operation::Verify { producer, epoch_delta, sequence, bump } => {
-                let epoch = self.epoch(*producer, *epoch_delta);
-                let sequence = sequence_of(&self.model, *producer, *sequence).0;
-                let now = Timestamp::from_millis(self.now);
-                let response =
-                    self.states.start_verification(*producer, sequence, epoch, *bump, now);
-                let expected = self.model.verify(*producer, sequence, epoch, *bump, self.now);
-                StepOutcome::Verified { producer: *producer, response, expected }
+                let state = self.checked.reference.producer(producer);
+                let (epoch, sequence) =
+                    (epoch_of(&state, epoch_delta), sequence_of(&state, sequence));
+                let response = self.checked.start_verification(producer, sequence.0, epoch, bump);
+                StepOutcome::Verified { producer, response }
             }
             Operation::CompleteTransactions => {
                 self.complete_transactions();
                 StepOutcome::Other
             }
             Operation::AdvanceHighWatermark(increase) => {
-                let model = &mut self.model;
-                model.high_watermark = (model.high_watermark + increase).min(model.end_offset);
-                self.states.on_high_watermark(model.high_watermark);
+                let end_offset = self.checked.reference.end_offset;
+                self.high_watermark = (self.high_watermark + increase).min(end_offset);
+                self.checked.call(&Call::HighWatermark(self.high_watermark));
                 StepOutcome::Other
             }
-            Operation::Expire => {
-                self.model.expire(self.now);
-                let removed = self.states.expire(Timestamp::from_millis(self.now));
-                StepOutcome::Expired { removed }
-            }
+            Operation::Expire => StepOutcome::Expired { removed: self.checked.expire() },
             Operation::AdvanceTime(ms) => {
-                self.now += ms;
+                self.checked.call(&Call::SetTime(self.now() + ms));
                 StepOutcome::Other
             }
             Operation::Snapshot => {
-                let due = self.states.snapshot_due();
+                let due = self.checked.states.snapshot_due();
                 if let Some(offset) = due {
-                    self.states.snapshot_written(offset);
+                    self.checked.call(&Call::WriteSnapshot(offset));
                 }
                 StepOutcome::Snapshot(due)
             }
@@ -143,43 +130,24 @@ impl Driver {
         context: AppendContext,
         append_outcome: AppendOutcome,
         specs: &[C],
-        build_batch: impl Fn(&Model, C, i64) -> ProducerBatch,
+        build_batch: fn(&Self, C) -> ProducerBatch,
     ) -> StepOutcome {
-        let version = TransactionVersion::new(context.txn_version);
-        let guard = context.guard.map(guard_of);
-        let mut append = self.states.begin(context.origin).with_guard(guard);
-        if context.origin != Origin::Replication {
-            append = append.with_transaction_version(version);
-        }
-        let mut next_model = self.model.clone();
+        self.checked.begin(0, context);
         let mut pushes = Vec::new();
         for &spec in specs {
-            let batch = build_batch(&next_model, spec, self.now);
+            let batch = build_batch(self, spec);
             let had_open_transaction = self
+                .checked
                 .states
-                .producer(batch.producer_id)
-                .is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch));
-            let expected = next_model.validate(&batch, context);
-            let verdict = self.states.push(&mut append, &batch);
-            if verdict == Ok(ProducerVerdict::New) {
-                next_model.write(&batch);
-            }
-            pushes.push(PushedBatch { batch, context, verdict, expected, had_open_transaction });
+                .has_ongoing_transaction(batch.producer_id, batch.producer_epoch);
+            let verdict = self.checked.push(0, &batch);
+            pushes.push(PushedBatch { batch, context, verdict, had_open_transaction });
         }
         if append_outcome == AppendOutcome::Drop {
-            drop(append);
+            self.checked.appends[0] = None;
             return StepOutcome::Appended { pushes, append_outcome };
         }
-        let staged: Vec<_> = self.states.staged(&append).collect();
-        self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
-        for (id, entry) in staged {
-            assert_eq!(
-                self.states.producer(id),
-                Some(&entry),
-                "the pending entry is committed unchanged"
-            );
-        }
-        self.model = next_model;
+        self.checked.commit(0);
         let written = pushes.iter().filter(|push| push.verdict == Ok(ProducerVerdict::New));
         self.log.extend(written.map(|push| push.batch));
         if append_outcome == AppendOutcome::Commit {
@@ -189,91 +157,86 @@ impl Driver {
     }
 
     fn complete_transactions(&mut self) {
-        while let Some(completed) = self.states.next_completed() {
+        while let Some(completed) = self.checked.states.next_completed() {
             self.transaction_index.push(completed);
-            self.states.confirm_completed();
-            self.model.confirmed += 1;
+            self.checked.call(&Call::ConfirmCompleted);
         }
         // Completed transactions below the high watermark are only released by its next update.
-        self.states.on_high_watermark(self.model.high_watermark);
+        self.checked.call(&Call::HighWatermark(self.high_watermark));
     }
 
-    fn guard(&self, spec: GuardSpec, producer: i64) -> Option<u64> {
+    fn guard(&self, spec: GuardSpec, producer: i64) -> Option<Guard> {
         match spec {
             GuardSpec::None => None,
-            GuardSpec::Pending => {
-                self.model.pending_verifications.get(&producer).map(|it| it.guard)
-            }
-            GuardSpec::Number(number) => Some(number),
+            GuardSpec::Pending => self.checked.reference.verification(producer).map(|it| it.guard),
+            GuardSpec::Number(number) => Some(guard_of(number)),
         }
     }
 
-    fn epoch(&self, producer: i64, delta: i16) -> i16 {
-        epoch_of(&self.model, producer, delta)
+    /// A producer as the next batch of the append finds it, and that batch's base offset.
+    fn before_next_batch(&self, producer: i64) -> (Producer, i64) {
+        let Checked { reference, appends, .. } = &self.checked;
+        let (_, staged) = appends[0].as_ref().unwrap();
+        let base_offset = staged.end_offset.unwrap_or(reference.end_offset);
+        (reference.staged_producer(staged, producer), base_offset)
+    }
+
+    fn data_batch(&self, spec: DataSpec) -> ProducerBatch {
+        let (producer, base_offset) = self.before_next_batch(spec.producer);
+        let (base_sequence, records) = sequence_of(&producer, spec.sequence);
+        ProducerBatch {
+            producer_id: spec.producer,
+            producer_epoch: epoch_of(&producer, spec.epoch_delta),
+            base_offset,
+            last_offset: base_offset + records.unwrap_or(spec.records) - 1,
+            content: Content::Data {
+                base_sequence,
+                max_timestamp: Timestamp::from_millis(self.now() + spec.timestamp_delta_ms),
+                is_transactional: spec.is_transactional,
+            },
+            position: None,
+        }
+    }
+
+    fn marker(&self, spec: MarkerSpec) -> ProducerBatch {
+        let (producer, base_offset) = self.before_next_batch(spec.producer);
+        let coordinator_epoch = producer.coordinator_epoch.max(0) + spec.coordinator_epoch_delta;
+        ProducerBatch {
+            producer_id: spec.producer,
+            producer_epoch: epoch_of(&producer, spec.epoch_delta),
+            base_offset,
+            last_offset: base_offset,
+            content: Content::Marker(EndMarker {
+                kind: spec.kind,
+                coordinator_epoch: coordinator_epoch.max(0),
+                timestamp: Timestamp::from_millis(self.now()),
+            }),
+            position: None,
+        }
     }
 }
 
 /// Returns the producer's current epoch plus `delta`. Producer 2 starts near the maximum epoch.
-fn epoch_of(model: &Model, producer: i64, delta: i16) -> i16 {
-    let initial_epoch = if producer == 2 { i16::MAX - 1 } else { 0 };
-    model.producer_state(producer).map_or(initial_epoch, |it| it.epoch).saturating_add(delta).max(0)
-}
-
-pub(crate) fn guard_of(number: u64) -> Guard {
-    Guard::new(number.try_into().unwrap())
+fn epoch_of(producer: &Producer, delta: i16) -> i16 {
+    let initial_epoch = if producer.id == 2 { i16::MAX - 1 } else { 0 };
+    let epoch = if producer.epoch < 0 { initial_epoch } else { producer.epoch };
+    epoch.saturating_add(delta).max(0)
 }
 
 /// Returns the base sequence and, if the batch duplicates an earlier one, its record count.
-fn sequence_of(model: &Model, producer: i64, spec: SequenceSpec) -> (i32, Option<i64>) {
-    let state = model.producer_state(producer);
-    let batches = state.map(|it| it.batches).unwrap_or_default();
-    let next = batches.last().map_or(0, |it| (it.1 + 1).rem_euclid(1 << 31));
-    let wrap_sequence = |number: i64| i32::try_from(number.rem_euclid(1 << 31)).unwrap();
+fn sequence_of(producer: &Producer, spec: SequenceSpec) -> (i32, Option<i64>) {
+    let next = producer.next_sequence();
     match spec {
-        SequenceSpec::Next => (wrap_sequence(next), None),
+        SequenceSpec::Next => (next, None),
         SequenceSpec::Zero => (0, None),
-        SequenceSpec::Duplicate(age) => match batches.iter().rev().nth(age) {
-            Some((first, _, batch)) if *first >= 0 => {
-                (wrap_sequence(*first), Some(i64::from(batch.offset_delta) + 1))
+        SequenceSpec::Duplicate(age) => match producer.batches.iter().rev().nth(age) {
+            Some(it) if it.last_sequence >= 0 => {
+                (first_sequence(it), Some(i64::from(it.offset_delta) + 1))
             }
-            _ => (wrap_sequence(next), None),
+            _ => (next, None),
         },
-        SequenceSpec::Relative(distance) => (wrap_sequence(next + distance), None),
+        SequenceSpec::Relative(distance) => (wrap(i64::from(next) + distance), None),
         SequenceSpec::Wrap => (MAX_SEQUENCE - 1, None),
         SequenceSpec::NoSequence => (-1, None),
-    }
-}
-
-fn data_batch(model: &Model, spec: DataSpec, now: i64) -> ProducerBatch {
-    let (base_sequence, records) = sequence_of(model, spec.producer, spec.sequence);
-    let records = records.unwrap_or(spec.records);
-    ProducerBatch {
-        producer_id: spec.producer,
-        producer_epoch: epoch_of(model, spec.producer, spec.epoch_delta),
-        base_offset: model.end_offset,
-        last_offset: model.end_offset + records - 1,
-        content: Content::Data {
-            base_sequence,
-            max_timestamp: Timestamp::from_millis(now + spec.timestamp_delta_ms),
-            is_transactional: spec.is_transactional,
-        },
-        position: None,
-    }
-}
-
-fn marker(model: &Model, spec: MarkerSpec, now: i64) -> ProducerBatch {
-    let current = model.producer_state(spec.producer).map_or(0, |it| it.coordinator_epoch);
-    let coordinator_epoch = current + spec.coordinator_epoch_delta;
-    ProducerBatch {
-        producer_id: spec.producer,
-        producer_epoch: epoch_of(model, spec.producer, spec.epoch_delta),
-        base_offset: model.end_offset,
-        last_offset: model.end_offset,
-        content: Content::Marker(EndMarker {
-            kind: spec.kind,
-            coordinator_epoch: coordinator_epoch.max(0),
-            timestamp: Timestamp::from_millis(now),
-        }),
-        position: None,
     }
 }

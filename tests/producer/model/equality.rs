@@ -1,16 +1,15 @@
 //! Invariant PS-19: `ProducerStates` and its reference model agree after each step. A transaction
 //! is unconfirmed between its marker and `confirm_completed` (Kafka's `completeTxn`).
 
-use super::driver::{Driver, Step, StepOutcome, run};
+use super::driver::{StepOutcome, run};
 use super::operation::{operations, verify_mode};
-use super::reference::Outcome;
 use crate::seed::cases;
 use kafka_coordination::producer::{
-    BatchWindow, Guard, ProducerAppendError, ProducerVerdict, VerificationError,
+    CompletedTransaction, Content, MarkerKind, ProducerBatch, ProducerVerdict,
 };
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
-use proptest::test_runner::{TestCaseResult, TestRunner};
+use proptest::test_runner::TestRunner;
 use std::collections::BTreeSet;
 
 proptest! {
@@ -21,76 +20,37 @@ proptest! {
         verify in verify_mode(),
         operations in operations(80),
     ) {
-        run(verify, &operations, compare)?;
+        let driver = run(verify, &operations, |driver, _| {
+            driver.checked.compare();
+            Ok(())
+        })?;
+        let confirmed = &driver.transaction_index;
+        let expected = transaction_index(&driver.log);
+        prop_assert_eq!(confirmed, &expected[..confirmed.len()]);
+        prop_assert_eq!(confirmed.len() + driver.checked.reference.unconfirmed.len(), expected.len());
     }
 }
 
-pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
-    match &step.outcome {
-        StepOutcome::Appended { pushes, .. } => {
-            for push in pushes {
-                prop_assert_eq!(outcome_of(push.verdict), push.expected, "{:?}", push);
+/// Each transaction that ends in a log, with the last stable offset directly after its marker.
+fn transaction_index(log: &[ProducerBatch]) -> Vec<(CompletedTransaction, i64)> {
+    let (mut open, mut index) = (Vec::<&ProducerBatch>::new(), Vec::new());
+    for batch in log {
+        let &ProducerBatch { producer_id, base_offset, content, .. } = batch;
+        match (content, open.iter().position(|it| it.producer_id == producer_id)) {
+            (Content::Data { is_transactional: true, .. }, None) => open.push(batch),
+            (Content::Marker(marker), Some(position)) => {
+                let completed = CompletedTransaction {
+                    producer_id,
+                    first_offset: open.remove(position).base_offset,
+                    last_offset: base_offset,
+                    is_aborted: marker.kind == MarkerKind::Abort,
+                };
+                index.push((completed, open.first().map_or(base_offset + 1, |it| it.base_offset)));
             }
+            _ => {}
         }
-        StepOutcome::Verified { response, expected, .. } => {
-            let response = response.map(|guard| guard.map(Guard::number));
-            prop_assert_eq!(&response.map_err(|error: VerificationError| error.code()), expected);
-        }
-        StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Other => {}
     }
-    let (model, state) = (&driver.model, &step.after);
-    let producer_ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
-    prop_assert_eq!(producer_ids, model.producers());
-    for producer in &state.producers {
-        let expected_state = model.producer_state(producer.producer_id).unwrap();
-        let entry = &producer.entry;
-        prop_assert_eq!(entry.epoch(), expected_state.epoch);
-        prop_assert_eq!(entry.coordinator_epoch(), expected_state.coordinator_epoch);
-        prop_assert_eq!(entry.last_timestamp().as_millis(), expected_state.timestamp);
-        prop_assert_eq!(entry.current_transaction(), expected_state.current_txn_first_offset);
-        let window: BatchWindow = expected_state.batches.iter().map(|it| it.2).collect();
-        prop_assert_eq!(*entry.window(), window);
-    }
-    let ongoing: Vec<_> =
-        { state.ongoing.iter() }.map(|it| (it.first_offset, it.producer_id)).collect();
-    prop_assert_eq!(ongoing, model.ongoing());
-    let unreplicated: Vec<_> = { state.unreplicated.iter() }
-        .map(|it| (it.first_offset, it.producer_id, it.last_offset))
-        .collect();
-    prop_assert_eq!(unreplicated, model.unreplicated());
-    let pending: Vec<_> = { state.verifications.iter() }
-        .map(|(producer, it)| {
-            let supports_bump = it.supports_epoch_bump();
-            (*producer, it.guard().number(), it.lowest_sequence(), it.epoch(), supports_bump)
-        })
-        .collect();
-    let expected: Vec<_> = { model.pending_verifications.iter() }
-        .map(|(producer, it)| {
-            (*producer, it.guard, it.lowest_sequence, it.epoch, it.supports_epoch_bump)
-        })
-        .collect();
-    prop_assert_eq!(pending, expected);
-    prop_assert_eq!(state.end_offset, model.end_offset);
-    for (position, &(completed, last_stable_offset)) in driver.transaction_index.iter().enumerate()
-    {
-        let (expected_transaction, offset) = model.index_entry(position);
-        prop_assert_eq!(completed.first_offset, expected_transaction.first_offset);
-        prop_assert_eq!(completed.producer_id, expected_transaction.producer);
-        prop_assert_eq!(Some(completed.last_offset), expected_transaction.marker_offset);
-        prop_assert_eq!(completed.is_aborted, expected_transaction.is_aborted);
-        prop_assert_eq!(last_stable_offset, offset);
-    }
-    Ok(())
-}
-
-fn outcome_of(verdict: Result<ProducerVerdict, ProducerAppendError>) -> Outcome {
-    match verdict {
-        Ok(ProducerVerdict::New | ProducerVerdict::NoProducer) => Outcome::New,
-        Ok(ProducerVerdict::Duplicate(it)) => {
-            Outcome::Duplicate(it.first_offset(), it.last_offset, it.timestamp.as_millis())
-        }
-        Err(error) => Outcome::Rejected(error.code()),
-    }
+    index
 }
 
 /// Without this, the state and the model could agree only because both reject everything.

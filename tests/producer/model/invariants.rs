@@ -9,7 +9,8 @@ use super::operation::{AppendOutcome, operations, verify_mode};
 use crate::seed::cases;
 use kafka_coordination::producer::{
     Content, ExportedProducers, MAX_SEQUENCE, Origin, ProducerBatch, ProducerEntry, ProducerRow,
-    ProducerStates, ProducerVerdict, ReloadFrom, Snapshot, Verify, decrement, follows, increment,
+    ProducerStates, ProducerVerdict, ReloadFrom, Snapshot, TransactionVersion, Verify, decrement,
+    follows, increment,
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 use proptest::prelude::*;
@@ -133,7 +134,7 @@ fn ps_4_unreplicated_transactions_are_not_ongoing_and_not_below_the_high_waterma
                 step.after.ongoing.iter().map(|it| it.first_offset).collect();
             for transaction in &step.after.unreplicated {
                 prop_assert!(!ongoing.contains(&transaction.first_offset));
-                prop_assert!(transaction.last_offset >= driver.model.high_watermark);
+                prop_assert!(transaction.last_offset >= driver.high_watermark);
             }
             Ok(())
         }
@@ -174,7 +175,7 @@ fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
                     if !sequence_ranges.insert((cached.first_sequence(), cached.last_sequence)) {
                         continue;
                     }
-                    let end_offset = driver.model.end_offset;
+                    let end_offset = step.after.end_offset;
                     let batch = ProducerBatch {
                         producer_id: producer.producer_id,
                         producer_epoch: producer.entry.epoch(),
@@ -187,9 +188,9 @@ fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
                         },
                         position: None,
                     };
-                    let mut append = driver.states.begin(Origin::Client);
+                    let mut append = driver.checked.states.begin(Origin::Client);
                     for _ in 0..2 {
-                        let verdict = driver.states.push(&mut append, &batch);
+                        let verdict = driver.checked.states.push(&mut append, &batch);
                         prop_assert_eq!(verdict, Ok(ProducerVerdict::Duplicate(*cached)));
                     }
                 }
@@ -220,8 +221,8 @@ fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_never_decreases
     after_each_step(|| {
         let mut previous = 0;
         move |driver, step| {
-            let high_watermark = driver.model.high_watermark;
-            let last_stable_offset = driver.states.last_stable_offset(high_watermark, 0);
+            let high_watermark = driver.high_watermark;
+            let last_stable_offset = driver.checked.states.last_stable_offset(high_watermark, 0);
             prop_assert!(last_stable_offset <= high_watermark);
             for transaction in &step.after.ongoing {
                 prop_assert!(last_stable_offset <= transaction.first_offset);
@@ -244,9 +245,9 @@ fn ps_10_expiration_removes_exactly_the_expired_producers() {
         |driver, step| {
             let StepOutcome::Expired { removed } = step.outcome else { return Ok(()) };
             for producer in &step.before.producers {
-                let age = driver.now - producer.entry.last_timestamp().as_millis();
+                let age = driver.now() - producer.entry.last_timestamp().as_millis();
                 let is_open = producer.entry.current_transaction().is_some();
-                let stays = is_open || age < i64::from(EXPIRATION_MS);
+                let stays = is_open || age < EXPIRATION_MS;
                 let after = find_producer(&step.after, producer.producer_id);
                 prop_assert_eq!(after, stays.then_some(producer));
             }
@@ -264,7 +265,7 @@ fn ps_11_a_snapshot_holds_each_producer_with_its_newest_batch() {
                 return Ok(());
             }
             let mut bytes = Vec::new();
-            driver.states.encode_snapshot(&mut bytes);
+            driver.checked.states.encode_snapshot(&mut bytes);
             let snapshot = Snapshot::parse(&bytes).unwrap();
             prop_assert_eq!(snapshot.len(), step.after.producers.len());
             for (saved, producer) in snapshot.iter().zip(&step.after.producers) {
@@ -299,8 +300,11 @@ fn ps_13_a_snapshot_is_due_once_for_an_offset() {
             if let StepOutcome::Snapshot(Some(offset)) = step.outcome {
                 prop_assert_eq!(offset, step.before.map_end_offset);
                 prop_assert!(offset > step.before.last_snapshot_offset);
-                prop_assert_eq!(driver.states.snapshot_due(), None);
-                prop_assert_eq!(driver.states.snapshot_to_load(ReloadFrom::Newest), Some(offset));
+                prop_assert_eq!(driver.checked.states.snapshot_due(), None);
+                prop_assert_eq!(
+                    driver.checked.states.snapshot_to_load(ReloadFrom::Newest),
+                    Some(offset)
+                );
             }
             prop_assert!(step.after.snapshots.is_sorted());
             Ok(())
@@ -324,7 +328,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
                     producer
                 );
             }
-            if driver.states.config() != &config(Verify::On) {
+            if driver.checked.states.config() != &config(Verify::On) {
                 return Ok(());
             }
             for (index, push) in pushes(step).iter().enumerate() {
@@ -341,7 +345,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
                 if starts_transaction && is_first {
                     let pending = { step.before.verifications.iter() }
                         .find(|(producer, _)| *producer == push.batch.producer_id);
-                    let guard = pending.map(|(_, it)| it.guard().number());
+                    let guard = pending.map(|(_, it)| it.guard());
                     prop_assert!(guard.is_some() && push.context.guard == guard);
                 }
             }
@@ -354,11 +358,13 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
 fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transaction() {
     after_each_step(|| {
         |driver, step| {
-            let Some(push) = committed(step).last().filter(|it| it.context.txn_version >= 2) else {
+            let is_version_2 =
+                |it: &&PushedBatch| it.context.version == Some(TransactionVersion::V2);
+            let Some(push) = committed(step).last().filter(is_version_2) else {
                 return Ok(());
             };
             let batch = push.batch;
-            let entry = driver.states.producer(batch.producer_id).unwrap();
+            let entry = driver.checked.states.producer(batch.producer_id).unwrap();
             prop_assert_eq!(entry.epoch(), batch.producer_epoch);
             prop_assert_eq!(entry.current_transaction(), None);
             let before = find_producer(&step.before, batch.producer_id).map(|it| it.entry.epoch());
@@ -366,15 +372,22 @@ fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transacti
 
             let end_offset = batch.last_offset + 1;
             let retry = ProducerBatch { base_offset: end_offset, last_offset: end_offset, ..batch };
-            let version = kafka_coordination::producer::TransactionVersion::V2;
+            let version = TransactionVersion::V2;
             let mut append =
-                driver.states.begin(Origin::Coordinator).with_transaction_version(version);
-            prop_assert_eq!(driver.states.push(&mut append, &retry), Ok(ProducerVerdict::New));
+                driver.checked.states.begin(Origin::Coordinator).with_transaction_version(version);
+            prop_assert_eq!(
+                driver.checked.states.push(&mut append, &retry),
+                Ok(ProducerVerdict::New)
+            );
             if batch.producer_epoch > 0 {
                 let late = ProducerBatch { producer_epoch: batch.producer_epoch - 1, ..retry };
-                let mut append =
-                    driver.states.begin(Origin::Coordinator).with_transaction_version(version);
-                let rejected = driver.states.push(&mut append, &late).map_err(|it| it.code());
+                let mut append = driver
+                    .checked
+                    .states
+                    .begin(Origin::Coordinator)
+                    .with_transaction_version(version);
+                let rejected =
+                    driver.checked.states.push(&mut append, &late).map_err(|it| it.code());
                 prop_assert_eq!(rejected, Err(ErrorCode::InvalidProducerEpoch));
             }
             Ok(())
@@ -388,11 +401,11 @@ fn ps_17_a_late_transaction_stays_late() {
         |driver, _| {
             let delays_ms = [0, 1, 1_199_999, 1_200_000, 1_200_100, 10_000_000, i64::MAX];
             let late = delays_ms.map(|delay_ms| {
-                let now = Timestamp::from_millis(driver.now).saturating_add(delay_ms);
-                driver.states.has_late_transaction(now)
+                let now = Timestamp::from_millis(driver.now()).saturating_add(delay_ms);
+                driver.checked.states.has_late_transaction(now)
             });
             prop_assert!(late.is_sorted());
-            prop_assert_eq!(late[6], driver.states.first_undecided_offset().is_some());
+            prop_assert_eq!(late[6], driver.checked.states.first_undecided_offset().is_some());
             Ok(())
         }
     });
@@ -402,7 +415,7 @@ fn ps_17_a_late_transaction_stays_late() {
 fn each_exported_state_can_be_imported() {
     after_each_step(|| {
         |driver, step| {
-            let config = driver.states.config().clone();
+            let config = driver.checked.states.config().clone();
             let imported = ProducerStates::import(config, &step.after);
             prop_assert_eq!(&imported.unwrap().export(), &step.after);
             for ProducerRow { entry, .. } in &step.after.producers {

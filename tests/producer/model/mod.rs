@@ -1,6 +1,11 @@
-//! Compares `producer` with a reference model that keeps every batch ever written.
+//! Compares `producer` with a [`reference`] model that keeps every batch of a producer's epoch.
 //!
-//! - [`equality`]: random operations on a state and on the model, compared step by step.
+//! - [`any_calls`]: all public calls, in any order and with any arguments.
+//! - [`short_runs`]: every short run of the calls that change a producer's sequences.
+//!
+//! The other tests run the [`operation`]s of a leader that keeps to the protocol.
+//!
+//! - [`equality`]: the state and the model, compared step by step.
 //! - [`invariants`]: the checks after each step, one test per invariant.
 //! - [`recovery`]: followers, snapshots and replays reproduce the leader's state.
 //!
@@ -45,9 +50,15 @@
 //! - PS-19: a model that remembers every batch ever written agrees on which batches are new,
 //!   duplicates or errors. Duplicates older than the window get `OUT_OF_ORDER_SEQUENCE_NUMBER`.
 
+mod any_calls;
+mod checked;
 mod driver;
 mod equality;
+mod generator;
 mod invariants;
 mod operation;
+mod queries;
+mod rebuild;
 mod recovery;
 mod reference;
+mod short_runs;

@@ -69,7 +69,7 @@ proptest! {
         // Only the leader has verifications.
         let next_guard = follower.export().next_guard;
         let verifications = Vec::new();
-        let expected = ExportedProducers { verifications, next_guard, ..leader.states.export() };
+        let expected = ExportedProducers { verifications, next_guard, ..leader.checked.states.export() };
         prop_assert_eq!(follower.export(), expected);
         prop_assert_eq!(transaction_index, leader.transaction_index);
     }
@@ -94,7 +94,7 @@ proptest! {
         restored.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
         prop_assert_eq!(restored.map_end_offset(), offset);
         replicate(&mut restored, &leader.log[split_index..]);
-        check_rebuilt_state(&restored.export(), &leader.states.export(), offset)?;
+        check_rebuilt_state(&restored.export(), &leader.checked.states.export(), offset)?;
     }
 
     #[test]
@@ -136,7 +136,7 @@ proptest! {
             files.remove(&stray);
         }
         let loaded_offset = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
-        check_rebuilt_state(&states.export(), &leader.states.export(), loaded_offset)?;
+        check_rebuilt_state(&states.export(), &leader.checked.states.export(), loaded_offset)?;
         prop_assert_eq!(states.map_end_offset(), log_end);
         // The snapshots of the last two segments and of the log end offset exist again, unless the
         // log is empty.

@@ -52,6 +52,14 @@ fn markers_are_written_as_kafka_writes_them() {
 }
 
 #[test]
+fn a_marker_of_the_lowest_producer_id_is_read() {
+    let timestamp = Timestamp::from_millis(0);
+    let marker = EndMarker { kind: MarkerKind::Abort, coordinator_epoch: 0, timestamp };
+    let batch = read(&encode_marker(0, 0, 0, 0, marker)).unwrap();
+    assert_eq!(batch.content, Content::Marker(marker));
+}
+
+#[test]
 fn records_are_written_as_kafka_writes_them() {
     for hex in [kafka::COMMIT, kafka::ABORT, kafka::LEADER_CHANGE] {
         let bytes = bytes(hex);

@@ -1,0 +1,282 @@
+//! Makes each call on a `ProducerStates` and on its reference model, and compares the results.
+
+use super::rebuild::RebuildCall;
+use super::reference::{AppendContext, Reference, Settings, Staged};
+use kafka_coordination::producer::{
+    Append, EpochBump, Guard, ProducerAppendError, ProducerBatch, ProducerEntry,
+    ProducerStateError, ProducerStates, ProducerVerdict, Snapshot, SnapshotEntry,
+    VerificationError,
+};
+use kafka_coordination::{ErrorCode, Timestamp};
+
+/// A call of the host. An index selects one of two appends that it holds across other calls.
+#[derive(Clone, Debug)]
+pub(crate) enum Call {
+    /// Drops the append that had this index.
+    Begin(usize, AppendContext),
+    Push(usize, ProducerBatch),
+    Commit(usize),
+    /// A whole `HeldAppend`.
+    Append {
+        context: AppendContext,
+        batches: Vec<ProducerBatch>,
+        commits: bool,
+    },
+    Refuse(ProducerBatch, ErrorCode),
+    CheckOrder(ProducerBatch),
+    StartVerification {
+        producer_id: i64,
+        sequence: i32,
+        epoch: i16,
+        bump: EpochBump,
+    },
+    AbandonVerification(i64, Guard),
+    ClearVerification(i64),
+    ClearVerifications,
+    ConfirmCompleted,
+    HighWatermark(i64),
+    SetTime(i64),
+    Expire,
+    TakeForgotten,
+    Reconfigure(Settings),
+    LogStart(i64),
+    SetMapEndOffset(i64),
+    WriteSnapshot(i64),
+    ForgetSnapshot(i64),
+    ForgetSnapshotsBefore(i64),
+    ForgetStraySnapshots(Vec<i64>),
+    ListSnapshots(Vec<i64>),
+    Truncate(i64, i64),
+    TruncateFully(i64),
+    LoadSnapshot(i64, Vec<SnapshotEntry>),
+    Rebuild(RebuildCall),
+    ExportAndImport,
+    /// `with_producers`, from the bytes of all entries.
+    Restore,
+}
+
+pub(crate) struct Checked {
+    pub(crate) states: ProducerStates,
+    pub(crate) reference: Reference,
+    pub(crate) appends: [Option<(Append, Staged)>; 2],
+}
+
+impl Checked {
+    pub(crate) fn new(settings: Settings, now: i64) -> Self {
+        Self {
+            states: ProducerStates::new(settings.config()),
+            reference: Reference::new(settings, now),
+            appends: [None, None],
+        }
+    }
+
+    const fn now(&self) -> Timestamp {
+        Timestamp::from_millis(self.reference.now)
+    }
+
+    pub(crate) fn call(&mut self, call: &Call) {
+        let now = self.now();
+        let Self { states, reference, .. } = self;
+        match *call {
+            Call::Begin(index, context) => self.begin(index, context),
+            Call::Push(index, batch) => {
+                let _ = self.push(index, &batch);
+            }
+            Call::Commit(index) => self.commit(index),
+            Call::Append { context, ref batches, commits } => {
+                self.append(context, batches, commits);
+            }
+            Call::Refuse(batch, code) => {
+                assert_eq!(states.refuse(&batch, code, now), reference.refuse(&batch, code));
+            }
+            Call::CheckOrder(batch) => {
+                assert_eq!(states.check_order(&batch, now), reference.check_order(&batch));
+            }
+            Call::StartVerification { producer_id, sequence, epoch, bump } => {
+                let _ = self.start_verification(producer_id, sequence, epoch, bump);
+            }
+            Call::AbandonVerification(id, guard) => {
+                let is_pending = reference.verification(id).is_some_and(|it| it.guard == guard);
+                assert_eq!(states.abandon_verification(id, guard), is_pending);
+                if is_pending {
+                    reference.clear_verification(id);
+                }
+            }
+            Call::ClearVerification(id) => {
+                states.clear_verification(id);
+                reference.clear_verification(id);
+            }
+            Call::ClearVerifications => {
+                states.clear_verifications();
+                reference.verifications.clear();
+            }
+            Call::ConfirmCompleted => {
+                states.confirm_completed();
+                reference.confirm_completed();
+            }
+            Call::HighWatermark(offset) => {
+                states.on_high_watermark(offset);
+                reference.on_high_watermark(offset);
+            }
+            Call::SetTime(now) => reference.now = now,
+            Call::Expire => {
+                self.expire();
+            }
+            Call::TakeForgotten => {
+                let mut ids: Vec<_> = core::iter::from_fn(|| states.next_forgotten()).collect();
+                ids.sort_unstable();
+                assert_eq!(ids, reference.take_forgotten());
+            }
+            Call::Reconfigure(settings) => {
+                states.reconfigure(settings.config());
+                reference.settings = settings;
+            }
+            _ => self.call_of_log(call),
+        }
+    }
+
+    fn call_of_log(&mut self, call: &Call) {
+        let Self { states, reference, .. } = self;
+        match *call {
+            Call::LogStart(offset) => {
+                states.on_log_start(offset);
+                reference.on_log_start(offset);
+            }
+            Call::SetMapEndOffset(offset) => {
+                states.set_map_end_offset(offset);
+                reference.set_end_offset(offset);
+            }
+            Call::WriteSnapshot(offset) => {
+                let mut bytes = Vec::new();
+                states.encode_snapshot(&mut bytes);
+                let entries: Vec<_> = Snapshot::parse(&bytes).unwrap().iter().collect();
+                assert_eq!(entries, reference.snapshot_entries());
+                states.snapshot_written(offset);
+                reference.snapshot_written(offset);
+            }
+            Call::ForgetSnapshot(offset) => {
+                let forgotten = reference.forget_snapshots(&|it| it == offset);
+                assert_eq!(states.forget_snapshot(offset), !forgotten.is_empty());
+            }
+            Call::ForgetSnapshotsBefore(offset) => {
+                let forgotten = reference.forget_snapshots(&|it| it < offset);
+                assert_eq!(states.forget_snapshots_before(offset), forgotten);
+            }
+            Call::ForgetStraySnapshots(ref segments) => {
+                let forgotten = reference.forget_stray_snapshots(segments);
+                assert_eq!(states.forget_stray_snapshots(segments.iter().copied()), forgotten);
+            }
+            Call::ListSnapshots(ref offsets) => {
+                states.list_snapshots(offsets.iter().copied());
+                reference.list_snapshots(offsets);
+            }
+            Call::Truncate(start, end) => {
+                let it = states.truncate(start, end);
+                assert_eq!((it.deleted, it.must_load), reference.truncate(start, end));
+            }
+            Call::TruncateFully(offset) => {
+                assert_eq!(states.truncate_fully(offset), reference.truncate_fully(offset));
+            }
+            Call::LoadSnapshot(offset, ref entries) => {
+                self.load_snapshot(offset, entries);
+            }
+            Call::Rebuild(ref rebuild) => self.rebuild(rebuild),
+            Call::ExportAndImport => {
+                let imported = ProducerStates::import(states.config().clone(), &states.export());
+                match reference.export_and_import() {
+                    Ok(()) => self.replace(imported.unwrap()),
+                    Err(offset) => {
+                        assert_eq!(imported.err(), Some(ProducerStateError::Offset { offset }));
+                    }
+                }
+            }
+            Call::Restore => {
+                let mut stored = Vec::new();
+                for (id, entry) in states.producers() {
+                    stored.insert(0, (id, ProducerEntry::from_bytes(&entry.to_bytes()).unwrap()));
+                }
+                let restored = ProducerStates::with_producers(states.config().clone(), stored);
+                *reference = reference.with_same_producers();
+                self.replace(restored.unwrap());
+            }
+            _ => panic!("no call of the log: {call:?}"),
+        }
+    }
+
+    /// As the docs of `Append` require, the appends of the old state are dropped.
+    fn replace(&mut self, states: ProducerStates) {
+        self.states = states;
+        self.appends = [None, None];
+    }
+
+    pub(crate) fn begin(&mut self, index: usize, context: AppendContext) {
+        let mut append = self.states.begin(context.origin).with_guard(context.guard);
+        if let Some(version) = context.version {
+            append = append.with_transaction_version(version);
+        }
+        self.appends[index] = Some((append, self.reference.begin(context)));
+    }
+
+    pub(crate) fn push(
+        &mut self,
+        index: usize,
+        batch: &ProducerBatch,
+    ) -> Result<ProducerVerdict, ProducerAppendError> {
+        let (append, staged) = self.appends[index].as_mut().unwrap();
+        let verdict = self.states.push(append, batch);
+        assert_eq!(verdict, self.reference.push(staged, batch), "{batch:?}");
+        verdict
+    }
+
+    pub(crate) fn commit(&mut self, index: usize) {
+        let (append, staged) = self.appends[index].take().unwrap();
+        assert_eq!(self.states.commit(append, self.now()).is_ok(), self.reference.commit(&staged));
+    }
+
+    pub(crate) fn append(
+        &mut self,
+        context: AppendContext,
+        batches: &[ProducerBatch],
+        commits: bool,
+    ) {
+        let now = self.now();
+        let mut staged = self.reference.begin(context);
+        let mut append = self.states.append(context.origin).with_guard(context.guard);
+        if let Some(version) = context.version {
+            append = append.with_transaction_version(version);
+        }
+        for batch in batches {
+            assert_eq!(append.push(batch), self.reference.push(&mut staged, batch), "{batch:?}");
+        }
+        super::queries::assert_producers(&mut append.staged(), &staged.producers);
+        if commits {
+            append.commit(now);
+            assert!(self.reference.commit(&staged));
+        }
+    }
+
+    pub(crate) fn start_verification(
+        &mut self,
+        producer_id: i64,
+        sequence: i32,
+        epoch: i16,
+        bump: EpochBump,
+    ) -> Result<Option<Guard>, VerificationError> {
+        let guard = self.states.start_verification(producer_id, sequence, epoch, bump, self.now());
+        assert_eq!(guard, self.reference.start_verification(producer_id, sequence, epoch, bump));
+        guard
+    }
+
+    pub(crate) fn expire(&mut self) -> usize {
+        let expired = self.states.expire(self.now());
+        assert_eq!(expired, self.reference.expire());
+        expired
+    }
+
+    /// Returns whether the snapshot was valid.
+    pub(crate) fn load_snapshot(&mut self, offset: i64, entries: &[SnapshotEntry]) -> bool {
+        let skipped = self.states.load_snapshot(offset, entries.iter().copied(), self.now());
+        assert_eq!(skipped, self.reference.load_snapshot(offset, entries));
+        skipped.is_ok()
+    }
+}

@@ -1,0 +1,173 @@
+//! Snapshots, truncation and imports of the reference model.
+
+use super::{Producer, Reference, put};
+use kafka_coordination::producer::{
+    ExpiryTime, OngoingTransaction, ProducerLoadError, ReloadFrom, SnapshotEntry,
+};
+
+impl Reference {
+    pub(crate) fn snapshot_due(&self) -> Option<i64> {
+        let offset = self.map_end_offset;
+        (self.unconfirmed.is_empty() && offset > self.last_snapshot_offset).then_some(offset)
+    }
+
+    pub(crate) fn snapshot_entries(&self) -> Vec<SnapshotEntry> {
+        self.producers.iter().map(Producer::snapshot_entry).collect()
+    }
+
+    pub(crate) fn snapshot_written(&mut self, offset: i64) {
+        put(&mut self.snapshots, offset, |it| *it);
+        self.last_snapshot_offset = offset;
+    }
+
+    pub(crate) fn list_snapshots(&mut self, offsets: &[i64]) {
+        self.snapshots.clear();
+        for &offset in offsets {
+            if offset >= 0 {
+                put(&mut self.snapshots, offset, |it| *it);
+            }
+        }
+    }
+
+    pub(crate) fn forget_snapshots(&mut self, is_forgotten: &dyn Fn(i64) -> bool) -> Vec<i64> {
+        self.snapshots.extract_if(.., |it| is_forgotten(*it)).collect()
+    }
+
+    pub(crate) fn forget_stray_snapshots(&mut self, segments: &[i64]) -> Vec<i64> {
+        let kept =
+            self.snapshots.last().copied().filter(|last| segments.iter().all(|it| it < last));
+        self.forget_snapshots(&|it| !segments.contains(&it) && Some(it) != kept)
+    }
+
+    pub(crate) fn snapshot_to_load(&self, from: ReloadFrom) -> Option<i64> {
+        let newest = self.snapshots.len().checked_sub(1)?;
+        let index = match from {
+            ReloadFrom::Newest => newest,
+            ReloadFrom::OneBefore => newest.saturating_sub(1),
+            ReloadFrom::AtMost(max) => {
+                self.snapshots.iter().rposition(|&it| it <= max).unwrap_or(0)
+            }
+            ReloadFrom::LogStart => return None,
+        };
+        Some(self.snapshots[index])
+    }
+
+    pub(crate) fn on_log_start(&mut self, offset: i64) {
+        self.on_high_watermark(offset);
+        self.set_end_offset(self.end_offset.max(offset));
+        self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(offset);
+    }
+
+    /// Returns the deleted snapshots, and whether the state must be loaded.
+    pub(crate) fn truncate(&mut self, log_start: i64, log_end: i64) -> (Vec<i64>, bool) {
+        let deleted = self.forget_snapshots(&|it| it <= log_start || log_end < it);
+        if log_end == self.map_end_offset {
+            self.on_log_start(log_start);
+            return (deleted, false);
+        }
+        self.clear(log_start, log_start);
+        (deleted, true)
+    }
+
+    pub(crate) fn truncate_fully(&mut self, offset: i64) -> Vec<i64> {
+        self.clear(offset, 0);
+        self.forget_snapshots(&|_| true)
+    }
+
+    fn clear(&mut self, end_offset: i64, last_snapshot_offset: i64) {
+        self.remove_producers(&|_| true);
+        self.generation += 1;
+        self.ongoing.clear();
+        self.unconfirmed.clear();
+        self.unreplicated.clear();
+        self.set_end_offset(end_offset);
+        self.last_snapshot_offset = last_snapshot_offset;
+    }
+
+    pub(crate) fn load_snapshot(
+        &mut self,
+        offset: i64,
+        entries: &[SnapshotEntry],
+    ) -> Result<usize, ProducerLoadError> {
+        check_snapshot(offset, entries)?;
+        self.clear(offset, offset);
+        for entry in entries {
+            self.add_stored(Producer::loaded(entry), entry.timestamp.min(self.now));
+        }
+        let expired = self.expire_producers();
+        self.evict_for(0);
+        Ok(expired)
+    }
+
+    /// Adds a producer from the host's storage, with its open transaction.
+    fn add_stored(&mut self, producer: Producer, append_time: i64) {
+        if let Some(first_offset) = producer.transaction {
+            let open =
+                OngoingTransaction { first_offset, producer_id: producer.id, position: None };
+            put(&mut self.ongoing, open, |it| it.first_offset);
+        }
+        self.store(producer, append_time);
+    }
+
+    /// The state that `with_producers` makes of these producers.
+    pub(crate) fn with_same_producers(&self) -> Self {
+        let mut restored = Self::new(self.settings, self.now);
+        for producer in &self.producers {
+            restored.add_stored(producer.clone(), producer.timestamp);
+        }
+        restored
+    }
+
+    pub(crate) fn exported_last_seen(&self, producer: &Producer) -> i64 {
+        let has_append_time =
+            self.settings.expiry_time == ExpiryTime::Append && producer.transaction.is_none();
+        if has_append_time { producer.last_seen } else { producer.timestamp }
+    }
+
+    /// Loses what an export lacks. Fails with an offset that the host should not have passed.
+    pub(crate) fn export_and_import(&mut self) -> Result<(), i64> {
+        let oldest = self.snapshots.first().copied().unwrap_or(0);
+        for offset in [self.map_end_offset, self.end_offset, self.last_snapshot_offset, oldest] {
+            if offset < 0 {
+                return Err(offset);
+            }
+        }
+        for producer in &self.producers.clone() {
+            self.store(producer.clone(), self.exported_last_seen(producer));
+        }
+        self.settings.first_guard = self.next_guard;
+        self.removed_ids.clear();
+        self.refusals.clear();
+        Ok(())
+    }
+}
+
+fn check_snapshot(offset: i64, entries: &[SnapshotEntry]) -> Result<(), ProducerLoadError> {
+    let mut shared_offsets = Vec::new();
+    for (index, entry) in entries.iter().enumerate() {
+        let &SnapshotEntry { producer_id, last_offset, offset_delta, .. } = entry;
+        let first_offset = entry.current_txn_first_offset;
+        if (0..i64::from(offset_delta)).contains(&last_offset) {
+            return Err(ProducerLoadError::BeforeStart { producer_id, last_offset, offset_delta });
+        }
+        if first_offset >= offset {
+            return Err(ProducerLoadError::TransactionBeyondEnd {
+                producer_id,
+                first_offset,
+                offset,
+            });
+        }
+        for earlier in &entries[..index] {
+            if earlier.producer_id == producer_id {
+                return Err(ProducerLoadError::DuplicateProducer { producer_id });
+            }
+            if first_offset >= 0 && earlier.current_txn_first_offset == first_offset {
+                shared_offsets.push(first_offset);
+            }
+        }
+    }
+    match shared_offsets.iter().min() {
+        Some(&first_offset) => Err(ProducerLoadError::DuplicateTransaction { first_offset }),
+        None => Ok(()),
+    }
+}
