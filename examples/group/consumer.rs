@@ -1,6 +1,6 @@
 //! A consumer of either protocol, as a client library implements it.
 
-use crate::{GROUP, Host, ORDERS, PARTITIONS, TOPIC};
+use crate::{GROUP, Host, ORDERS, PARTITIONS, RACKS, TOPIC};
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::group::offsets::{
@@ -34,6 +34,7 @@ impl Consumer {
     /// Sends a heartbeat, or joins.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) {
         let (request, member_id) = (RequestId(self.id), &*self.member_id);
+        let rack = RACKS[usize::try_from(self.id).unwrap()];
         if self.uses_consumer_protocol {
             let is_joining = self.epoch == 0;
             let heartbeat = ConsumerHeartbeat {
@@ -41,7 +42,7 @@ impl Consumer {
                 member_id,
                 member_epoch: self.epoch,
                 instance_id: None,
-                rack_id: None,
+                rack_id: Some(rack),
                 rebalance_timeout_ms: if is_joining { 300_000 } else { -1 },
                 topics: is_joining.then_some(&[TOPIC]),
                 expression: None,
@@ -60,7 +61,7 @@ impl Consumer {
                 user_data: None,
                 owned: [].as_slice().into(),
                 generation: -1,
-                rack_id: None,
+                rack_id: Some(rack.into()),
             };
             subscription.encode(&mut metadata).unwrap();
             let join = JoinGroup {

@@ -1,7 +1,8 @@
 //! Two consumers of one group, with a vector as the log. The host (the broker that embeds the
 //! coordinator) restarts, and then the consumers migrate one by one from the classic protocol to
 //! the consumer protocol (KIP-848). Then the topic gets a partition, which changes its hash and so
-//! rebalances the group (KIP-1101). Each record is read once.
+//! rebalances the group (KIP-1101). So does a replica that moves to another rack, and the host's
+//! own assignor lets the partition follow it. Each record is read once.
 //!
 //! `cargo run -p kafka-coordination-tour --bin group`
 
@@ -14,8 +15,10 @@
     reason = "a program that may end by panicking, with small numbers"
 )]
 
+mod assignor;
 mod consumer;
 
+use assignor::RackAssignor;
 use consumer::Consumer;
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse, TopicHash,
@@ -23,11 +26,19 @@ use kafka_coordination::group::{
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const GROUP: &str = "billing";
 const TOPIC: &str = "orders";
 const ORDERS: TopicId = TopicId::from_u128(7);
 const PARTITIONS: i32 = 4;
+/// The racks of the brokers 0 and 1, and of the consumers 0 and 1.
+const RACKS: [&str; 2] = ["east", "west"];
+
+fn new_coordinator() -> GroupCoordinator {
+    let config = GroupConfig::default().with_consumer_assignors(vec![Arc::new(RackAssignor)]);
+    GroupCoordinator::new(config)
+}
 
 /// The state that a broker needs to coordinate groups.
 struct Host {
@@ -83,7 +94,7 @@ impl Host {
 
     /// Simulates a crash: a new coordinator replays the log.
     fn crash(&mut self) {
-        self.groups = GroupCoordinator::new(GroupConfig::default());
+        self.groups = new_coordinator();
         for (key, value) in &self.log {
             // One corrupt record must not keep the partition's other groups from loading.
             if let Err(error) = self.groups.replay(key, value.as_deref()) {
@@ -97,12 +108,13 @@ impl Host {
 
 fn main() {
     let mut delta = ImageDelta::new(1);
+    delta.register_broker(0, Some(RACKS[0])).register_broker(1, Some(RACKS[1]));
     delta.create_topic(ORDERS, TOPIC);
     for partition in 0..PARTITIONS {
-        delta.add_partition(ORDERS, partition, &[1]);
+        delta.add_partition(ORDERS, partition, &[partition % 2]);
     }
     let mut host = Host {
-        groups: GroupCoordinator::new(GroupConfig::default()),
+        groups: new_coordinator(),
         log: Vec::new(),
         image: ClusterImage::new(),
         random: SeededRandom::new(1),
@@ -119,6 +131,7 @@ fn main() {
         ("one changes", "consumer"),
         ("both changed", "consumer"),
         ("a new partition", "consumer"),
+        ("its replica moves west", "consumer"),
     ];
     for (step, (step_name, group_type)) in steps.into_iter().enumerate() {
         let consumed_before = consumed_records.len();
@@ -128,7 +141,8 @@ fn main() {
                 host.log.push((b"damaged".into(), None));
                 host.crash();
             }
-            4 => host.apply(ImageDelta::new(2).add_partition(ORDERS, PARTITIONS, &[1])),
+            4 => host.apply(ImageDelta::new(2).add_partition(ORDERS, PARTITIONS, &[0])),
+            5 => host.apply(ImageDelta::new(3).set_replicas(ORDERS, PARTITIONS, &[1])),
             next => {
                 let consumer: &mut Consumer = &mut consumers[next - 2];
                 consumer.leave(&mut host);
@@ -164,8 +178,9 @@ fn main() {
         println!("{step_name:<24} topic hash {hash:016x}, {one:?} {other:?}, {read} records read");
         let mut assigned = [&one[..], &other[..]].concat();
         assigned.sort_unstable();
-        assert_eq!(assigned, (0..PARTITIONS + i32::from(step == 4)).collect::<Vec<_>>());
+        assert_eq!(assigned, (0..PARTITIONS + i32::from(step >= 4)).collect::<Vec<_>>());
         assert!(one.len().abs_diff(other.len()) <= 1, "the assignment is balanced");
+        assert_eq!(other.contains(&PARTITIONS), step == 5, "a partition follows its replica");
         assert!(consumed_records.len() > consumed_before, "the consumers continue");
         let all = GroupFilter::default();
         let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));

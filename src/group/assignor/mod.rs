@@ -30,6 +30,9 @@
 //! # Ok::<(), kafka_coordination::group::assignor::AssignorError>(())
 //! ```
 //!
+//! As in Kafka, both ignore racks. An assignor of the host's can follow them with
+//! [`Assignor::assign_with_racks`], as the one in `examples/group` does.
+//!
 //! # Order
 //!
 //! Kafka iterates over hash tables, so equal groups may get different assignments on different
@@ -40,6 +43,7 @@
 mod balance;
 pub(super) mod buckets;
 mod owners;
+mod racks;
 mod range;
 mod uniform;
 
@@ -47,6 +51,7 @@ use thiserror::Error;
 
 use crate::topic::TopicId;
 use buckets::Buckets;
+pub use racks::Racks;
 
 /// A topic that members of the group subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +159,23 @@ pub trait Assignor {
     /// # Errors
     /// [`AssignorError`].
     fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError>;
+
+    /// Computes a new target assignment that may depend on racks. This is the method that the
+    /// coordinator calls. By default it ignores the racks, and calls [`assign`](Self::assign).
+    ///
+    /// A group rebalances when the racks of a subscribed partition change (KIP-1101). As in Kafka,
+    /// a member's new rack starts no rebalance, and counts in the next.
+    ///
+    /// # Errors
+    /// [`AssignorError`].
+    fn assign_with_racks(
+        &self,
+        group: &GroupSpec<'_>,
+        racks: &Racks<'_>,
+    ) -> Result<GroupAssignment, AssignorError> {
+        let _ = racks;
+        self.assign(group)
+    }
 }
 
 /// The default assignor: it balances the partition counts of the members, and is sticky. Kafka:

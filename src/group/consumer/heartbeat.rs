@@ -14,7 +14,8 @@ use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAns
 use crate::codec::MAX_STRING_LEN;
 use crate::events::{debug, warn};
 use crate::group::assignor::{
-    Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
+    Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Racks, Subscriptions,
+    TopicSpec,
 };
 use crate::group::member_id::generate_member_id;
 use crate::group::modern::{
@@ -440,6 +441,7 @@ type Target = SharedList<TopicIdPartition>;
 /// may pass the type from before a regex changed.
 struct AssignorInput<'g> {
     group: &'g ConsumerGroup,
+    image: &'g dyn MetadataImage,
     /// The subscribed topics that exist, sorted by name.
     topics_by_name: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
@@ -472,7 +474,7 @@ impl<'g> AssignorInput<'g> {
             previous = Some((key, index));
             subscription_indexes.push(index);
         }
-        Self { group, topics_by_name, topics, subscriptions, subscription_indexes }
+        Self { group, image, topics_by_name, topics, subscriptions, subscription_indexes }
     }
 
     fn topic_index(&self, id: TopicId) -> Option<u32> {
@@ -520,6 +522,7 @@ impl<'g> AssignorInput<'g> {
             }
             ranges.push((list, start..owned.len()));
         }
+        let member_racks: Vec<_> = members().map(|it| it.metadata().rack_id.as_deref()).collect();
         let members = members().zip(ranges).map(|(member, (list, range))| MemberSpec {
             id: member.id(),
             instance_id: member.metadata().instance_id.as_deref(),
@@ -527,6 +530,7 @@ impl<'g> AssignorInput<'g> {
             owned: owned.get(range).unwrap_or_default(),
         });
         let members: Vec<_> = members.collect();
-        assignor.assign(&GroupSpec { topics: &self.topics, members: &members, subscriptions })
+        let group = GroupSpec { topics: &self.topics, members: &members, subscriptions };
+        assignor.assign_with_racks(&group, &Racks::new(&member_racks, self.image))
     }
 }

@@ -120,12 +120,16 @@ impl Host {
         self.now = end_ms;
     }
 
+    pub(super) fn apply(&mut self, delta: &ImageDelta) {
+        let changes = self.image.apply(delta).unwrap();
+        self.call(|it, env| it.image_changed(&changes, env));
+    }
+
     /// Adds a third partition to the topic "a".
     pub(super) fn add_partition(&mut self) {
         let mut delta = ImageDelta::new(2);
         delta.add_partition(TopicId::from_u128(1), 2, &[1]);
-        let changes = self.image.apply(&delta).unwrap();
-        self.call(|it, env| it.image_changed(&changes, env));
+        self.apply(&delta);
     }
 
     /// Creates a topic, after deleting any existing topic of that name.
@@ -138,8 +142,7 @@ impl Host {
         for partition in 0..partitions {
             delta.add_partition(id, partition, &[1]);
         }
-        let changes = self.image.apply(&delta).unwrap();
-        self.call(|it, env| it.image_changed(&changes, env));
+        self.apply(&delta);
         id
     }
 
@@ -147,8 +150,7 @@ impl Host {
         let Some(id) = self.image.topic_by_name(name).map(TopicView::id) else { return };
         let mut delta = ImageDelta::new(self.image.offset() + 1);
         delta.delete_topic(id);
-        let changes = self.image.apply(&delta).unwrap();
-        self.call(|it, env| it.image_changed(&changes, env));
+        self.apply(&delta);
     }
 
     /// Replays the log into a new coordinator, without finishing the load.

@@ -17,6 +17,7 @@ mod limits;
 mod loading;
 mod memory;
 mod migration;
+mod racks;
 mod regexes;
 mod requests;
 mod static_members;
