@@ -1,6 +1,7 @@
 //! What the vectors of both sides of a fetch session share.
 
-use crate::value::{integer, optional_integer};
+use crate::fields::integer;
+use crate::value::optional_integer;
 use kafka_coordination::fetch::FetchParams;
 use serde_json::Value;
 
