@@ -5,7 +5,6 @@
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::change_tracking::WatchIndex;
 use super::config::CacheConfig;
 use super::context::{
     ContextKind, FetchContext, FetchState, PendingFetch, SlotFinder, Uncached, Visit,
@@ -16,6 +15,7 @@ use super::response::empty_size;
 use super::session::{Session, Sessions};
 use super::shards::{RemovalReason, Shards};
 use super::table::{PartitionTable, TableDelta, as_u32};
+use super::watch_index::WatchIndex;
 use crate::error_code::ErrorCode;
 use crate::events::debug;
 use crate::metadata::TopicNames;
@@ -196,14 +196,11 @@ impl FetchCache {
         self.apply_delta(key, &delta);
         let has_added = !delta.added_slots.is_empty();
         self.delta = delta;
-        let tracks_changes = self.tracks_changes();
         let session = self.sessions.get_mut(key).filter(|session| session.table.len() > 0)?;
         self.stats.partitions -= u64::from(session.cached_size);
-        self.stats.bytes -= session.bytes;
         session.cached_size = as_u32(session.table.len());
-        session.bytes = Session::bytes(&session.table, tracks_changes);
         self.stats.partitions += u64::from(session.cached_size);
-        self.stats.bytes += session.bytes;
+        session.recount_bytes(&mut self.stats.bytes);
         Some(has_added)
     }
 
@@ -306,6 +303,10 @@ impl FetchCache {
             FetchState::Cached(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
                 Some(session) => {
                     let unchanged_count = session.apply_reads(reads, self.mark_all_count);
+                    if !reads.is_empty() {
+                        // Partitions that move to the end may have grown the fetch order.
+                        session.recount_bytes(&mut self.stats.bytes);
+                    }
                     if unchanged_count > self.config.limits.repeated_partitions as usize {
                         self.take_session(pending.key, RemovalReason::OverLimit);
                     }

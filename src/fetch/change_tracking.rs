@@ -2,27 +2,18 @@
 //! affected sessions. A fetch then reads only the dirty partitions of its session, which
 //! [`FetchCache::visit`] returns.
 
-use core::hash::BuildHasher;
-use core::iter::successors;
-use core::num::NonZeroU64;
-
-use foldhash::fast::FixedState;
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
-
 use super::cache::FetchCache;
 use super::config::ChangeTracking;
-#[cfg(feature = "wire")]
+#[cfg(any(feature = "wire", test))]
 use super::context::{FetchContext, FetchState};
 use super::dirty_list::TrackingState;
 use super::read::Slot;
 use super::request::{FetcherKind, Profile};
 use super::session::Session;
-use super::table::{NIL, TableDelta, as_u32};
+use super::table::{TableDelta, as_u32};
 use super::topics::{TopicKey, UNWATCHED};
-use crate::slab::Slab;
 use crate::time::Monotonic;
-use crate::topic::{TopicId, TopicName};
+use crate::topic::TopicId;
 
 /// What happened to a partition.
 ///
@@ -216,7 +207,7 @@ impl FetchCache {
     }
 }
 
-#[cfg(feature = "wire")]
+#[cfg(any(feature = "wire", test))]
 impl FetchCache {
     /// Whether [`mark`](Self::mark) reports the changes of this fetch's partitions.
     pub(crate) const fn tracks_changes_of(&self, context: &FetchContext) -> bool {
@@ -241,7 +232,8 @@ impl FetchCache {
             && let Some(dirty_list) = &mut session.dirty_list
             && !dirty_list.is_full_visit(self.mark_all_count)
         {
-            let topics = session.table.topics.as_slice().iter().filter(|it| it.partitions > 0);
+            // A topic that was removed has no name.
+            let topics = session.table.topics.as_slice().iter();
             if topics.filter_map(|it| it.name.as_deref()).any(matches) {
                 dirty_list.mark_all();
             }
@@ -275,260 +267,68 @@ impl Session {
     }
 }
 
-/// An index from topics to the sessions that contain them. `FetchCache::mark` looks up the affected
-/// sessions here.
-///
-/// It takes 24 bytes for each topic of a session, however many partitions of the topic there are.
-#[derive(Clone, Debug)]
-pub(super) struct WatchIndex {
-    topics: HashTable<WatchedTopic>,
-    /// The number of topics that are keyed by name.
-    by_name_count: usize,
-    watchers: Slab<Watcher>,
-    hasher: FixedState,
-}
-
-/// A topic's key in the index: its id, or its name if the session uses topic names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum WatchKey {
-    Id(TopicId),
-    Name(TopicName),
-}
-
-#[derive(Clone, Debug)]
-struct WatchedTopic {
-    key: WatchKey,
-    /// The key of the first watcher in the topic's linked list.
-    first: u32,
-}
-
-/// The index entry for one topic of one session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Watcher {
-    /// The session's key.
-    session: u32,
-    /// The topic's index in the session's table.
-    topic: u32,
-    /// A one-hash Bloom filter of the session's partitions, see [`filter_bit`]. A partition whose
-    /// bit is clear is not in the session.
-    partitions: NonZeroU64,
-    /// The next and the previous watcher of the same topic.
-    next: u32,
-    previous: u32,
-}
-
-/// How many unused watchers an empty index keeps capacity for.
-const RETAINED_WATCHERS: usize = 16;
-
-/// The partition's bit in a 64-bit filter.
-const fn filter_bit(partition: i32) -> NonZeroU64 {
-    let bit = 1 << (partition.cast_unsigned() & 63);
-    if let Some(bit) = NonZeroU64::new(bit) { bit } else { NonZeroU64::MIN }
-}
-
-impl WatchIndex {
-    /// The maximum number of bytes that a topic of a session takes in this index.
-    pub(super) const BYTES_PER_TOPIC: usize =
-        2 * size_of::<Option<Watcher>>() + (size_of::<WatchedTopic>() + 1) * 16 / 7;
-
-    pub(super) fn new(seed: u64) -> Self {
-        let hasher = FixedState::with_seed(seed);
-        Self { topics: HashTable::new(), by_name_count: 0, watchers: Slab::default(), hasher }
-    }
-
-    /// Adds a topic of a session, with one of its partitions. Returns the watcher's key that
-    /// [`add_partition`](Self::add_partition) and [`remove`](Self::remove) take.
-    fn insert(&mut self, key: WatchKey, session: u32, topic: u32, partition: i32) -> u32 {
-        let partitions = filter_bit(partition);
-        let watcher_key =
-            self.watchers.insert(Watcher { session, topic, partitions, next: NIL, previous: NIL });
-        let hasher = &self.hasher;
-        let rehash = |topic: &WatchedTopic| topic.key.hash(hasher);
-        match self.topics.entry(key.hash(hasher), |topic| topic.key == key, rehash) {
-            Entry::Occupied(mut topic) => {
-                let old_first = core::mem::replace(&mut topic.get_mut().first, watcher_key);
-                self.link(watcher_key, old_first);
-            }
-            Entry::Vacant(vacant) => {
-                self.by_name_count += usize::from(key.is_name());
-                vacant.insert(WatchedTopic { key, first: watcher_key });
-            }
-        }
-        watcher_key
-    }
-
-    /// Links `next` after `previous`. Either may be `NIL`.
-    fn link(&mut self, previous: u32, next: u32) {
-        if let Some(previous) = self.watchers.get_mut(previous) {
-            previous.next = next;
-        }
-        if let Some(next) = self.watchers.get_mut(next) {
-            next.previous = previous;
-        }
-    }
-
-    /// Adds a partition to a watcher's Bloom filter.
-    fn add_partition(&mut self, watcher_key: u32, partition: i32) {
-        if let Some(watcher) = self.watchers.get_mut(watcher_key) {
-            watcher.partitions |= filter_bit(partition);
-        }
-    }
-
-    /// Removes a watcher. `key` is the topic key with which it was inserted.
-    fn remove(&mut self, watcher_key: u32, key: &WatchKey) {
-        let Some(Watcher { next, previous, .. }) = self.watchers.remove(watcher_key) else {
-            return;
-        };
-        self.link(previous, next);
-        if previous == NIL
-            && let Ok(mut topic) =
-                self.topics.find_entry(key.hash(&self.hasher), |topic| topic.key == *key)
-        {
-            topic.get_mut().first = next;
-            if next == NIL {
-                topic.remove();
-                self.by_name_count -= usize::from(key.is_name());
-            }
-        }
-        if self.topics.is_empty() && self.watchers.slot_count() > RETAINED_WATCHERS {
-            *self = Self { hasher: self.hasher.clone(), ..Self::new(0) };
-        }
-    }
-
-    /// The watchers that may have this partition, looked up by topic id and by topic name.
-    #[inline]
-    fn watchers(&self, id: TopicId, name: &str, partition: i32) -> impl Iterator<Item = &Watcher> {
-        let by_id = self.first_watcher(id.seeded_hash(&self.hasher), |key| match key {
-            WatchKey::Id(other) => *other == id,
-            WatchKey::Name(_) => false,
-        });
-        let by_name = if self.by_name_count == 0 { None } else { self.first_watcher_by_name(name) };
-        let list = |first| successors(first, |it: &&Watcher| self.watchers.get(it.next));
-        let bit = filter_bit(partition).get();
-        list(by_id).chain(list(by_name)).filter(move |it| it.partitions.get() & bit != 0)
-    }
-
-    #[inline(never)]
-    fn first_watcher_by_name(&self, name: &str) -> Option<&Watcher> {
-        self.first_watcher(self.hasher.hash_one(name), |key| match key {
-            WatchKey::Id(_) => false,
-            WatchKey::Name(other) => **other == *name,
-        })
-    }
-
-    #[inline]
-    fn first_watcher(&self, hash: u64, is_match: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
-        let topic = self.topics.find(hash, |topic| is_match(&topic.key))?;
-        self.watchers.get(topic.first)
-    }
-}
-
-impl WatchKey {
-    const fn is_name(&self) -> bool {
-        matches!(self, Self::Name(_))
-    }
-
-    fn hash(&self, hasher: &FixedState) -> u64 {
-        match self {
-            Self::Id(id) => id.seeded_hash(hasher),
-            Self::Name(name) => hasher.hash_one(name.as_str()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::{BTreeMap, BTreeSet};
+    use crate::SeededRandom;
+    use crate::fetch::{
+        CacheConfig, FetchMetadata, FetchParams, FetchRequest, PartitionRead, PartitionRequest,
+    };
     use alloc::vec::Vec;
-    use proptest::prelude::*;
 
-    #[derive(Clone, Copy, Debug)]
-    enum Operation {
-        /// Adds a topic of a session.
-        Insert {
-            key: u8,
-            session: u32,
-            partition: i32,
-        },
-        AddPartition {
-            choice: usize,
-            partition: i32,
-        },
-        Remove {
-            choice: usize,
-        },
+    const NOW: Monotonic = Monotonic::from_millis(0);
+
+    /// Begins a fetch that adds and forgets partition 0 of these topics.
+    fn begin(
+        cache: &mut FetchCache,
+        (session_id, epoch): (i32, i32),
+        requested: &[&str],
+        forgotten: &[&str],
+    ) -> FetchContext {
+        let partition = PartitionRequest { partition: 0, params: FetchParams::new(0, 100) };
+        FetchRequest::new(12, FetchMetadata { session_id, epoch }).with_lists(
+            requested.iter().map(|name| (TopicId::ZERO, *name, partition)),
+            forgotten.iter().map(|name| (TopicId::ZERO, *name, 0)),
+            |request| cache.begin(request, &(), NOW),
+        )
     }
 
-    fn operation() -> impl Strategy<Value = Operation> {
-        prop_oneof![
-            (0_u8..6, 0_u32..4, -2_i32..70).prop_map(|(key, session, partition)| {
-                Operation::Insert { key, session, partition }
-            }),
-            (any::<usize>(), -2_i32..70)
-                .prop_map(|(choice, partition)| Operation::AddPartition { choice, partition }),
-            any::<usize>().prop_map(|choice| Operation::Remove { choice }),
-        ]
+    /// Finishes a fetch that finds no change. Returns the session id.
+    fn finish(cache: &mut FetchCache, context: FetchContext) -> i32 {
+        let reads = cache.visit(&context).map(|it| PartitionRead::new(it.slot, 1, 0));
+        let mut reads: Vec<_> = reads.collect();
+        cache.finish(context, &mut reads, &mut SeededRandom::new(1), NOW).session_id
     }
 
-    /// Three ids and three names.
-    fn key(key_index: u8) -> WatchKey {
-        match key_index {
-            0..3 => WatchKey::Id(TopicId::from_u128(key_index.into())),
-            _ => WatchKey::Name(TopicName::from(["foo", "bar", ""][usize::from(key_index) - 3])),
+    #[test]
+    fn only_a_fetch_of_a_cached_session_is_tracked_or_becomes_stale() {
+        for tracking in [ChangeTracking::Off, ChangeTracking::On] {
+            let cache = &mut FetchCache::new(CacheConfig::default().with_change_tracking(tracking));
+            let full = begin(cache, (0, 0), &["foo"], &[]);
+            assert!(!cache.tracks_changes_of(&full) && !cache.is_stale(&full));
+            let id = finish(cache, full);
+            let first = begin(cache, (id, 1), &[], &[]);
+            assert_eq!(cache.tracks_changes_of(&first), tracking == ChangeTracking::On);
+            let second = begin(cache, (id, 2), &[], &[]);
+            assert!(cache.is_stale(&first) && !cache.is_stale(&second));
+            cache.close(id);
+            assert!(cache.is_stale(&second));
         }
     }
 
-    /// The expected watchers, by session and topic: topic key, watcher key and partitions.
-    type ExpectedWatchers = BTreeMap<(u32, u32), (u8, u32, BTreeSet<i32>)>;
-
-    fn nth(expected: &ExpectedWatchers, choice: usize) -> Option<(u32, u32)> {
-        let index = choice.checked_rem(expected.len())?;
-        expected.keys().copied().nth(index)
-    }
-
-    proptest! {
-        #[test]
-        fn lookup_returns_each_watcher_whose_filter_matches_the_partition_once(
-            operations in proptest::collection::vec(operation(), 1..80),
-        ) {
-            let mut index = WatchIndex::new(7);
-            let mut expected = ExpectedWatchers::new();
-            for (topic, operation) in (0..).zip(operations) {
-                match operation {
-                    Operation::Insert { key: key_index, session, partition } => {
-                        let watcher = index.insert(key(key_index), session, topic, partition);
-                        let partitions = BTreeSet::from([partition]);
-                        expected.insert((session, topic), (key_index, watcher, partitions));
-                    }
-                    Operation::AddPartition { choice, partition } => {
-                        let Some(session_and_topic) = nth(&expected, choice) else { continue };
-                        let (_, watcher, partitions) = expected.get_mut(&session_and_topic).unwrap();
-                        index.add_partition(*watcher, partition);
-                        partitions.insert(partition);
-                    }
-                    Operation::Remove { choice } => {
-                        let Some(session_and_topic) = nth(&expected, choice) else { continue };
-                        let (key_index, watcher, _) = expected.remove(&session_and_topic).unwrap();
-                        index.remove(watcher, &key(key_index));
-                    }
-                }
-                for (key_index, partition) in (0..6).flat_map(|key| [(key, 0), (key, 3), (key, -1), (key, 64)]) {
-                    let (id, name) = match key(key_index) {
-                        WatchKey::Id(id) => (id, TopicName::from("none")),
-                        WatchKey::Name(name) => (TopicId::from_u128(99), name),
-                    };
-                    let found = index.watchers(id, &name, partition).map(|it| (it.session, it.topic));
-                    let found: Vec<_> = found.collect();
-                    let distinct: BTreeSet<_> = found.iter().copied().collect();
-                    prop_assert_eq!(found.len(), distinct.len());
-                    for (session_and_topic, (key, _, partitions)) in &expected {
-                        let may_contain = partitions.iter().any(|it| it & 63 == partition & 63);
-                        prop_assert_eq!(distinct.contains(session_and_topic), *key == key_index && may_contain);
-                    }
-                    prop_assert!(distinct.iter().all(|session_and_topic| expected.contains_key(session_and_topic)));
-                }
-            }
+    #[test]
+    fn a_fetch_visits_its_whole_session_if_one_of_its_topics_matches() {
+        let config = CacheConfig::default().with_change_tracking(ChangeTracking::On);
+        let cache = &mut FetchCache::new(config);
+        let context = begin(cache, (0, 0), &["foo", "bar", "forgotten"], &[]);
+        let id = finish(cache, context);
+        let context = begin(cache, (id, 1), &[], &["forgotten"]);
+        cache.mark_session_if_any(&context, |_| panic!("the first fetch visits all partitions"));
+        finish(cache, context);
+        let context = begin(cache, (id, 2), &[], &[]);
+        for (topic, visited_count) in [("other", 0), ("forgotten", 0), ("bar", 2)] {
+            cache.mark_session_if_any(&context, |name| name == topic);
+            assert_eq!(cache.visit(&context).count(), visited_count, "{topic}");
         }
     }
 }

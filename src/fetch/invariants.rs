@@ -40,3 +40,15 @@ impl FetchCache {
         );
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[cfg(debug_assertions)]
+    #[test]
+    #[should_panic(expected = "sessions are miscounted")]
+    fn a_call_notices_a_miscounted_session() {
+        let mut cache = super::FetchCache::default();
+        cache.stats.sessions = 1;
+        cache.close(1);
+    }
+}

@@ -142,6 +142,7 @@ mod shards;
 mod state;
 mod table;
 mod topics;
+mod watch_index;
 
 pub use cache::{CacheStats, FetchCache};
 pub use change_tracking::{Change, Marked};

@@ -152,10 +152,12 @@ mod tests {
                         order.remove(positions.insert(slot, position).unwrap());
                     }
                     _ => {
+                        let holes = order.slots.len() - model.len();
                         order.remove_holes(model.len(), |slot, position| {
                             positions.insert(slot.0, position);
                         });
-                        prop_assert!(order.slots.len() <= 2 * model.len() + TOLERATED_HOLES);
+                        let kept = if holes > model.len() + TOLERATED_HOLES { 0 } else { holes };
+                        prop_assert_eq!(order.slots.len(), model.len() + kept);
                     }
                 }
                 let slots: Vec<u32> = order.iter().map(|slot| slot.0).collect();

@@ -222,13 +222,18 @@ struct ResponseSizes {
 }
 
 /// The sizes, indexed by version.
-#[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated at compile time")]
+#[allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    clippy::cast_sign_loss,
+    reason = "evaluated at compile time"
+)]
 static SIZES_BY_VERSION: [ResponseSizes; LAST_LAYOUT_VERSION as usize + 1] = {
     let mut sizes = [ResponseSizes::new(0); LAST_LAYOUT_VERSION as usize + 1];
-    let mut version = 1;
-    while version <= LAST_LAYOUT_VERSION {
-        sizes[version as usize] = ResponseSizes::new(version);
-        version += 1;
+    let mut remaining = sizes.as_mut_slice();
+    while let [earlier @ .., last] = remaining {
+        *last = ResponseSizes::new(earlier.len() as i16);
+        remaining = earlier;
     }
     sizes
 };

@@ -3,7 +3,6 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::change_tracking::WatchIndex;
 use super::context::{NewSession, PendingFetch, Visit};
 use super::dirty_list::DirtyList;
 use super::eviction::{EvictionKey, EvictionPriority};
@@ -11,6 +10,7 @@ use super::read::{PartitionRead, Slot};
 use super::request::{FetchMetadata, FetchRequest, FetcherKind, Profile};
 use super::state::SessionState;
 use super::table::{PartitionTable, TableDelta, as_u32};
+use super::watch_index::WatchIndex;
 use crate::metadata::TopicNames;
 use crate::slab::Slab;
 use crate::time::Monotonic;
@@ -93,6 +93,13 @@ impl Session {
                 + table.topics.as_slice().len() * WatchIndex::BYTES_PER_TOPIC;
         }
         bytes as u64
+    }
+
+    /// Updates the session's bytes, and the `total` of all sessions.
+    pub(super) fn recount_bytes(&mut self, total: &mut u64) {
+        *total -= self.bytes;
+        self.bytes = Self::bytes(&self.table, self.dirty_list.is_some());
+        *total += self.bytes;
     }
 
     /// Applies a request: first its added and altered partitions, then its forgotten partitions.
@@ -377,7 +384,7 @@ impl SessionIds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeMap;
+    use alloc::collections::{BTreeMap, BTreeSet};
     use proptest::prelude::*;
 
     proptest! {
@@ -414,5 +421,21 @@ mod tests {
         });
         // The first sessions share a table of the minimum size.
         assert_eq!(bytes_per_session.skip(2).max(), Some(SessionIds::BYTES_PER_SESSION));
+    }
+
+    #[test]
+    fn the_table_doubles_when_it_is_more_than_three_quarters_full() {
+        let mut ids = SessionIds::default();
+        let sizes = (1..=25).map(|id| {
+            ids.insert(id, 0);
+            ids.buckets.len()
+        });
+        assert_eq!(sizes.collect::<Vec<_>>(), [&[8; 6][..], &[16; 6], &[32; 12], &[64]].concat());
+    }
+
+    #[test]
+    fn the_searches_for_neighbouring_ids_start_in_many_buckets() {
+        let starts: BTreeSet<_> = (1..=64).map(|id| SessionIds::probe_start(id) % 128).collect();
+        assert!(starts.len() > 32, "{starts:?}");
     }
 }

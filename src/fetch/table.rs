@@ -487,3 +487,24 @@ fn slot_hash(hasher: &FixedState, topic_hash: u32, partition: i32) -> u64 {
 pub(super) const fn as_u32(len: usize) -> u32 {
     len as u32
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::topic::TopicId;
+    use alloc::collections::BTreeSet;
+
+    #[test]
+    fn the_hashes_of_neighbouring_partitions_do_not_collide() {
+        let hasher = &FixedState::with_seed(1);
+        let hashes = (0..8).flat_map(|topic| (-4..4).map(move |it| slot_hash(hasher, topic, it)));
+        assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 64);
+    }
+
+    #[test]
+    fn a_compacted_table_keeps_its_seed() {
+        let table = PartitionTable::new(true, 0, 0, 7);
+        let key = TopicKey::Id(&TopicId::ZERO);
+        assert_eq!(key.hash(&table.compacted().hasher), key.hash(&table.hasher));
+    }
+}

@@ -6,10 +6,10 @@ use core::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use super::change_tracking::WatchKey;
 use super::read::Slot;
 use super::request::PartitionRequest;
 use super::table::{NIL, as_u32};
+use super::watch_index::WatchKey;
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
 
@@ -276,11 +276,10 @@ impl TopicTable {
         let topics = &self.topics;
         let rehash = |&index: &u32| topics.get(index as usize).map_or(0, |it| spread_hash(it.hash));
         if self.index.is_empty() {
-            // The other topics were searched linearly until now.
+            // The other topics were searched linearly until now. The new one has no partitions yet.
             for (other, topic) in topics.iter().enumerate() {
-                let other = as_u32(other);
-                if topic.partitions > 0 && other != index {
-                    self.index.insert_unique(spread_hash(topic.hash), other, rehash);
+                if topic.partitions > 0 {
+                    self.index.insert_unique(spread_hash(topic.hash), as_u32(other), rehash);
                 }
             }
         }
@@ -338,7 +337,75 @@ fn spread_hash(hash: u32) -> u64 {
 mod tests {
     use super::*;
     use crate::fetch::FetchParams;
+    use alloc::collections::BTreeSet;
+    use core::cell::Cell;
     use proptest::prelude::*;
+
+    fn hash_of(id: u32) -> u32 {
+        TopicKey::Id(&TopicId::from_u128(id.into())).hash(&FixedState::with_seed(1))
+    }
+
+    /// Inserts a topic with one partition.
+    fn insert(table: &mut TopicTable, id: u32, name: Option<&str>) -> u32 {
+        let name = name.map(TopicName::from);
+        let index = table.insert(TopicId::from_u128(id.into()), name, hash_of(id));
+        table.topics[index as usize].partitions = 1;
+        index
+    }
+
+    fn remove(table: &mut TopicTable, index: u32) {
+        table.topics[index as usize].partitions = 0;
+        table.release(index);
+    }
+
+    #[test]
+    fn the_hashes_of_neighbouring_ids_do_not_collide() {
+        let hashes: BTreeSet<_> = (0..64).map(|id| spread_hash(hash_of(id))).collect();
+        assert_eq!(hashes.len(), 64);
+    }
+
+    #[test]
+    fn exactly_the_topics_in_use_are_found_with_and_without_the_index() {
+        let find = |table: &TopicTable, id: u32| {
+            table.find(TopicKey::Id(&TopicId::from_u128(id.into())), hash_of(id))
+        };
+        for count in [2, 8, 9, 20] {
+            let mut table = TopicTable::new(true, 0);
+            let indexes: Vec<_> = (0..count).map(|id| insert(&mut table, id, None)).collect();
+            assert_eq!(table.index.len(), if count > 8 { indexes.len() } else { 0 });
+            for (id, index) in (0..).zip(indexes) {
+                assert_eq!(find(&table, id), Some(index));
+                remove(&mut table, index);
+                assert_eq!(find(&table, id), None);
+            }
+            let index = insert(&mut table, count, None);
+            assert_eq!(find(&table, count), Some(index));
+            assert!((0..count).all(|id| find(&table, id).is_none()));
+        }
+    }
+
+    #[test]
+    fn only_unresolved_topics_in_use_are_looked_up_and_each_once() {
+        let lookups = Cell::new(0);
+        let names = |_| {
+            lookups.set(lookups.get() + 1);
+            None
+        };
+        let mut table = TopicTable::new(true, 0);
+        insert(&mut table, 1, Some("foo"));
+        assert!(!table.has_unresolved());
+        // All three reuse one index.
+        for name in [None, Some("bar")] {
+            let index = insert(&mut table, 2, name);
+            remove(&mut table, index);
+        }
+        let index = insert(&mut table, 3, None);
+        table.resolve(&names);
+        assert_eq!((lookups.take(), table.has_unresolved()), (1, true));
+        remove(&mut table, index);
+        table.resolve(&names);
+        assert_eq!((lookups.take(), table.has_unresolved()), (0, false));
+    }
 
     proptest! {
         #[test]

@@ -373,3 +373,18 @@ fn a_partition_read_without_a_visit_is_tracked_like_a_visited_one() {
     let context = broker.begin(&fetch(id, epoch + 2));
     assert!(broker.partitions_to_read(&context).is_empty());
 }
+
+#[test]
+fn the_last_of_two_reads_of_a_dirty_partition_decides_whether_it_stays_dirty() {
+    let (idle, withheld) = (at_hwm(10), at_hwm(10).with_revisit());
+    for (results, stays_dirty) in [([idle, withheld], true), ([withheld, idle], false)] {
+        let mut broker = broker(10, ChangeTracking::On);
+        let id = broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
+        let epoch = fetch_until_idle(&mut broker, id);
+        let context = broker.begin(&fetch(id, epoch).with_partition(FOO, 0));
+        let reads = results.map(|result| broker.read(&context, |_| result)).concat();
+        assert_eq!(broker.finish(context, reads), response_with(id, &[]));
+        let context = broker.begin(&fetch(id, epoch + 1));
+        assert_eq!(broker.partitions_to_read(&context).len(), usize::from(stays_dirty));
+    }
+}

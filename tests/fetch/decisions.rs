@@ -59,3 +59,10 @@ fn retention_reports_why_a_partition_is_visited_again() {
     assert_eq!(reason(read.with_diverging_epoch()), Some(Retention::Redirect));
     assert_eq!(reason(PartitionRead::new(any_slot(), 11, 0)), Some(Retention::Untold));
 }
+
+#[test]
+fn a_failed_read_has_no_offsets() {
+    let read = PartitionRead::failed(any_slot(), ErrorCode::UnknownTopicId);
+    assert_eq!(read.error(), ErrorCode::UnknownTopicId);
+    assert_eq!((read.high_watermark(), read.log_start_offset()), (-1, -1));
+}

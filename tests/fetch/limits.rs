@@ -250,6 +250,8 @@ fn values_out_of_range_are_rejected() {
         assert_eq!(out_of_range(result), "session_partitions_max");
     }
     assert!(config.clone().with_shards(1024).is_ok());
+    assert!(config.clone().with_eviction_ms(0).is_ok());
+    assert!(config.clone().with_session_partitions_max(1 << 27).is_ok());
     assert!(config.with_slots(i32::MAX.cast_unsigned()).is_ok());
 }
 

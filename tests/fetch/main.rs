@@ -10,8 +10,10 @@
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
 //! | `state` | export and import |
+//! | `sizes` | the size of a response with large counts and lengths |
 //! | `monitoring` | `tracing` events |
 //! | `allocations` | no allocations in a steady state, and always bounded memory |
+//! | `memory` | the bytes that a session counts against the limit, and when it releases them |
 //! | `fetcher` | the fetcher's side |
 //! | `properties` | the invariants, over random operations |
 //! | `model` | the reference model that the properties compare the cache with |
@@ -50,6 +52,7 @@ mod events;
 mod fetcher;
 mod host;
 mod limits;
+mod memory;
 mod model;
 #[cfg(feature = "std")]
 mod monitoring;
@@ -61,4 +64,5 @@ mod seed;
 #[path = "../support/serde_check.rs"]
 mod serde_check;
 mod shards;
+mod sizes;
 mod state;

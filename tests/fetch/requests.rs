@@ -142,3 +142,32 @@ fn several_partitions_under_the_zero_topic_id_are_unknown() {
     let response = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
     assert_eq!((response.error, reads.len()), (ErrorCode::None, 2));
 }
+
+#[test]
+fn a_topic_without_partitions_is_not_added_to_a_session() {
+    let partitions = [partition_request(0)];
+    let topics = [(1, &partitions[..]), (2, &[])].map(|(number, partitions)| RequestTopic {
+        id: id(number),
+        name: "",
+        partitions,
+    });
+    let names = |topic_id| {
+        assert_eq!(topic_id, id(1));
+        None
+    };
+    let request = FetchRequest { topics: &topics, ..FetchRequest::new(13, FetchMetadata::INITIAL) };
+    assert_eq!(FetchCache::default().begin(&request, &names, NOW).partition_count(), 1);
+}
+
+#[test]
+fn an_epoch_wraps_to_one_and_a_negative_epoch_stays_final() {
+    let epochs = [i32::MIN, -2, -1, 0, 1, i32::MAX - 1, i32::MAX];
+    assert_eq!(epochs.map(FetchMetadata::next_epoch), [-1, -1, -1, 1, 2, i32::MAX, 1]);
+}
+
+#[test]
+fn a_fetcher_with_a_negative_replica_id_is_a_consumer() {
+    use FetcherKind::{Consumer, Follower};
+    let kinds = [-2, -1, 0, 1].map(FetcherKind::of_replica);
+    assert_eq!(kinds, [Consumer, Consumer, Follower, Follower]);
+}

@@ -64,6 +64,50 @@ fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     assert!(live.contains(&seventh) && later_ids.iter().all(|id| live.contains(id)));
 }
 
+/// Building the order costs O(sessions), which the sessions that were created must amortise.
+#[test]
+fn the_eviction_order_is_rebuilt_only_if_the_cache_was_less_than_half_full() {
+    for (sessions_left, is_rebuilt) in [(6, false), (5, false), (4, true)] {
+        let mut broker = Broker::with_one_shard(10, 100);
+        let request = fetch(0, 0).with_partition(FOO, 0);
+        let fill = |broker: &mut Broker| {
+            while broker.cache.stats().sessions < 10 {
+                broker.open_session(&request);
+            }
+        };
+        let allocations_of_refusal = |broker: &mut Broker| {
+            let refuse = || assert_eq!(broker.serve(&request, |_| at_hwm(10)).session_id, 0);
+            allocation_counter::measure(refuse).count_total
+        };
+        fill(&mut broker);
+        allocations_of_refusal(&mut broker);
+        for id in &broker.session_ids()[sessions_left..] {
+            broker.cache.close(*id);
+        }
+        fill(&mut broker);
+        let [first, second] = [(); 2].map(|()| allocations_of_refusal(&mut broker));
+        assert_eq!(first > second, is_rebuilt, "{sessions_left} sessions left");
+    }
+}
+
+#[test]
+fn a_router_finds_a_shard_only_for_the_ids_that_it_issues() {
+    const IDS_PER_SHARD: i32 = i32::MAX / 8;
+    let router = ShardRouter::of_config(&CacheConfig::default());
+    for (id, shard) in [
+        (i32::MIN, None),
+        (-1, None),
+        (0, None),
+        (1, Some(0)),
+        (IDS_PER_SHARD - 1, Some(0)),
+        (IDS_PER_SHARD, Some(1)),
+        (8 * IDS_PER_SHARD - 1, Some(7)),
+        (8 * IDS_PER_SHARD, None),
+    ] {
+        assert_eq!(router.shard_of(id), shard, "{id}");
+    }
+}
+
 #[test]
 fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
     let config = CacheConfig::default().with_slots(16).unwrap().with_first_shard(5);

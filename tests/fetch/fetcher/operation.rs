@@ -67,7 +67,7 @@ fn topic_ids() -> impl Strategy<Value = TopicId> {
 /// Most topics have an id of their own. The others have none, or share it with other names.
 fn topics() -> impl Strategy<Value = (TopicId, String)> {
     (0..NAMES.len(), option::weighted(0.15, topic_ids())).prop_map(|(index, id)| {
-        (id.unwrap_or(TopicId::from_u128(index as u128 + 1)), NAMES[index].to_owned())
+        (id.unwrap_or_else(|| TopicId::from_u128(index as u128 + 1)), NAMES[index].to_owned())
     })
 }
 

@@ -1,12 +1,15 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{CacheSnapshot, FinishCall, PartitionToRead, Step, StepOutcome, run};
+use crate::model::driver::{FinishCall, PartitionToRead, Step, StepOutcome, run};
 use crate::model::operation::TimedOperation;
-use crate::model::reference::{CacheParams, Context, EventCounters, Model, Response, SessionEntry};
+use crate::model::reference::{
+    CacheParams, Context, EventCounters, Mark, Model, Response, SessionEntry,
+};
 use crate::model::request::PartitionKey;
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
-    CacheStats, CachedPartition, ChangeTracking, FetchAnswer, Reported, SessionState,
+    CacheStats, CachedPartition, Change, ChangeTracking, FetchAnswer, Marked, Reported,
+    SessionState,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -19,8 +22,8 @@ pub(crate) struct ModelChecker {
 }
 
 impl ModelChecker {
-    pub(crate) fn new(cache_params: &CacheParams) -> Self {
-        Self { model: Model::new(cache_params), contexts: BTreeMap::new() }
+    pub(crate) fn new(cache_params: &CacheParams, tracking: ChangeTracking) -> Self {
+        Self { model: Model::new(cache_params, tracking), contexts: BTreeMap::new() }
     }
 
     /// Replays a step of the cache on the model, and compares the results.
@@ -32,38 +35,73 @@ impl ModelChecker {
                 prop_assert_eq!(context.kind(), begun.kind);
                 prop_assert_eq!(context.error(), begun.error);
                 prop_assert_eq!(context.session_id(), begun.session_id);
-                let entries = Model::partitions_to_read(&context);
-                prop_assert_eq!(entries.len(), begun.partition_count);
-                prop_assert_eq!(as_partitions_to_read(&entries), begun.partitions.clone());
+                prop_assert_eq!(Model::partitions_of(&context).len(), begun.partition_count);
+                let entries = Model::visit(&context);
+                prop_assert_eq!(&as_partitions_to_read(&entries), &begun.partitions);
                 self.contexts.insert(begun.context_id, context);
             }
             StepOutcome::Visited(context, partitions) => {
-                let entries = Model::partitions_to_read(&self.contexts[context]);
+                let entries = Model::visit(&self.contexts[context]);
                 prop_assert_eq!(&as_partitions_to_read(&entries), partitions);
             }
             StepOutcome::Finished(finished) => self.finish(finished, now)?,
-            StepOutcome::Throttled(context, response) => {
+            StepOutcome::Throttled(context, throttle_time_ms, response) => {
                 let context = self.contexts.remove(context).unwrap();
-                let expected = Model::throttle(&context, response.throttle_time_ms);
+                let expected = self.model.throttle(&context, *throttle_time_ms);
                 prop_assert_eq!(expected, response_of(response, Vec::new()));
             }
             StepOutcome::Dropped(context) => {
                 self.contexts.remove(context);
             }
             StepOutcome::EpochSet(id, epoch) => self.model.set_epoch(*id, *epoch),
-            StepOutcome::MarkedDirty => {}
+            StepOutcome::Marked(key, change, marked) => self.mark(key, *change, marked)?,
+            StepOutcome::MarkedAll => self.model.mark_all(),
+            StepOutcome::Closed(id) => self.model.close(*id),
+            StepOutcome::Reimported => self.model.reimport(),
         }
-        prop_assert_eq!(self.sessions(), without_tracking_fields(&step.after));
+        prop_assert_eq!(&self.sessions(), &step.after.state.sessions);
+        let mut skip_times = step.after.skip_times.iter();
+        for session in self.model.sessions() {
+            let session = session.borrow();
+            for (entry, actual) in session.entries.iter().zip(&mut skip_times) {
+                let actual = actual.map(Monotonic::as_millis);
+                prop_assert!(session.skip_times(entry).contains(&actual), "{:?}", entry);
+            }
+        }
         prop_assert_eq!(self.model.next_shard, step.after.state.next_shard);
         prop_assert_eq!(self.model.counts, counters_of(&step.after.stats));
+        let EventCounters { evicted_stale, evicted_unprivileged, evicted_smaller, .. } =
+            self.model.counts;
+        let evictions = evicted_stale + evicted_unprivileged + evicted_smaller;
+        prop_assert_eq!(evictions, step.after.stats.evictions());
         let totals = (step.after.stats.sessions, step.after.stats.partitions);
         let sessions = self.model.sessions().len() as u64;
         prop_assert_eq!((sessions, self.model.partitions() as u64), totals);
         Ok(())
     }
 
+    fn mark(&self, key: &PartitionKey, change: Change, marked: &[Marked]) -> TestCaseResult {
+        let expected = self.model.mark(key, change);
+        prop_assert_eq!(expected.len(), marked.len());
+        for expected in expected {
+            let is_expected = |it: &Marked| {
+                (it.session_id, it.fetcher, it.is_waiting)
+                    == (expected.id, expected.fetcher, expected.is_waiting)
+                    && expected.skip_times.contains(&it.quiet_at.map(Monotonic::as_millis))
+            };
+            prop_assert!(marked.iter().any(is_expected), "{:?} in {:?}", expected, marked);
+        }
+        Ok(())
+    }
+
     fn finish(&mut self, finished: &FinishCall, now: i64) -> TestCaseResult {
         let context = self.contexts.remove(&finished.context_id).unwrap();
+        let entries = Model::partitions_of(&context);
+        let found = finished.read_results.iter().map(|(key, _)| {
+            entries.iter().any(|entry| entry.key.is_same(key, finished.uses_topic_ids))
+        });
+        prop_assert_eq!(&found.collect::<Vec<_>>(), &finished.found);
+        prop_assert!(finished.reads_unchanged);
         let size = Model::response_size(&context, &finished.read_results);
         prop_assert_eq!([size; 2], finished.sizes);
         let new_session_id = finished.response.session_id;
@@ -73,7 +111,7 @@ impl ModelChecker {
         Ok(())
     }
 
-    /// The model's sessions as a cache would export them without change tracking.
+    /// The model's sessions as a cache would export them.
     fn sessions(&self) -> Vec<SessionState> {
         let sessions = self.model.sessions();
         let sessions = sessions.iter().map(|session| {
@@ -88,8 +126,8 @@ impl ModelChecker {
                 profile: session.profile,
                 created: Monotonic::from_millis(session.created),
                 last_used: Monotonic::from_millis(session.last_used),
-                visits_all: true,
-                quiet_at: None,
+                visits_all: session.mark.is_none_or(Mark::is_dirty),
+                quiet_at: session.last_skipped.map(Monotonic::from_millis),
                 partitions: session.entries.iter().map(to_cached_partition).collect(),
             }
         });
@@ -97,26 +135,16 @@ impl ModelChecker {
     }
 }
 
-/// Runs the operations on a cache and on its model.
+/// Runs the operations on a cache and on its model, with and without change tracking.
 pub(crate) fn run_and_compare(
     cache_params: &CacheParams,
     operations: &[TimedOperation],
 ) -> TestCaseResult {
-    let mut checker = ModelChecker::new(cache_params);
-    run(cache_params, ChangeTracking::Off, operations, |_, step| checker.replay(step))
-}
-
-/// Returns the exported sessions, with the change tracking fields reset.
-fn without_tracking_fields(snapshot: &CacheSnapshot) -> Vec<SessionState> {
-    let mut sessions = snapshot.state.sessions.clone();
-    for session in &mut sessions {
-        session.visits_all = true;
-        session.quiet_at = None;
-        for partition in &mut session.partitions {
-            partition.is_changed = false;
-        }
+    for tracking in [ChangeTracking::On, ChangeTracking::Off] {
+        let mut checker = ModelChecker::new(cache_params, tracking);
+        run(cache_params, tracking, operations, |_, step| checker.replay(step))?;
     }
-    sessions
+    Ok(())
 }
 
 fn to_cached_partition(entry: &SessionEntry) -> CachedPartition {
@@ -129,7 +157,7 @@ fn to_cached_partition(entry: &SessionEntry) -> CachedPartition {
             high_watermark: entry.high_watermark,
             log_start_offset: entry.log_start,
         },
-        is_changed: false,
+        is_changed: entry.mark.is_dirty(),
     }
 }
 

@@ -2,6 +2,7 @@
 //! step by step. A fetch context is open from `FetchCache::begin` until its response, and it visits
 //! the partitions that the broker has to read.
 
+use crate::model::differential::keys;
 use crate::model::operation::{
     EpochSpec, KeySpec, Operation, ReadsSpec, RequestSpec, SessionIdSpec, TimedOperation,
     VersionSpec,
@@ -11,8 +12,9 @@ use crate::model::reference::CacheParams;
 use crate::model::request::{PartitionKey, Request};
 use crate::model::topic_set::{id, name};
 use kafka_coordination::fetch::{
-    CacheConfig, CacheState, CacheStats, ChangeTracking, ContextKind, FetchAnswer, FetchCache,
-    FetchContext, FetchMetadata, FetchParams, FetcherKind, PartitionRead, Profile, SessionState,
+    CacheConfig, CacheState, CacheStats, Change, ChangeTracking, ContextKind, FetchAnswer,
+    FetchCache, FetchContext, FetchMetadata, FetchParams, FetcherKind, Marked, PartitionRead,
+    Profile, SessionState, Slot,
 };
 use kafka_coordination::{ErrorCode, Monotonic};
 use proptest::test_runner::TestCaseResult;
@@ -29,16 +31,26 @@ pub(crate) struct PartitionToRead {
     pub(crate) params: FetchParams,
 }
 
-/// A snapshot of a cache: its exported state and its stats.
+/// A snapshot of a cache: its exported state, its stats, and its last skip times.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct CacheSnapshot {
     pub(crate) state: CacheState,
     pub(crate) stats: CacheStats,
+    /// `FetchCache::quiet_at` for each partition of `state`, in its order.
+    pub(crate) skip_times: Vec<Option<Monotonic>>,
 }
 
 impl CacheSnapshot {
     pub(crate) fn of(cache: &FetchCache) -> Self {
-        Self { state: cache.export(), stats: cache.stats() }
+        let state = cache.export();
+        let mut skip_times = Vec::new();
+        for session in &state.sessions {
+            skip_times.extend(session.partitions.iter().map(|it| {
+                let name = it.topic.as_deref().unwrap_or_default();
+                cache.quiet_at(session.id, it.topic_id, name, it.partition)
+            }));
+        }
+        Self { state, stats: cache.stats(), skip_times }
     }
 
     pub(crate) fn session(&self, id: i32) -> Option<&SessionState> {
@@ -68,6 +80,8 @@ pub(crate) struct FinishCall {
     pub(crate) version: i16,
     pub(crate) uses_topic_ids: bool,
     pub(crate) read_results: Vec<(PartitionKey, ReadResult)>,
+    /// For each read result, whether `FetchCache::slots` has found the slot that it was visited in.
+    pub(crate) found: Vec<bool>,
     pub(crate) included: Vec<bool>,
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
@@ -84,10 +98,15 @@ pub(crate) enum StepOutcome {
     /// The context with this id was asked again for its partitions to read.
     Visited(usize, Vec<PartitionToRead>),
     Finished(FinishCall),
-    Throttled(usize, FetchAnswer),
+    /// A context, the throttle time that was passed in, and the response.
+    Throttled(usize, i32, FetchAnswer),
     Dropped(usize),
     EpochSet(i32, i32),
-    MarkedDirty,
+    /// A change, and the sessions that it was reported to affect.
+    Marked(PartitionKey, Change, Vec<Marked>),
+    MarkedAll,
+    Closed(i32),
+    Reimported,
 }
 
 /// One step, with snapshots of the cache before and after it.
@@ -103,13 +122,16 @@ struct OpenContext {
     context_id: usize,
     context: FetchContext,
     uses_topic_ids: bool,
-    partitions: Vec<PartitionToRead>,
+    /// The result of the last visit. Its slots are used even if the context has become stale.
+    partitions: Vec<(PartitionToRead, Slot)>,
 }
 
 /// A cache and its clients.
 pub(crate) struct Driver {
     pub(crate) cache: FetchCache,
     pub(crate) random: Pcg64Mcg,
+    config: CacheConfig,
+    only_shard: Option<u32>,
     now: i64,
     open_contexts: Vec<OpenContext>,
     next_context_id: usize,
@@ -128,7 +150,13 @@ pub(crate) fn config(cache_params: &CacheParams, tracking: ChangeTracking) -> Ca
         .unwrap()
         .with_cached_partitions_max(cache_params.limits.cached_partitions)
         .with_principal_sessions_max(cache_params.limits.principal_sessions)
+        .with_repeated_partitions_max(cache_params.limits.repeated_partitions)
+        .with_detached_max(
+            cache_params.limits.detached_sessions,
+            cache_params.limits.detached_partitions,
+        )
         .with_first_shard(cache_params.first_shard)
+        .with_hash_seed(cache_params.hash_seed)
         .with_change_tracking(tracking)
 }
 
@@ -139,11 +167,17 @@ pub(crate) fn run(
     operations: &[TimedOperation],
     mut check: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
 ) -> TestCaseResult {
-    let cache = FetchCache::new(config(cache_params, tracking));
+    let config = config(cache_params, tracking);
+    let cache = match cache_params.only_shard {
+        Some(shard) => FetchCache::of_shard(config.clone(), shard).unwrap(),
+        None => FetchCache::new(config.clone()),
+    };
     let mut driver = Driver {
         last_snapshot: CacheSnapshot::of(&cache),
         cache,
         random: Pcg64Mcg::new(0x9e37_79b9),
+        config,
+        only_shard: cache_params.only_shard,
         now: 1000,
         open_contexts: Vec::new(),
         next_context_id: 0,
@@ -182,14 +216,20 @@ pub(crate) fn run(
                 driver.step(&mut check, |driver| driver.set_epoch(*index, *distance))?;
             }
             Operation::MarkChanged(key, change) => driver.step(&mut check, |driver| {
-                let (id, name) = (id(key.1), name(key.0));
-                driver.cache.mark(id, name, key.2, *change, |_| {});
-                Some(StepOutcome::MarkedDirty)
+                let (key, mut marked) = (partition_key(*key), Vec::new());
+                driver.cache.mark(key.id, &key.name, key.partition, *change, |it| marked.push(it));
+                Some(StepOutcome::Marked(key, *change, marked))
             })?,
             Operation::MarkAllChanged => driver.step(&mut check, |driver| {
                 driver.cache.mark_all();
-                Some(StepOutcome::MarkedDirty)
+                Some(StepOutcome::MarkedAll)
             })?,
+            Operation::Close(session) => driver.step(&mut check, |driver| {
+                let id = driver.session_id(*session);
+                driver.cache.close(id);
+                Some(StepOutcome::Closed(id))
+            })?,
+            Operation::Reimport => driver.step(&mut check, |driver| Some(driver.reimport()))?,
         }
     }
     Ok(())
@@ -220,26 +260,26 @@ impl Driver {
         usize::from(index).checked_rem(self.open_contexts.len())
     }
 
-    fn live_session(&self, index: u8) -> Option<SessionState> {
-        let mut sessions = self.cache.export().sessions;
-        let index = usize::from(index).checked_rem(sessions.len())?;
-        Some(sessions.swap_remove(index))
+    fn live_session(&self, index: u8) -> Option<&SessionState> {
+        let sessions = &self.last_snapshot.state.sessions;
+        Some(&sessions[usize::from(index).checked_rem(sessions.len())?])
     }
 
-    fn request(&self, spec: &RequestSpec) -> Request {
-        let session = match spec.session {
-            SessionIdSpec::Live(index) => self.live_session(index),
-            _ => None,
-        };
-        let session_id = match spec.session {
+    fn session_id(&self, spec: SessionIdSpec) -> i32 {
+        match spec {
             SessionIdSpec::Zero => 0,
-            SessionIdSpec::Live(_) => session.as_ref().map_or(0, |session| session.id),
+            SessionIdSpec::Live(index) => self.live_session(index).map_or(0, |session| session.id),
             SessionIdSpec::Issued(index) => usize::from(index)
                 .checked_rem(self.issued_session_ids.len())
                 .map_or(0, |index| self.issued_session_ids[index]),
             SessionIdSpec::Arbitrary(id) => id,
-        };
-        let expected = session.as_ref().map_or(0, |session| session.epoch);
+        }
+    }
+
+    fn request(&self, spec: &RequestSpec) -> Request {
+        let session_id = self.session_id(spec.session);
+        let session = self.last_snapshot.session(session_id);
+        let expected = session.map_or(0, |session| session.epoch);
         let epoch = match spec.epoch {
             EpochSpec::Expected => expected,
             EpochSpec::Final => -1,
@@ -247,7 +287,7 @@ impl Driver {
             EpochSpec::Relative(delta) => expected.wrapping_add(delta),
             EpochSpec::Arbitrary(epoch) => epoch,
         };
-        let version = match (spec.version, &session) {
+        let version = match (spec.version, session) {
             (VersionSpec::Any(version), _) => version,
             (VersionSpec::Matching(index), Some(session)) if session.uses_topic_ids => {
                 13 + i16::from(index % 6)
@@ -255,28 +295,48 @@ impl Driver {
             (VersionSpec::Matching(index), Some(_)) => 7 + i16::from(index % 6),
             (VersionSpec::Matching(index), None) => 7 + i16::from(index % 12),
         };
-        let key = |&(name_index, id_index, partition): &KeySpec| PartitionKey {
-            id: id(id_index),
-            name: name(name_index).to_owned(),
-            partition,
+        let (fetcher, profile) = match session.filter(|_| spec.keeps_profile) {
+            Some(session) => (session.asked_by, session.profile),
+            None => (
+                if spec.is_follower { FetcherKind::Follower } else { FetcherKind::Consumer },
+                Profile { read_committed: spec.read_committed, host: spec.host_profile },
+            ),
         };
+        let mut forgotten: Vec<_> = spec.forgotten.iter().copied().map(partition_key).collect();
+        let cached = session.map(keys).unwrap_or_default().into_iter().enumerate();
+        let cached = cached.filter(|(index, _)| has_bit(spec.forgotten_cached, *index));
+        forgotten.extend(cached.map(|(_, key)| key));
         Request {
             version,
             metadata: FetchMetadata { session_id, epoch },
-            fetcher: if spec.is_follower { FetcherKind::Follower } else { FetcherKind::Consumer },
-            profile: Profile { read_committed: spec.read_committed, host: spec.host_profile },
+            fetcher,
+            profile,
             principal: spec.principal,
-            requested: spec.requested.iter().map(|(it, params)| (key(it), *params)).collect(),
-            forgotten: spec.forgotten.iter().map(key).collect(),
+            requested: spec
+                .requested
+                .iter()
+                .map(|&(it, params)| (partition_key(it), params))
+                .collect(),
+            forgotten,
             names: spec.names,
         }
+    }
+
+    fn reimport(&mut self) -> StepOutcome {
+        let (config, state) = (self.config.clone(), self.cache.export());
+        let imported = match self.only_shard {
+            Some(shard) => FetchCache::import_shard(config, shard, &state),
+            None => FetchCache::import(config, &state),
+        };
+        self.cache = imported.expect("an exported state is valid");
+        StepOutcome::Reimported
     }
 
     fn begin(&mut self, spec: &RequestSpec) -> StepOutcome {
         let request = self.request(spec);
         let now = self.now();
         let context = request.begin(&mut self.cache, now);
-        let partitions = visit(&mut self.cache, &context);
+        let partitions = visit_with_slots(&mut self.cache, &context);
         let context_id = self.next_context_id;
         self.next_context_id += 1;
         let begun = BeginCall {
@@ -285,7 +345,7 @@ impl Driver {
             error: context.error(),
             session_id: context.session_id(),
             partition_count: context.partition_count(),
-            partitions: partitions.clone(),
+            partitions: without_slots(&partitions),
             request,
         };
         self.open_contexts.push(OpenContext {
@@ -300,45 +360,42 @@ impl Driver {
     fn visit_again(&mut self, index: u8) -> Option<StepOutcome> {
         let index = self.context_index(index)?;
         let open = &mut self.open_contexts[index];
-        open.partitions = visit(&mut self.cache, &open.context);
-        Some(StepOutcome::Visited(open.context_id, open.partitions.clone()))
+        open.partitions = visit_with_slots(&mut self.cache, &open.context);
+        Some(StepOutcome::Visited(open.context_id, without_slots(&open.partitions)))
     }
 
     fn finish(&mut self, index: usize, spec: &ReadsSpec) -> StepOutcome {
         let open = self.open_contexts.remove(index);
         let (context_id, context) = (open.context_id, open.context);
-        let mut read_results = spec.read_results_of(&open.partitions);
-        if spec.duplicates_first_read && !read_results.is_empty() {
-            read_results.push(read_results[0].clone());
-        }
-        // A partition that has left the session has no slot and cannot be passed in.
-        let slot =
-            |key: &PartitionKey| self.cache.slots(&context).find(key.id, &key.name, key.partition);
-        let slots: Vec<_> = read_results.iter().map(|(key, _)| slot(key)).collect();
-        let (read_results, mut reads): (Vec<_>, Vec<PartitionRead>) = read_results
-            .into_iter()
-            .zip(slots)
-            .filter_map(|((key, read_result), slot)| {
-                Some(((key, read_result), read_result.to_read(slot?)))
-            })
-            .unzip();
+        let (read_results, slots): (Vec<_>, Vec<_>) =
+            spec.read_results_of(&open.partitions).into_iter().unzip();
+        let with_slots = || read_results.iter().zip(&slots);
+        let mut finder = self.cache.slots(&context);
+        let found = with_slots().map(|((key, _), slot)| {
+            let found = finder.find(key.id, &key.name, key.partition);
+            assert!(found.is_none_or(|found| found == *slot), "{key:?} has two slots");
+            found.is_some()
+        });
+        let found = found.collect();
+        let mut reads: Vec<_> = with_slots().map(|((_, it), slot)| it.to_read(*slot)).collect();
         let sizes = [(); 2].map(|()| self.cache.response_size(&context, &reads));
         let sizing_changed_state = self.last_snapshot.state != self.cache.export();
         let (kind, version) = (context.kind(), context.version());
-        let passed_in = reads.clone();
         let now = self.now();
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
         if kind == ContextKind::Full && response.session_id != 0 {
             self.issued_session_ids.push(response.session_id);
         }
-        let reads_unchanged = passed_in.len() == reads.len()
-            && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
+        let reads_unchanged = with_slots()
+            .map(|((_, read_result), slot)| (*read_result, *slot))
+            .eq(reads.iter().map(|read| (ReadResult::of(read), read.slot())));
         StepOutcome::Finished(FinishCall {
             context_id,
             kind,
             version,
             uses_topic_ids: open.uses_topic_ids,
             read_results,
+            found,
             included: reads.iter().map(PartitionRead::is_included).collect(),
             sizes,
             sizing_changed_state,
@@ -349,7 +406,7 @@ impl Driver {
 
     fn throttle(&mut self, index: usize, ms: i32) -> StepOutcome {
         let open = self.open_contexts.remove(index);
-        StepOutcome::Throttled(open.context_id, self.cache.throttle(open.context, ms))
+        StepOutcome::Throttled(open.context_id, ms, self.cache.throttle(open.context, ms))
     }
 
     fn drop_context(&mut self, index: usize) -> StepOutcome {
@@ -369,60 +426,64 @@ impl Driver {
     }
 }
 
+fn partition_key((name_index, id_index, partition): KeySpec) -> PartitionKey {
+    PartitionKey { id: id(id_index), name: name(name_index).to_owned(), partition }
+}
+
+/// Whether the bit of this index is set. The bits repeat.
+const fn has_bit(bits: u16, index: usize) -> bool {
+    bits >> (index % 16) & 1 == 1
+}
+
 /// Returns the partitions that a context has to read.
 pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<PartitionToRead> {
-    let partitions = cache.visit(context).map(|it| PartitionToRead {
-        key: PartitionKey {
-            id: it.topic_id,
-            name: it.topic.map(|name| name.as_str().to_owned()).unwrap_or_default(),
-            partition: it.partition,
-        },
-        is_resolved: it.topic.is_some(),
-        params: it.params,
+    without_slots(&visit_with_slots(cache, context))
+}
+
+fn visit_with_slots(
+    cache: &mut FetchCache,
+    context: &FetchContext,
+) -> Vec<(PartitionToRead, Slot)> {
+    let visit = cache.visit(context);
+    let (at_least, at_most) = visit.size_hint();
+    let partitions = visit.map(|it| {
+        let name = it.topic.map(|name| name.as_str().to_owned()).unwrap_or_default();
+        let key = PartitionKey { id: it.topic_id, name, partition: it.partition };
+        (PartitionToRead { key, is_resolved: it.topic.is_some(), params: it.params }, it.slot)
     });
-    partitions.collect()
+    let partitions: Vec<_> = partitions.collect();
+    assert!((at_least..=at_most.expect("a visit has a bound")).contains(&partitions.len()));
+    partitions
+}
+
+fn without_slots(partitions: &[(PartitionToRead, Slot)]) -> Vec<PartitionToRead> {
+    partitions.iter().map(|(partition, _)| partition.clone()).collect()
 }
 
 impl ReadsSpec {
     /// Returns the read results for these partitions.
-    pub(crate) fn read_results_of(
+    fn read_results_of(
         &self,
-        partitions: &[PartitionToRead],
-    ) -> Vec<(PartitionKey, ReadResult)> {
+        partitions: &[(PartitionToRead, Slot)],
+    ) -> Vec<((PartitionKey, ReadResult), Slot)> {
         let mut read_results: Vec<_> = partitions
             .iter()
             .enumerate()
-            .filter(|(index, _)| self.omitted >> (index % 16) & 1 == 0)
-            .map(|(index, partition)| {
+            .filter(|(index, _)| !has_bit(self.omitted, *index))
+            .map(|(index, (partition, slot))| {
                 let read_result = self.read_results[index % self.read_results.len()];
-                (partition.key.clone(), read_result)
+                ((partition.key.clone(), read_result), *slot)
             })
             .collect();
         if self.errors_last {
-            read_results.sort_by_key(|(_, read_result)| read_result.error != ErrorCode::None);
+            read_results.sort_by_key(|((_, read_result), _)| read_result.error != ErrorCode::None);
         }
         if self.is_reversed {
             read_results.reverse();
         }
+        if self.duplicates_first_read {
+            read_results.extend(read_results.first().cloned());
+        }
         read_results
     }
-}
-
-/// Whether two reads are equal in everything but `is_included`, which `finish` sets.
-fn is_same_read(before: &PartitionRead, after: &PartitionRead) -> bool {
-    let fields = |read: &PartitionRead| {
-        let read_result = ReadResult {
-            error: read.error(),
-            high_watermark: read.high_watermark(),
-            log_start: read.log_start_offset(),
-            records: read.records_size(),
-            has_preferred_replica: read.has_preferred_replica(),
-            has_diverging_epoch: read.has_diverging_epoch(),
-            has_current_leader: read.has_current_leader(),
-            has_snapshot_id: read.has_snapshot_id(),
-            aborted_transactions: read.aborted_transactions(),
-        };
-        (read.slot(), read_result, read.is_revisited())
-    };
-    fields(before) == fields(after)
 }

@@ -14,7 +14,9 @@ pub(crate) fn encode(
     partitions: &[ResponsePartition<'_>],
 ) -> Vec<u8> {
     let mut body = BodyWriter { is_flexible: version >= 12, bytes: Vec::new() };
-    body.put(&0_i32.to_be_bytes());
+    if version >= 1 {
+        body.put(&0_i32.to_be_bytes());
+    }
     if version >= 7 {
         body.put(&error.to_be_bytes());
         body.put(&session_id.to_be_bytes());
@@ -103,7 +105,7 @@ impl BodyWriter {
             self.put(&(-1_i32).to_be_bytes());
         }
         self.put_length(read_result.records as usize);
-        self.bytes.extend((0..read_result.records).map(|_| 0));
+        self.put(&vec![0; read_result.records as usize]);
         let mut tagged = Vec::new();
         // Each tagged field is a struct, which ends with its own empty list of tagged fields.
         if read_result.has_diverging_epoch {

@@ -58,9 +58,13 @@ pub(crate) struct RequestSpec {
     pub(crate) read_committed: bool,
     /// `Profile::host`: the broker's fingerprint of everything else that affects reads.
     pub(crate) host_profile: u64,
+    /// A request of a live session ignores the fields above, and repeats its last request's.
+    pub(crate) keeps_profile: bool,
     pub(crate) principal: u64,
     pub(crate) requested: Vec<(KeySpec, FetchParams)>,
     pub(crate) forgotten: Vec<KeySpec>,
+    /// A bit for each partition of a live session that is forgotten too.
+    pub(crate) forgotten_cached: u16,
     pub(crate) names: TopicNamesById,
 }
 
@@ -93,6 +97,9 @@ pub(crate) enum Operation {
     SetEpochNearWrap(u8, i32),
     MarkChanged(KeySpec, Change),
     MarkAllChanged,
+    Close(SessionIdSpec),
+    /// Replaces the cache by an import of its export. The open contexts are kept.
+    Reimport,
 }
 
 /// An operation, and the milliseconds by which the clock moves before it.
@@ -120,17 +127,24 @@ fn clock_step_ms() -> impl Strategy<Value = i64> {
 
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        4 => request().prop_map(Operation::Begin),
-        12 => (request(), reads()).prop_map(|(request, reads)| Operation::Fetch(request, reads)),
-        1 => any::<u8>().prop_map(Operation::VisitAgain),
-        5 => (any::<u8>(), reads()).prop_map(|(index, reads)| Operation::Finish(index, reads)),
-        1 => (any::<u8>(), 1..500_i32).prop_map(|(index, ms)| Operation::Throttle(index, ms)),
-        1 => any::<u8>().prop_map(Operation::Drop),
-        1 => (any::<u8>(), 0..3_i32).prop_map(|(index, distance)| {
-            Operation::SetEpochNearWrap(index, distance)
-        }),
-        2 => (key(), change()).prop_map(|(key, change)| Operation::MarkChanged(key, change)),
-        1 => Just(Operation::MarkAllChanged),
+        6 => request().prop_map(Operation::Begin).boxed(),
+        14 => (request(), reads())
+            .prop_map(|(request, reads)| Operation::Fetch(request, reads))
+            .boxed(),
+        5 => (any::<u8>(), reads())
+            .prop_map(|(index, reads)| Operation::Finish(index, reads))
+            .boxed(),
+        4 => (0..4, any::<u8>(), 0..3_i32)
+            .prop_map(|(kind, index, number)| match kind {
+                0 => Operation::VisitAgain(index),
+                1 => Operation::Throttle(index, number),
+                2 => Operation::Drop(index),
+                _ => Operation::SetEpochNearWrap(index, number),
+            })
+            .boxed(),
+        6 => (key(), change()).prop_map(|(key, change)| Operation::MarkChanged(key, change)).boxed(),
+        2 => select(vec![Operation::MarkAllChanged, Operation::Reimport]).boxed(),
+        1 => session_id().prop_map(Operation::Close).boxed(),
     ]
 }
 
@@ -140,60 +154,84 @@ fn change() -> impl Strategy<Value = Change> {
         Change::HighWatermark,
         Change::LastStableOffset,
         Change::LogStartOffset,
+        Change::Truncated,
         Change::Leadership,
+        Change::Metadata,
+        Change::ReplicaSelection,
         Change::FollowerState,
         Change::Unspecified,
     ])
 }
 
-fn request() -> impl Strategy<Value = RequestSpec> {
-    let session = prop_oneof![
+fn session_id() -> impl Strategy<Value = SessionIdSpec> {
+    prop_oneof![
         4 => Just(SessionIdSpec::Zero),
         9 => any::<u8>().prop_map(SessionIdSpec::Live),
         1 => any::<u8>().prop_map(SessionIdSpec::Issued),
         1 => select(&[-1, i32::MIN, i32::MAX, i32::MAX - 7, 268_435_455, 1, 2, 3])
             .prop_map(SessionIdSpec::Arbitrary),
-    ];
+    ]
+}
+
+fn request() -> impl Strategy<Value = RequestSpec> {
     let epoch = prop_oneof![
-        10 => Just(EpochSpec::Expected),
-        5 => Just(EpochSpec::Initial),
+        2 => select(&[EpochSpec::Expected, EpochSpec::Initial]),
         1 => Just(EpochSpec::Final),
         1 => (-1..=1_i32).prop_map(EpochSpec::Relative),
         1 => select(&[-2, i32::MIN, i32::MAX, 1]).prop_map(EpochSpec::Arbitrary),
     ];
+    let metadata = prop_oneof![
+        4 => any::<u8>().prop_map(|index| (SessionIdSpec::Live(index), EpochSpec::Expected)),
+        2 => Just((SessionIdSpec::Zero, EpochSpec::Initial)),
+        2 => (session_id(), epoch),
+    ];
     let version = prop_oneof![
         6 => any::<u8>().prop_map(VersionSpec::Matching),
-        1 => (4..=18_i16).prop_map(VersionSpec::Any),
+        1 => (0..=19_i16).prop_map(VersionSpec::Any),
     ];
-    let identity = (any::<bool>(), prop::bool::weighted(0.1), 0..2_u64, 0..3_u64);
+    let weighted = prop::bool::weighted;
+    let identity = (weighted(0.5), weighted(0.3), 0..2_u64, weighted(0.85), 0..3_u64);
     let lists = (
         prop_oneof![
-            40 => vec((key(), params()), 0..5),
-            1 => vec((any_key(), params()), 0..60),
+            32 => vec((key(), params()), 0..5).boxed(),
+            6 => strided_runs().boxed(),
+            1 => vec((any_key(), params()), 0..40).boxed(),
         ],
-        prop_oneof![
-            40 => vec(key(), 0..1),
-            20 => vec(key(), 0..5),
-            1 => vec(any_key(), 0..250),
-        ],
+        prop_oneof![2 => Just(Vec::new()), 1 => vec(key(), 0..5)],
+        // None, some, nearly all or all.
+        select(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x0001, 0x5a5a, 0x00ff, 0xfffe, 0x7fff, 0xffff]),
         names(),
     );
-    (session, epoch, version, identity, lists).prop_map(
-        |(session, epoch, version, identity, lists)| {
-            let (is_follower, read_committed, host_profile, principal) = identity;
-            let (requested, forgotten, names) = lists;
-            RequestSpec {
-                session,
-                epoch,
-                version,
-                is_follower,
-                read_committed,
-                host_profile,
-                principal,
-                requested,
-                forgotten,
-                names,
-            }
+    (metadata, version, identity, lists).prop_map(|((session, epoch), version, identity, lists)| {
+        let (is_follower, read_committed, host_profile, keeps_profile, principal) = identity;
+        let (requested, forgotten, forgotten_cached, names) = lists;
+        RequestSpec {
+            session,
+            epoch,
+            version,
+            is_follower,
+            read_committed,
+            host_profile,
+            keeps_profile,
+            principal,
+            requested,
+            forgotten,
+            forgotten_cached,
+            names,
+        }
+    })
+}
+
+/// Partitions with a constant stride, for each of a few topics, or few for each of many topics.
+fn strided_runs() -> impl Strategy<Value = Vec<(KeySpec, FetchParams)>> {
+    let topics_and_partitions = select(&[(1_u8, 24), (3, 8), (2, 3), (12, 2), (9, 1)]);
+    let first = select(&[0, 0, 2, -1, i32::MAX - 2]);
+    (topics_and_partitions, first, select(&[1, 1, 2, -1, 0]), params()).prop_map(
+        |((topics, partitions), first, stride, params)| {
+            let run = |topic| {
+                (0..partitions).map(move |index| (topic, topic, first.wrapping_add(index * stride)))
+            };
+            (1..=topics).flat_map(run).map(|key| (key, params)).collect()
         },
     )
 }
@@ -221,9 +259,9 @@ fn names() -> impl Strategy<Value = TopicNamesById> {
 }
 
 fn params() -> impl Strategy<Value = FetchParams> {
-    let epoch =
-        || prop_oneof![2 => Just(None), 2 => (0..3_i32).prop_map(Some), 1 => Just(Some(-1))];
-    (0..4_i64, -1..2_i64, 0..3_i32, epoch(), epoch()).prop_map(
+    let offset = || select(&[-1, 0, 1, 2, i64::MIN, i64::MAX]);
+    let epoch = || select(&[None, Some(0), Some(1), Some(i32::MAX), Some(-1), Some(i32::MIN)]);
+    (offset(), offset(), -1..2_i32, epoch(), epoch()).prop_map(
         |(fetch_offset, log_start_offset, max_bytes, leader_epoch, last_fetched_epoch)| {
             FetchParams {
                 fetch_offset,
@@ -251,34 +289,34 @@ fn read_result() -> impl Strategy<Value = ReadResult> {
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::UnknownTopicId,
         ErrorCode::UnknownServerError,
-    ])
-    .prop_map(ReadResult::failed);
-    let tiered = (0..3_i64, 0..2_i64).prop_map(|(high_watermark, log_start)| ReadResult {
-        error: ErrorCode::OffsetMovedToTieredStorage,
-        ..ReadResult::ok(high_watermark, log_start)
-    });
-    let records = prop_oneof![4 => Just(0_u32), 2 => 1..100_u32, 1 => 100..300_u32];
-    let successful =
-        (-1..3_i64, -1..2_i64, records).prop_map(|(high_watermark, log_start, records)| {
-            ReadResult { records, ..ReadResult::ok(high_watermark, log_start) }
-        });
+    ]);
+    let records = select(&[0, 0, 0, 0, 0, 0, 1, 2, 126, 127]);
+    let high_watermark = select(&[-1, 0, 1, 1, 1, 1, i64::MIN, i64::MAX]);
+    let offsets_and_records = (high_watermark, select(&[-1, 0, 0, 0, 1]), records);
     let rarely_true = || prop::bool::weighted(0.1);
-    let extras = (
-        rarely_true(),
-        rarely_true(),
-        rarely_true(),
-        rarely_true(),
-        option::weighted(0.3, prop_oneof![0..3_u32, Just(130_u32)]),
-    );
-    let base = prop_oneof![8 => successful, 2 => error, 1 => tiered];
-    (base, extras).prop_map(|(base, extras)| ReadResult {
-        has_preferred_replica: extras.0,
-        has_diverging_epoch: extras.1,
-        has_current_leader: extras.2,
-        has_snapshot_id: extras.3,
-        aborted_transactions: extras.4,
-        ..base
-    })
+    let error = option::weighted(0.2, (error, any::<bool>()));
+    let flags = [rarely_true(), rarely_true(), rarely_true(), rarely_true(), rarely_true()];
+    let aborted_transactions = select(&[None, None, None, Some(0), Some(1), Some(2)]);
+    (offsets_and_records, error, flags, aborted_transactions).prop_map(
+        |((high_watermark, log_start, records), error, flags, aborted_transactions)| {
+            let successful = ReadResult { records, ..ReadResult::ok(high_watermark, log_start) };
+            // Some errors come with offsets, as `OFFSET_MOVED_TO_TIERED_STORAGE` does.
+            let base = match error {
+                None => successful,
+                Some((error, true)) => ReadResult { error, ..successful },
+                Some((error, false)) => ReadResult::failed(error),
+            };
+            ReadResult {
+                has_preferred_replica: flags[0],
+                has_diverging_epoch: flags[1],
+                has_current_leader: flags[2],
+                has_snapshot_id: flags[3],
+                needs_revisit: flags[4],
+                aborted_transactions,
+                ..base
+            }
+        },
+    )
 }
 
 /// A cache config that is small enough for the cache to fill up.
@@ -288,18 +326,29 @@ pub(crate) fn cache_params() -> impl Strategy<Value = CacheParams> {
     let session_partitions = prop_oneof![6 => Just(1000_u32), 1 => 1..5_u32];
     let cached_partitions = prop_oneof![6 => Just(u64::MAX), 1 => 1..12_u64];
     let principal_sessions = prop_oneof![6 => Just(u32::MAX), 1 => 0..3_u32];
-    let limits = (session_partitions, cached_partitions, principal_sessions);
-    (shards, prop_oneof![1 => Just(0_u32), 9 => 1..4_u32, 1 => Just(8)], first_shard, limits)
-        .prop_map(|(shards, slots, first_shard, limits)| CacheParams {
+    let repeated_partitions = prop_oneof![5 => Just(1000_u32), 1 => 0..3_u32];
+    let detached = select(&[(32, 1000), (32, 1000), (0, 1000), (1, 1000), (2, 3), (32, 0)]);
+    let limits =
+        (session_partitions, cached_partitions, principal_sessions, repeated_partitions, detached);
+    let slots = prop_oneof![1 => Just(0_u32), 12 => 1..4_u32, 2 => Just(8)];
+    let only_shard = option::weighted(0.2, 0..8_u32);
+    (shards, slots, first_shard, only_shard, any::<u64>(), limits).prop_map(
+        |(shards, slots, first_shard, only_shard, hash_seed, limits)| CacheParams {
             shards,
             // The slot count is not always a multiple of the shard count.
             slots: slots * shards + slots % shards,
             eviction_ms: 100,
             first_shard,
+            only_shard: only_shard.map(|shard| shard % shards),
+            hash_seed,
             limits: Limits {
                 session_partitions: limits.0,
                 cached_partitions: limits.1,
                 principal_sessions: limits.2,
+                repeated_partitions: limits.3,
+                detached_sessions: limits.4.0,
+                detached_partitions: limits.4.1,
             },
-        })
+        },
+    )
 }

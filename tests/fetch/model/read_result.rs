@@ -15,6 +15,7 @@ pub(crate) struct ReadResult {
     pub(crate) has_current_leader: bool,
     pub(crate) has_snapshot_id: bool,
     pub(crate) aborted_transactions: Option<u32>,
+    pub(crate) needs_revisit: bool,
 }
 
 impl ReadResult {
@@ -30,6 +31,7 @@ impl ReadResult {
             has_current_leader: false,
             has_snapshot_id: false,
             aborted_transactions: None,
+            needs_revisit: false,
         }
     }
 
@@ -66,6 +68,25 @@ impl ReadResult {
         if let Some(count) = self.aborted_transactions {
             read = read.with_aborted_transactions(count);
         }
+        if self.needs_revisit {
+            read = read.with_revisit();
+        }
         read
+    }
+
+    /// The inverse of `to_read`.
+    pub(crate) const fn of(read: &PartitionRead) -> Self {
+        Self {
+            error: read.error(),
+            high_watermark: read.high_watermark(),
+            log_start: read.log_start_offset(),
+            records: read.records_size(),
+            has_preferred_replica: read.has_preferred_replica(),
+            has_diverging_epoch: read.has_diverging_epoch(),
+            has_current_leader: read.has_current_leader(),
+            has_snapshot_id: read.has_snapshot_id(),
+            aborted_transactions: read.aborted_transactions(),
+            needs_revisit: read.is_revisited(),
+        }
     }
 }

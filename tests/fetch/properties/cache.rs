@@ -44,7 +44,7 @@ proptest! {
         cache_params in cache_params(),
         operations in operations(60),
     ) {
-        let mut checker = ModelChecker::new(&cache_params);
+        let mut checker = ModelChecker::new(&cache_params, ChangeTracking::Off);
         crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, |_, step| {
             checker.replay(step)?;
             let model = &checker.model;
@@ -73,7 +73,7 @@ proptest! {
         cache_params in cache_params(),
         operations in operations(60),
     ) {
-        let mut checker = ModelChecker::new(&cache_params);
+        let mut checker = ModelChecker::new(&cache_params, ChangeTracking::Off);
         crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, |_, step| {
             checker.replay(step)?;
             for shard in &checker.model.shards {
@@ -164,7 +164,10 @@ fn fs_06_a_creation_evicts_at_most_one_session_and_a_rejected_creation_none() {
                 .filter(|&id| step.after.session(id).is_none())
                 .collect();
             let evicted = finished.response.evicted.map(|it| it.session_id);
-            prop_assert_eq!(removed, Vec::from_iter(evicted));
+            // A response with too many repeated partitions ends its own session.
+            let is_over_limit = step.after.stats.over_limit > step.before.stats.over_limit;
+            let ended = is_over_limit.then_some(finished.response.session_id);
+            prop_assert_eq!(removed, evicted.into_iter().chain(ended).collect::<Vec<_>>());
             if finished.response.session_id == 0 {
                 prop_assert_eq!(evicted, None);
             }
@@ -179,6 +182,8 @@ fn fs_07_evictions_are_the_creations_that_removed_a_session() {
         |_, step| {
             let evicted = match &step.outcome {
                 StepOutcome::Finished(finished) => u64::from(finished.response.evicted.is_some()),
+                // The counters start again.
+                StepOutcome::Reimported => return Ok(()),
                 _ => 0,
             };
             let counted = step.after.stats.evictions() - step.before.stats.evictions();

@@ -40,6 +40,7 @@
 mod cache;
 mod end_to_end;
 mod equality;
+mod eviction;
 mod responses;
 mod sessions;
 

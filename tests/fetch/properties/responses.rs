@@ -216,7 +216,7 @@ fn fs_20_a_throttled_response_does_not_change_the_session() {
                     let epoch = FetchMetadata::next_epoch(begun.request.metadata.epoch);
                     incremental.insert(begun.context_id, (begun.session_id, epoch));
                 }
-                StepOutcome::Throttled(context, response) => {
+                StepOutcome::Throttled(context, _, response) => {
                     prop_assert_eq!(&step.before.state, &step.after.state);
                     let Some((id, epoch)) = incremental.get(context) else {
                         prop_assert_eq!(response.session_id, 0);

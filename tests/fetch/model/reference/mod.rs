@@ -1,16 +1,20 @@
 //! A reference model of the broker's side of fetch sessions: linear searches, a topic name in every
 //! entry, and sorted maps that are always up to date. It is slow, but easy to verify.
 
+mod marks;
 mod session;
 mod shard;
 
+pub(crate) use marks::Mark;
 pub(crate) use session::{SessionEntry, next_epoch};
 
 use crate::model::encoding::{ResponsePartition, encode};
 use crate::model::read_result::ReadResult;
 use crate::model::request::{PartitionKey, Request};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::fetch::{ContextKind, EvictionReason, FetcherKind, Profile};
+use kafka_coordination::fetch::{
+    Change, ChangeTracking, ContextKind, EvictionReason, FetcherKind, Profile,
+};
 use session::{Session, add_requested_partitions};
 use shard::{Shard, SharedSession};
 use std::cell::RefCell;
@@ -23,6 +27,9 @@ pub(crate) struct CacheParams {
     pub(crate) slots: u32,
     pub(crate) eviction_ms: i64,
     pub(crate) first_shard: i32,
+    /// The shard of a cache from `FetchCache::of_shard`.
+    pub(crate) only_shard: Option<u32>,
+    pub(crate) hash_seed: u64,
     pub(crate) limits: Limits,
 }
 
@@ -32,6 +39,9 @@ pub(crate) struct Limits {
     pub(crate) session_partitions: u32,
     pub(crate) cached_partitions: u64,
     pub(crate) principal_sessions: u32,
+    pub(crate) repeated_partitions: u32,
+    pub(crate) detached_sessions: u32,
+    pub(crate) detached_partitions: u32,
 }
 
 /// The event counters of `CacheStats`.
@@ -74,6 +84,18 @@ pub(crate) struct Model {
     pub(crate) next_shard: i32,
     pub(crate) counts: EventCounters,
     limits: Limits,
+    only_shard: Option<u32>,
+    tracking: ChangeTracking,
+}
+
+/// A session that a change has affected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MarkedSession {
+    pub(crate) id: i32,
+    pub(crate) fetcher: FetcherKind,
+    pub(crate) is_waiting: bool,
+    /// See `Session::skip_times`.
+    pub(crate) skip_times: [Option<i64>; 2],
 }
 
 /// Kafka's `FetchContext`: the state of a fetch between its request and its response.
@@ -112,16 +134,18 @@ pub(crate) struct Response {
 }
 
 impl Model {
-    pub(crate) fn new(cache_params: &CacheParams) -> Self {
+    pub(crate) fn new(cache_params: &CacheParams, tracking: ChangeTracking) -> Self {
         let max_entries = (cache_params.slots / cache_params.shards) as usize;
-        let shards =
-            (0..cache_params.shards).map(|_| Shard::new(max_entries, cache_params.eviction_ms));
+        let shards = (0..cache_params.shards)
+            .map(|_| Shard::new(max_entries, cache_params.eviction_ms, cache_params.limits));
         Self {
             shards: shards.collect(),
             ids_per_shard: i32::MAX / cache_params.shards as i32,
             next_shard: cache_params.first_shard,
             counts: EventCounters::default(),
             limits: cache_params.limits,
+            only_shard: cache_params.only_shard,
+            tracking,
         }
     }
 
@@ -162,10 +186,7 @@ impl Model {
     fn classify(&mut self, request: &Request, now: i64) -> ContextState {
         let metadata = request.metadata;
         if metadata.epoch == 0 || metadata.epoch == -1 {
-            let shard = self.shard_of(metadata.session_id);
-            if shard.is_some_and(|shard| self.shards[shard].remove(metadata.session_id)) {
-                self.counts.closed += 1;
-            }
+            self.close(metadata.session_id);
             let mut entries = Vec::new();
             add_requested_partitions(&mut entries, request);
             if metadata.epoch == -1 {
@@ -193,8 +214,7 @@ impl Model {
         }
         let added = session.borrow_mut().update(request);
         if session.borrow().entries.is_empty() {
-            self.shards[shard].remove(metadata.session_id);
-            self.counts.closed += 1;
+            self.close(metadata.session_id);
             let mut entries = Vec::new();
             add_requested_partitions(&mut entries, request);
             return ContextState::Sessionless(entries);
@@ -203,6 +223,10 @@ impl Model {
         {
             let mut session = session.borrow_mut();
             session.epoch = next_epoch(metadata.epoch);
+            session.is_waiting = true;
+            if (session.last_fetcher, session.profile) != (request.fetcher, request.profile) {
+                session.mark_all();
+            }
             session.last_fetcher = request.fetcher;
             session.profile = request.profile;
             for entry in &mut session.entries {
@@ -214,23 +238,82 @@ impl Model {
             && (size > self.limits.session_partitions as usize
                 || self.partitions() as u64 > self.limits.cached_partitions)
         {
-            self.shards[shard].remove(metadata.session_id);
-            self.counts.over_limit += 1;
+            self.remove_over_limit(&session);
         }
         ContextState::Incremental(session, next_epoch(metadata.epoch))
     }
 
-    /// The partitions to read, in order.
-    pub(crate) fn partitions_to_read(context: &Context) -> Vec<SessionEntry> {
+    pub(crate) fn close(&mut self, id: i32) {
+        if self.shard_of(id).is_some_and(|shard| self.shards[shard].remove(id)) {
+            self.counts.closed += 1;
+        }
+    }
+
+    /// Removes a session if it is cached. Its last request does not count as detached.
+    fn remove_over_limit(&mut self, session: &SharedSession) {
+        session.borrow_mut().is_waiting = false;
+        let id = session.borrow().id;
+        if let Some((shard, _)) = self.find(id).filter(|(_, it)| Rc::ptr_eq(it, session)) {
+            self.shards[shard].remove(id);
+            self.counts.over_limit += 1;
+        }
+    }
+
+    pub(crate) fn reimport(&mut self) {
+        self.shards.iter_mut().for_each(Shard::reimport);
+        self.counts = EventCounters::default();
+    }
+
+    /// Marks a partition. Returns the affected sessions by ascending id.
+    pub(crate) fn mark(&self, key: &PartitionKey, change: Change) -> Vec<MarkedSession> {
+        let mark = |session: &SharedSession| {
+            let mut session = session.borrow_mut();
+            if session.mark.is_none() || !session.is_affected_by(change) {
+                return None;
+            }
+            let entry = session.entry_mut(key)?;
+            let before = entry.clone();
+            entry.mark = Mark::NewlyDirty;
+            Some(MarkedSession {
+                id: session.id,
+                fetcher: session.last_fetcher,
+                is_waiting: session.is_waiting,
+                skip_times: session.skip_times(&before),
+            })
+        };
+        self.sessions().iter().filter_map(mark).collect()
+    }
+
+    pub(crate) fn mark_all(&self) {
+        for session in self.sessions() {
+            session.borrow_mut().mark_all();
+        }
+    }
+
+    /// All partitions of a fetch, in order.
+    pub(crate) fn partitions_of(context: &Context) -> Vec<SessionEntry> {
         match &context.state {
-            ContextState::Error(_) => Vec::new(),
             ContextState::Sessionless(entries)
             | ContextState::Full(RequestedSession { entries, .. }) => entries.clone(),
-            ContextState::Incremental(session, epoch) => {
-                let session = session.borrow();
-                // The reads of a superseded fetch are ignored.
-                if session.epoch == *epoch { session.entries.clone() } else { Vec::new() }
+            _ => {
+                context.current_session().map(|it| it.borrow().entries.clone()).unwrap_or_default()
             }
+        }
+    }
+
+    /// The partitions to read, in order.
+    pub(crate) fn visit(context: &Context) -> Vec<SessionEntry> {
+        match context.current_session() {
+            Some(session) => session.borrow_mut().visit(),
+            None => Self::partitions_of(context),
+        }
+    }
+
+    /// Ends the wait of a session's last request, which has got its response.
+    fn end_wait(&mut self, session: &SharedSession) {
+        session.borrow_mut().is_waiting = false;
+        for shard in &mut self.shards {
+            shard.detached.retain(|it| !Rc::ptr_eq(it, session));
         }
     }
 
@@ -252,7 +335,7 @@ impl Model {
             }
             ContextState::Incremental(session, epoch) => {
                 let mut session = session.borrow_mut();
-                let is_current = session.epoch == *epoch;
+                let is_current = session.is_current(*epoch);
                 let mut include = |(key, read_result): &(PartitionKey, ReadResult)| {
                     let entry = session.entry_mut(key);
                     let includes =
@@ -292,6 +375,7 @@ impl Model {
         new_session_id: i32,
         now: i64,
     ) -> Response {
+        let repeated_count = Self::repeated_count(context, read_results);
         let mut response = Response {
             error: ErrorCode::None,
             session_id: 0,
@@ -306,14 +390,34 @@ impl Model {
                 self.create(requested_session, read_results, new_session_id, now, &mut response);
             }
             ContextState::Incremental(session, epoch) => {
-                let session = session.borrow();
-                response.session_id = session.id;
-                if session.epoch != *epoch {
+                response.session_id = session.borrow().id;
+                if session.borrow().is_current(*epoch) {
+                    session.borrow_mut().update_marks(read_results);
+                    self.end_wait(session);
+                    if repeated_count > self.limits.repeated_partitions as usize {
+                        self.remove_over_limit(session);
+                    }
+                } else {
                     response.error = ErrorCode::InvalidFetchSessionEpoch;
                 }
             }
         }
         response
+    }
+
+    /// How many partitions a response would include without records and with their last offsets.
+    fn repeated_count(context: &Context, read_results: &[(PartitionKey, ReadResult)]) -> usize {
+        let Some(session) = context.current_session() else { return 0 };
+        let mut session = session.borrow().clone();
+        let is_repeated = |(key, read_result): &&(PartitionKey, ReadResult)| {
+            session.entry_mut(key).is_some_and(|entry| {
+                let before = (entry.high_watermark, entry.log_start);
+                entry.must_respond(read_result, true)
+                    && read_result.records == 0
+                    && before == (entry.high_watermark, entry.log_start)
+            })
+        };
+        read_results.iter().filter(is_repeated).count()
     }
 
     fn create(
@@ -353,7 +457,8 @@ impl Model {
             self.counts.rejected += 1;
             return;
         }
-        let shard_index = (self.next_shard & i32::MAX) as usize % self.shards.len();
+        let round_robin = (self.next_shard & i32::MAX) as usize % self.shards.len();
+        let shard_index = self.only_shard.map_or(round_robin, |shard| shard as usize);
         self.next_shard = self.next_shard.wrapping_add(1);
         let ids = self.session_id_range(shard_index);
         let shard = &mut self.shards[shard_index];
@@ -386,6 +491,10 @@ impl Model {
             last_used: now,
             epoch: 1,
             cached_size: -1,
+            is_waiting: false,
+            is_lost: false,
+            mark: (self.tracking == ChangeTracking::On).then_some(Mark::NewlyDirty),
+            last_skipped: None,
         }));
         shard.sessions.push(Rc::clone(&session));
         shard.touch(&session, now);
@@ -394,7 +503,7 @@ impl Model {
         response.evicted = evicted;
     }
 
-    pub(crate) fn throttle(context: &Context, throttle_time_ms: i32) -> Response {
+    pub(crate) fn throttle(&mut self, context: &Context, throttle_time_ms: i32) -> Response {
         let mut response = Response {
             error: ErrorCode::None,
             session_id: 0,
@@ -403,9 +512,10 @@ impl Model {
             included: Vec::new(),
         };
         if let ContextState::Incremental(session, epoch) = &context.state {
-            let session = session.borrow();
-            response.session_id = session.id;
-            if session.epoch != *epoch {
+            response.session_id = session.borrow().id;
+            if session.borrow().is_current(*epoch) {
+                self.end_wait(session);
+            } else {
                 response.error = ErrorCode::InvalidFetchSessionEpoch;
             }
         }
@@ -421,6 +531,16 @@ impl Model {
 }
 
 impl Context {
+    /// The session of an incremental fetch, unless the fetch is superseded or lost.
+    fn current_session(&self) -> Option<&SharedSession> {
+        match &self.state {
+            ContextState::Incremental(session, epoch) if session.borrow().is_current(*epoch) => {
+                Some(session)
+            }
+            _ => None,
+        }
+    }
+
     pub(crate) const fn kind(&self) -> ContextKind {
         match self.state {
             ContextState::Error(_) => ContextKind::Error,

@@ -1,5 +1,6 @@
 //! One session, as a list with linear search.
 
+use super::marks::Mark;
 use crate::model::read_result::ReadResult;
 use crate::model::request::{PartitionKey, Request};
 use crate::model::topic_set::{TopicNamesById, resolve_topic_name};
@@ -14,6 +15,7 @@ pub(crate) struct SessionEntry {
     pub(crate) params: FetchParams,
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
+    pub(crate) mark: Mark,
 }
 
 impl SessionEntry {
@@ -25,6 +27,7 @@ impl SessionEntry {
             params: normalize_epochs(params),
             high_watermark: -1,
             log_start: -1,
+            mark: Mark::Clean,
         };
         if request.uses_topic_ids() {
             entry.key.name.clear();
@@ -126,6 +129,14 @@ pub(crate) struct Session {
     pub(crate) epoch: i32,
     /// -1 until the session is first touched.
     pub(crate) cached_size: i64,
+    /// Whether the last accepted request has no response yet.
+    pub(crate) is_waiting: bool,
+    /// Whether the cache has kept nothing to finish that request with.
+    pub(crate) is_lost: bool,
+    /// `None` without change tracking, which ends with the session's removal.
+    pub(crate) mark: Option<Mark>,
+    /// The time of the last request that skipped the clean partitions.
+    pub(crate) last_skipped: Option<i64>,
 }
 
 impl Session {
@@ -133,9 +144,19 @@ impl Session {
         matches!(self.fetcher, FetcherKind::Follower)
     }
 
+    /// Whether the request before this epoch gets a normal response.
+    pub(crate) const fn is_current(&self, next_epoch: i32) -> bool {
+        self.epoch == next_epoch && !self.is_lost
+    }
+
     /// Applies an accepted request's lists; returns how many partitions it added.
     pub(crate) fn update(&mut self, request: &Request) -> usize {
         let added = add_requested_partitions(&mut self.entries, request);
+        if self.mark.is_some() {
+            for (key, _) in &request.requested {
+                self.entry_mut(key).unwrap().mark = Mark::NewlyDirty;
+            }
+        }
         for key in &request.forgotten {
             self.entries.retain(|entry| !entry.key.is_same(key, self.uses_topic_ids));
         }

@@ -1,5 +1,6 @@
 //! One shard: its sessions and the three sorted maps by which they are evicted.
 
+use super::Limits;
 use super::session::Session;
 use kafka_coordination::fetch::EvictionReason;
 use std::cell::RefCell;
@@ -28,6 +29,9 @@ pub(crate) struct Shard {
     pub(crate) sessions: Vec<SharedSession>,
     pub(crate) eviction_maps: EvictionMaps,
     pub(crate) partitions: i64,
+    /// The removed sessions whose last request has no response yet, oldest first.
+    pub(crate) detached: Vec<SharedSession>,
+    limits: Limits,
 }
 
 /// Whether `now - since` exceeds `threshold`, computed without overflow.
@@ -36,7 +40,7 @@ fn exceeds(threshold: i64, since: i64, now: i64) -> bool {
 }
 
 impl Shard {
-    pub(crate) const fn new(max_entries: usize, eviction_ms: i64) -> Self {
+    pub(crate) const fn new(max_entries: usize, eviction_ms: i64, limits: Limits) -> Self {
         Self {
             max_entries,
             eviction_ms,
@@ -47,6 +51,8 @@ impl Shard {
                 evictable_by_privileged: BTreeSet::new(),
             },
             partitions: 0,
+            detached: Vec::new(),
+            limits,
         }
     }
 
@@ -83,6 +89,10 @@ impl Shard {
         let is_match = |session: &SharedSession| session.borrow().id == id;
         let Some(index) = self.sessions.iter().position(is_match) else { return false };
         let session = self.sessions.remove(index);
+        session.borrow_mut().mark = None;
+        if session.borrow().is_waiting {
+            self.detach(&session);
+        }
         let session = session.borrow();
         let eviction_key = (session.is_privileged(), session.cached_size, id);
         self.eviction_maps.last_used.remove(&(session.last_used, id));
@@ -90,6 +100,33 @@ impl Shard {
         self.eviction_maps.evictable_by_privileged.remove(&eviction_key);
         self.partitions -= session.cached_size;
         true
+    }
+
+    fn detach(&mut self, session: &SharedSession) {
+        let partitions = |session: &SharedSession| session.borrow().entries.len();
+        let partitions_max = self.limits.detached_partitions as usize;
+        if partitions(session) > partitions_max {
+            session.borrow_mut().is_lost = true;
+            return;
+        }
+        self.detached.push(Rc::clone(session));
+        while self.detached.len() > self.limits.detached_sessions as usize
+            || self.detached.iter().map(partitions).sum::<usize>() > partitions_max
+        {
+            self.detached.remove(0).borrow_mut().is_lost = true;
+        }
+    }
+
+    /// Replaces the sessions by copies that know of no request in progress.
+    pub(crate) fn reimport(&mut self) {
+        for session in self.detached.drain(..) {
+            session.borrow_mut().is_lost = true;
+        }
+        for session in &mut self.sessions {
+            let copy = Session { is_waiting: false, ..session.borrow().clone() };
+            session.borrow_mut().is_lost = true;
+            *session = Rc::new(RefCell::new(copy));
+        }
     }
 
     /// Evicts a session if that is needed and allowed. Returns the evicted session, or `Err` if the
