@@ -377,6 +377,9 @@ impl fmt::Display for ErrorCode {
     }
 }
 
+/// So that `?` converts a code to `Box<dyn Error>`.
+impl core::error::Error for ErrorCode {}
+
 /// A string is not the name of an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("not the name of a Kafka error code")]

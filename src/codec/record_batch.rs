@@ -107,6 +107,12 @@ impl RecordBatchError {
     }
 }
 
+impl From<RecordBatchError> for ErrorCode {
+    fn from(error: RecordBatchError) -> Self {
+        error.code()
+    }
+}
+
 impl From<Malformed> for RecordBatchError {
     fn from(malformed: Malformed) -> Self {
         match malformed {

@@ -13,6 +13,13 @@ use crate::topic::{TopicId, TopicName};
 pub struct Slot(pub(super) u32);
 
 impl Slot {
+    /// Creates a slot, for a host that stores sessions itself and calls
+    /// [`inclusion`](super::inclusion) and [`retention`](super::retention), which ignore its value.
+    /// A [`FetchCache`](super::FetchCache) needs the slots of its own context.
+    pub const fn new(index: u32) -> Self {
+        Self(index)
+    }
+
     /// The slot as an index. Slots are dense: the index is below the highest partition count that
     /// the session or full request has had. A host can use it to index an array.
     pub const fn as_usize(self) -> usize {

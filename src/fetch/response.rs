@@ -36,14 +36,14 @@ impl Reported {
 /// ```
 /// use kafka_coordination::fetch::{PartitionRead, Reported, Slot, inclusion};
 ///
-/// fn high_watermark_decreases(slot: Slot) {
-///     let reported = Reported { high_watermark: 10, log_start_offset: 0 };
-///     let (is_included, _) = inclusion(reported, &PartitionRead::new(slot, 10, 0));
-///     assert!(!is_included);
-///     let (is_included, reported) = inclusion(reported, &PartitionRead::new(slot, 9, 0));
-///     assert!(is_included);
-///     assert_eq!(reported.high_watermark, 9);
-/// }
+/// let reported = Reported { high_watermark: 10, log_start_offset: 0 };
+/// let (is_included, _) = inclusion(reported, &PartitionRead::new(Slot::new(0), 10, 0));
+/// assert!(!is_included);
+///
+/// // A high watermark that decreases is reported too.
+/// let (is_included, reported) = inclusion(reported, &PartitionRead::new(Slot::new(0), 9, 0));
+/// assert!(is_included);
+/// assert_eq!(reported.high_watermark, 9);
 /// ```
 #[doc(alias = "maybeUpdateResponseData")]
 #[inline]
@@ -91,6 +91,15 @@ pub enum Retention {
 /// `reported` holds the partition's reported offsets after the response to `read`.
 ///
 /// `None` means that another read would find nothing to report unless the partition changes.
+///
+/// ```
+/// use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclusion, retention};
+///
+/// let read = PartitionRead::new(Slot::new(0), 10, 0);
+/// assert_eq!(retention(Reported::NOTHING, &read), Some(Retention::Untold));
+/// let (_, reported) = inclusion(Reported::NOTHING, &read);
+/// assert_eq!(retention(reported, &read), None);
+/// ```
 #[inline]
 pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> {
     if read.records_size() > 0 || read.is_revisited() {

@@ -218,6 +218,9 @@ impl RecordBatch<'_> {
     /// Like [`producer_batch`](Self::producer_batch), with the base offset that the log assigns:
     /// for a batch from a client or coordinator.
     ///
+    /// The bytes keep the sender's base offset. The host writes the new one into their first eight
+    /// bytes, big-endian, before it stores them. The checksum does not cover it.
+    ///
     /// # Errors
     /// The errors of [`producer_batch`](Self::producer_batch), and [`RecordBatchError::Offsets`].
     pub fn producer_batch_at(&self, base_offset: i64) -> Result<ProducerBatch, RecordBatchError> {

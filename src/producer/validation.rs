@@ -492,6 +492,12 @@ impl ProducerAppendError {
     }
 }
 
+impl From<ProducerAppendError> for ErrorCode {
+    fn from(error: ProducerAppendError) -> Self {
+        error.code()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -159,6 +159,12 @@ impl VerificationError {
     }
 }
 
+impl From<VerificationError> for ErrorCode {
+    fn from(error: VerificationError) -> Self {
+        error.code()
+    }
+}
+
 /// Verifications.
 impl ProducerStates {
     /// Starts the verification of a transaction with its coordinator, or joins the pending
