@@ -24,7 +24,6 @@ impl Input<'_> {
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
-#[allow(deprecated, reason = "its log commits writes in any order, and has no offsets")]
 fn run(mut input: Input<'_>) {
     let config = TransactionConfig::default().with_expiration_ms(input.integer()).with_ids_max(50);
     let mut epoch = 1;
@@ -50,14 +49,14 @@ fn run(mut input: Input<'_>) {
         };
         last_request_id += 1;
         let request = RequestId(last_request_id);
-        match operation % 12 {
+        match operation % 13 {
             0 => {
                 let length = usize::from(input.byte()).min(input.0.len());
                 let (value, rest) = input.0.split_at(length);
                 input.0 = rest;
                 let _ = coordinator.replay(&[0, 0, 0, 1, b'a'], Some(value));
             }
-            1 => coordinator.loaded_at(0, 0, env),
+            1 => coordinator.loaded_at(input.integer(), input.integer(), env),
             2 | 3 => {
                 pending_requests.insert(last_request_id);
                 let init = InitProducerId {
@@ -87,8 +86,8 @@ fn run(mut input: Input<'_>) {
             8 if !writes.is_empty() => {
                 let write = writes[usize::from(input.byte()) % writes.len()];
                 let code = ErrorCode::from_code(i16::from(input.byte())).unwrap_or(ErrorCode::None);
-                let result = if code.is_none() { Ok(()) } else { Err(code) };
-                coordinator.appended(write, result, env);
+                let result = if code.is_none() { Ok(input.integer()) } else { Err(code) };
+                coordinator.appended_at(write, result, env);
             }
             9 if !markers.is_empty() => {
                 let (mark, partition) = markers[usize::from(input.byte()) % markers.len()];
@@ -103,6 +102,7 @@ fn run(mut input: Input<'_>) {
                 epoch += i32::from(input.byte() % 2);
                 coordinator = TransactionCoordinator::new(config.clone(), epoch);
             }
+            12 => coordinator.committed(input.integer(), env),
             _ => {}
         }
         execute_effects(&mut coordinator, &mut pending_requests, &mut writes, &mut markers);
