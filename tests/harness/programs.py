@@ -40,7 +40,7 @@ def build(example, features="wire"):
     """Builds an example of the project and returns the path of the program; or finds it in $BUILT_EXAMPLES."""
     if directory := os.environ.get("BUILT_EXAMPLES"):
         return Path(directory, example)
-    # This one is only a package, so that the crate's tests do not build its dependencies.
+    # As a package, it does without the dependencies of the other examples.
     option, name = ("--package", f"kafka-coordination-{example}") if example == "diskless" else ("--example", example)
     command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
