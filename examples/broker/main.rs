@@ -1,8 +1,8 @@
-//! A Kafka-compatible broker in one process, and the reference for how to embed
-//! `kafka-coordination`.
+//! A Kafka-compatible broker in one process, which uses all of `kafka-coordination`. To learn how
+//! to embed the crate, start from the much shorter `examples/exactly_once.rs`.
 //!
 //! ```text
-//! cargo run --release --example broker --features wire -- --listen 127.0.0.1:9092 --topic demo:12
+//! cargo run --release -p kafka-coordination-broker -- --listen 127.0.0.1:9092 --topic demo:12
 //! ```
 //!
 //! Kafka clients can produce to it, also idempotently and in transactions, and consume from it,

@@ -7,6 +7,7 @@ import java.lang.management.OperatingSystemMXBean;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.DoubleSummaryStatistics;
 import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.TimeUnit;
@@ -131,8 +132,8 @@ public final class Comparison {
         Comparison comparison = new Comparison(words.remove("--quick"), words.remove("--once"));
         String filter = String.join(" ", words);
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
-        out.println("| operation | Kafka | crate | Kafka / crate |");
-        out.println("| --- | --- | --- | --- |");
+        out.println("| operation | Kafka | crate | Kafka / crate | its range over the rounds |");
+        out.println("| --- | --- | --- | --- | --- |");
         for (Operation operation : OPERATIONS) {
             for (int size : operation.sizes) {
                 String name = operation.name.replace("#", String.format(Locale.ROOT, "%,d", size));
@@ -153,8 +154,10 @@ public final class Comparison {
         while (rounds.size() < roundCount) {
             rounds.add(new Round(kafka(operation, size), crate(operation, size)));
         }
+        DoubleSummaryStatistics ratios = rounds.stream().mapToDouble(Round::overCrate).summaryStatistics();
         return String.join(" | ", time(median(rounds, Round::kafka)), time(median(rounds, Round::crate)),
-            digits(median(rounds, Round::overCrate)) + "×");
+            digits(median(rounds, Round::overCrate)) + "×",
+            digits(ratios.getMin()) + " to " + digits(ratios.getMax()));
     }
 
     /** Returns the median of several JMH iterations after a warm-up, in a forked JVM. */
