@@ -35,8 +35,8 @@ pub struct GroupMetadata {
 pub struct RefreshDeadline {
     /// When the hash is recomputed.
     pub at: Monotonic,
-    /// The group epoch of the update that set this deadline. If the group's epoch is lower, the
-    /// write of that update's record failed.
+    /// The group epoch of the update that set this deadline, or that made up for its failed write.
+    /// If the group's epoch is lower, the write of that update's record failed.
     pub epoch: i32,
 }
 
@@ -77,6 +77,7 @@ pub enum GroupChange {
 #[must_use = "a decision takes effect by being committed"]
 pub struct GroupUpdate {
     from_epoch: i32,
+    from_hash: MetadataHash,
     epoch: i32,
     metadata_hash: MetadataHash,
     /// The refresh deadline that the update sets, if any.
@@ -133,6 +134,9 @@ impl GroupMetadata {
 
     /// Exports the whole state, for use elsewhere in this process. Every state can be imported.
     /// Kafka persists only the arguments of [`new`](Self::new).
+    ///
+    /// The state does not say which refreshes were requested since an earlier decision. If you
+    /// commit that update after the import, call [`request_refresh`](Self::request_refresh) next.
     pub const fn export(&self) -> GroupMetadataState {
         let Self { epoch, metadata_hash, deadline, is_refresh_lost, .. } = *self;
         GroupMetadataState { epoch, metadata_hash, deadline, is_refresh_lost }
@@ -213,6 +217,7 @@ impl GroupMetadata {
         let at = now.saturating_add(REFRESH_INTERVAL_MS);
         Ok(GroupUpdate {
             from_epoch: self.epoch,
+            from_hash: self.metadata_hash,
             epoch,
             metadata_hash,
             deadline: Some(RefreshDeadline { at, epoch }),
@@ -235,6 +240,7 @@ impl GroupMetadata {
     ) -> Result<GroupUpdate, GroupMetadataError> {
         Ok(GroupUpdate {
             from_epoch: self.epoch,
+            from_hash: self.metadata_hash,
             epoch: self.next_epoch()?,
             metadata_hash: metadata_hash.unwrap_or(self.metadata_hash),
             deadline: None,
@@ -244,7 +250,7 @@ impl GroupMetadata {
     }
 
     /// Applies an update, after its record, if any, is written. A refresh that was requested in the
-    /// meantime is still due.
+    /// meantime is still due, or due again if it was completed.
     ///
     /// A host that exposes the new state of a group before its record is durable, as Kafka does,
     /// commits at once, and [loads](Self::load) the last durable record if the write fails.
@@ -256,12 +262,26 @@ impl GroupMetadata {
             let (expected, actual) = (update.from_epoch, self.epoch);
             return Err(GroupMetadataError::Superseded { expected, actual });
         }
-        self.epoch = update.epoch;
-        self.metadata_hash = update.metadata_hash;
-        if update.is_hash_fresh {
-            self.is_refresh_lost = false;
+        // After a rollback the group can be at the same epoch again, with another hash.
+        let is_outdated = update.requests != self.requests
+            || update.from_hash.as_i64() != self.metadata_hash.as_i64();
+        if update.is_bump() {
+            self.epoch = update.epoch;
+            self.metadata_hash = update.metadata_hash;
         }
-        if update.deadline.is_some() && update.requests == self.requests {
+        if update.is_hash_fresh && self.is_refresh_lost {
+            self.is_refresh_lost = false;
+            // The refresh is lost again if this update is rolled back.
+            if let Some(deadline) = &mut self.deadline
+                && deadline.epoch < update.epoch
+            {
+                deadline.epoch = update.epoch;
+            }
+        }
+        if is_outdated {
+            // A later refresh may have set a deadline, which does not hold for this update's hash.
+            self.deadline = None;
+        } else if update.deadline.is_some() {
             self.deadline = update.deadline;
         }
         Ok(())
@@ -305,5 +325,23 @@ impl From<StoredMetadata> for GroupMetadataState {
     fn from(stored: StoredMetadata) -> Self {
         let StoredMetadata::V1 { epoch, metadata_hash, deadline, is_refresh_lost } = stored;
         Self { epoch, metadata_hash, deadline, is_refresh_lost }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marking_a_group_as_refreshed_equals_a_refresh_with_its_stored_hash() {
+        let (hash, now) = (MetadataHash::from_i64(7), Monotonic::from_millis(1_000));
+        for is_refresh_lost in [false, true] {
+            let mut marked = GroupMetadata { is_refresh_lost, ..GroupMetadata::new(5, hash) };
+            let mut refreshed = marked;
+            marked.mark_refreshed(now);
+            let update = refreshed.decide_refresh(hash, GroupChange::Unchanged, now).unwrap();
+            refreshed.commit(update).unwrap();
+            assert_eq!(marked, refreshed);
+        }
     }
 }

@@ -102,6 +102,21 @@ fn a_refresh_requested_before_the_commit_is_still_due() {
     );
 }
 
+/// A topic is created and deleted again while the group's record is being written.
+#[test]
+fn a_refresh_is_due_again_if_an_earlier_update_is_committed_after_it() {
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders", "payments"]);
+    let hash = coordinator.stored_hash("g");
+    coordinator.create_topic(PAYMENTS, "payments", &[&[1]]);
+    let update = coordinator.decide_refresh("g", GroupChange::Unchanged);
+    coordinator.apply_delta(|delta| _ = delta.delete_topic(PAYMENTS));
+    assert!(!coordinator.heartbeat_bumps_epoch("g"), "the stored hash is right again");
+    coordinator.metadata("g").commit(update).unwrap();
+    assert!(coordinator.heartbeat_bumps_epoch("g"), "the committed hash covers the deleted topic");
+    assert_eq!(coordinator.stored_hash("g"), hash);
+}
+
 #[test]
 fn a_join_and_a_leave_each_bump_the_epoch_and_update_the_hash() {
     let mut coordinator = Coordinator::with_orders();
