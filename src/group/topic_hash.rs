@@ -403,4 +403,18 @@ mod tests {
         assert!(cached.map(|racks| combination_key(racks).unwrap()).is_sorted_by(|a, b| a < b));
         assert_eq!((combination_key(&[0; 5]), combination_key(&[65_535])), (None, None));
     }
+
+    #[test]
+    fn combinations_are_cached_up_to_256_entries_and_16_kib() {
+        // A rack takes 8 bytes, and 2 for each code unit.
+        for (units, cached) in [(3, 256), (508, 16), (509, 15)] {
+            let mut cache = RackCache::new();
+            for index in 0..cached + 2 {
+                let rack = cache.intern(&alloc::format!("{index:0units$}"));
+                cache.append_racks(&mut [rack], &mut Vec::new());
+            }
+            assert_eq!(cache.combinations.len(), cached, "racks of {units} code units");
+            assert_eq!(cache.combination_bytes.len(), cached * (8 + 2 * units));
+        }
+    }
 }

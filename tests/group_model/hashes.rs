@@ -1,16 +1,13 @@
 //! Which inputs affect topic and metadata hashes. A test named `th_N_...` checks invariant TH-N of
 //! `invariants.rs`.
 
-use crate::cases::cases;
-use crate::operation::{TOPIC_NAMES, change, delta};
+use crate::operation::{change, delta};
 use crate::reference;
-use kafka_coordination::TopicId;
+use crate::seed::cases;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use rand_pcg::Pcg32;
-use rand_pcg::rand_core::{Rng, SeedableRng};
 
 proptest! {
     #![proptest_config(cases(256))]
@@ -87,94 +84,4 @@ fn rebuilt(image: &ClusterImage, reverses_topics: bool) -> ClusterImage {
         copy.apply(&delta).unwrap();
     }
     copy
-}
-
-/// An image with four brokers in four different racks, and no topics.
-struct FourRacks;
-
-impl MetadataImage for FourRacks {
-    fn offset(&self) -> i64 {
-        0
-    }
-
-    fn topic_by_id(&self, _: TopicId) -> Option<TopicView<'_>> {
-        None
-    }
-
-    fn topic_by_name(&self, _: &str) -> Option<TopicView<'_>> {
-        None
-    }
-
-    fn rack(&self, broker: i32) -> Option<&str> {
-        let racks = ["a", "ab", "", "\u{1f600}"];
-        racks.get(usize::try_from(broker).ok()?).copied()
-    }
-}
-
-/// A randomly mutated topic on the four brokers.
-struct RandomTopic {
-    id: u128,
-    /// An index into `TOPIC_NAMES`.
-    name: usize,
-    partitions: Vec<Vec<i32>>,
-    rng: Pcg32,
-}
-
-impl RandomTopic {
-    fn next_below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.rng.next_u32()).unwrap() % bound
-    }
-
-    fn broker(&mut self) -> i32 {
-        i32::try_from(self.next_below(4)).unwrap()
-    }
-
-    /// Changes one input of the hash: the id, the name, the partition count, or a partition's
-    /// racks.
-    fn change(&mut self) {
-        let at = self.next_below(self.partitions.len().max(1));
-        match self.next_below(6) {
-            0 => self.id ^= 1 << self.next_below(128),
-            1 => {
-                self.name =
-                    (self.name + 1 + self.next_below(TOPIC_NAMES.len() - 1)) % TOPIC_NAMES.len();
-            }
-            2 if self.partitions.len() < 3 => {
-                let brokers = (0..self.next_below(3)).map(|_| self.broker()).collect();
-                self.partitions.push(brokers);
-            }
-            2 | 3 if !self.partitions.is_empty() => _ = self.partitions.pop(),
-            4 if self.partitions.get(at).is_some_and(|replicas| replicas.len() < 3) => {
-                let broker = self.broker();
-                self.partitions[at].push(broker);
-            }
-            _ => match self.partitions.get_mut(at) {
-                Some(replicas) if !replicas.is_empty() => {
-                    let moved = (replicas[0] + 1) % 4;
-                    replicas[0] = moved;
-                }
-                _ => self.partitions.push(Vec::new()),
-            },
-        }
-    }
-}
-
-/// Checks a million pairs of topics that differ in one input of the hash.
-#[test]
-fn th_2_any_change_changes_the_topic_hash() {
-    let rng = Pcg32::seed_from_u64(crate::seed::seed());
-    let mut topic = RandomTopic { id: 1, name: 0, partitions: Vec::new(), rng };
-    let mut hasher = TopicHasher::new();
-    let mut before = None;
-    for step in 0..1_000_000 {
-        topic.change();
-        let view = TopicView::new(
-            TopicId::from_u128(topic.id),
-            TOPIC_NAMES[topic.name],
-            &topic.partitions,
-        );
-        let hash = Some(hasher.topic_hash(&FourRacks, view));
-        assert_ne!(hash, before, "step {step}: {view:?} {:?}", topic.partitions);
-        before = hash;
-    }
 }

@@ -20,10 +20,10 @@
 //! - TH-12: the metadata hash depends only on the image and the subscribed topic names.
 //! - TH-13: a metadata update returns each group with a subscribed topic whose hash has changed.
 
-use crate::cases::cases;
 use crate::driver::{Driver, StepOutcome, run};
 use crate::operation::{GROUPS, TOPIC_NAMES, operations};
 use crate::reference;
+use crate::seed::cases;
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{
     GroupChange, GroupMetadata, MetadataHash, REFRESH_INTERVAL_MS, Subscriptions,
@@ -74,7 +74,7 @@ proptest! {
             for group in GROUPS {
                 let topics: Vec<_> = driver.subscriptions.topics(group).map(TopicName::as_str).collect();
                 let mut expected: Vec<_> = driver.topic_names(group).collect();
-                expected.sort_by_key(|name| name.encode_utf16().collect::<Vec<_>>());
+                reference::sort_names(&mut expected);
                 prop_assert_eq!(topics, expected);
             }
             let subscribed = GROUPS.iter().filter(|group| driver.topic_names(group).next().is_some());

@@ -9,7 +9,7 @@ use proptest::sample::select;
 pub(crate) const TOPIC_NAMES: [&str; 6] = ["a", "ab", "b", "\u{ffff}", "\u{1f600}", "internal"];
 pub(crate) const GROUPS: [&str; 4] = ["g", "h", "i", "j"];
 const RACKS: [&str; 6] = ["", "r", "s", "rs", "\u{fffd}", "\u{10000}"];
-/// Some ids collide in the 64-bit broker mask, and some in the 1024-slot rack table.
+/// Some ids collide in the 64-bit broker mask.
 const BROKERS: [i32; 6] = [0, 1, 2, 64, 65, 1024];
 
 /// An operation on the cluster metadata or on a group.
