@@ -461,18 +461,24 @@ mod tests {
         session.generation = u32::MAX;
         session.next_generation();
         assert_eq!(session.topic_id_map.iter().collect::<Vec<_>>(), before);
+        // This builder has the same generation as the last one before the wrap-around.
+        fetch_once(&mut session, old, "foo");
+        assert_eq!(session.topic_names().map(|(id, _)| id).collect::<Vec<_>>(), [old]);
     }
 
     #[test]
     fn an_update_of_one_partition_visits_no_other() {
-        let mut session = FetcherSession::new(1);
         let (id, topic) = (TopicId::from_u128(7), &TopicName::from("foo"));
-        fetch_once(&mut session, id, topic);
-        let generation = session.generation;
-        let changed =
-            SessionPartition { id, topic, partition: 1, params: FetchParams::new(5, 100) };
-        assert_eq!(session.update([], [changed]).to_send().len(), 1);
-        let visited = [0, 1, 2].map(|slot| session.entries.get(slot).seen_generation > generation);
-        assert_eq!(visited, [false, true, false]);
+        for partition in 0..PARTITIONS {
+            let mut session = FetcherSession::new(1);
+            fetch_once(&mut session, id, topic);
+            let generation = session.generation;
+            let changed =
+                SessionPartition { id, topic, partition, params: FetchParams::new(5, 100) };
+            assert_eq!(session.update([], [changed]).to_send().len(), 1);
+            let entries = [0, 1, 2].map(|slot| session.entries.get(slot));
+            let visited = entries.iter().filter(|entry| entry.seen_generation > generation);
+            assert_eq!(visited.map(|entry| entry.data.partition).collect::<Vec<_>>(), [partition]);
+        }
     }
 }

@@ -157,7 +157,9 @@ pub(crate) fn operation() -> impl Strategy<Value = Operation> {
             .boxed(),
         2 => select(vec![Operation::Error, Operation::Close, Operation::Clone]).boxed(),
         1 => any::<(u64, bool)>()
-            .prop_map(|(seed, skips_to_last_epoch)| Operation::Restore { seed, skips_to_last_epoch })
+            .prop_map(|(seed, skips_to_last_epoch)| {
+                Operation::Restore { seed, skips_to_last_epoch }
+            })
             .boxed(),
     ]
 }

@@ -185,3 +185,21 @@ fn partitions_of_one_topic_are_forgotten_together() {
     assert_eq!(forgotten(plan, 12), expected);
     assert_eq!(forgotten(plan, 13), expected);
 }
+
+#[test]
+fn altered_partitions_are_sent_in_the_order_of_the_session_after_one_has_rejoined() {
+    let build = |session: &mut FetcherSession, partitions: &[i32], offset| -> Vec<i32> {
+        let requested = partitions.iter().map(|&it| (TOPIC_ID_A, "foo", it, at_offset(offset)));
+        let plan = build_request(session, &requested.collect::<Vec<_>>());
+        plan.to_send().map(|sent| sent.partition).collect()
+    };
+    for session_order in [[1, 2, 0], [0, 2, 1], [0, 1, 2]] {
+        for builder_order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+            let mut session = open_session(&[0, 1, 2].map(|it| key(TOPIC_ID_A, "foo", it)));
+            // The last partition leaves the session, and rejoins it at the end.
+            build(&mut session, &session_order[..2], 0);
+            build(&mut session, &session_order, 0);
+            assert_eq!(build(&mut session, &builder_order, 1), session_order, "{builder_order:?}");
+        }
+    }
+}

@@ -142,7 +142,9 @@ fn operation() -> impl Strategy<Value = Operation> {
                 _ => Operation::SetEpochNearWrap(index, number),
             })
             .boxed(),
-        6 => (key(), change()).prop_map(|(key, change)| Operation::MarkChanged(key, change)).boxed(),
+        6 => (key(), change())
+            .prop_map(|(key, change)| Operation::MarkChanged(key, change))
+            .boxed(),
         2 => select(vec![Operation::MarkAllChanged, Operation::Reimport]).boxed(),
         1 => session_id().prop_map(Operation::Close).boxed(),
     ]

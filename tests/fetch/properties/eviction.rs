@@ -1,4 +1,4 @@
-//! The cache evicts the same sessions as its reference model, in runs of little else than evictions.
+//! The cache evicts the same sessions as its reference model, in runs that keep it full.
 
 use crate::model::differential::ModelChecker;
 use crate::model::driver::run;
