@@ -5,23 +5,19 @@
 use super::batch::LogError;
 use super::identity::LogEpoch;
 use super::log::PartitionLog;
-use super::transactions::TransactionShard;
 use super::validation::ValidBatch;
 use crate::error_code::ErrorCode;
 use crate::producer::{Guard, NO_SEQUENCE, TransactionSupport};
-use crate::request_id::RequestId;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
-use crate::transaction::{
-    AddPartitions, ProducerKey, TopicPartitions, TransactionEnv, TransactionResponse,
-};
+use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions, TransactionResponse};
 use crate::transaction_version::TransactionVersion;
 
 /// A pending transaction verification (KIP-890): it asks the transaction coordinator whether a
 /// producer may start a transaction in a partition.
 ///
-/// Pass it to [`TransactionShard::verify`], or send [its request](Self::with_request) to another
-/// broker. [`PartitionLog::finish_admission`] takes the outcome.
+/// Pass it to [`TransactionShard::verify`](super::TransactionShard::verify), or send [its
+/// request](Self::with_request) to another broker. [`PartitionLog::finish_admission`] takes the outcome.
 /// A pending verification does not allow an append:
 ///
 /// ```compile_fail,E0308
@@ -61,9 +57,10 @@ pub struct Admitted {
 /// The outcome of an [`Admission`]: what the transaction coordinator has responded, or why it has
 /// not.
 ///
-/// Only a coordinator's response makes a successful outcome: [`TransactionShard::verify`], a
-/// [`TransactionResponse`], or with the feature `wire` a decoded `AddPartitionsToTxn` response
-/// (`AdmissionBatch::outcomes`). An error code does not:
+/// Only a coordinator's response makes a successful outcome:
+/// [`TransactionShard::verify`](super::TransactionShard::verify), a [`TransactionResponse`], or with
+/// the feature `wire` a decoded `AddPartitionsToTxn` response (`AdmissionBatch::outcomes`). An error
+/// code does not:
 ///
 /// ```compile_fail,E0308
 /// use kafka_coordination::ErrorCode;
@@ -94,8 +91,8 @@ impl AdmissionOutcome {
     }
 }
 
-/// Converts the deferred response to [`TransactionShard::verify`]. The response to another kind of
-/// request is a failure.
+/// Converts the deferred response to [`TransactionShard::verify`](super::TransactionShard::verify).
+/// The response to another kind of request is a failure.
 impl From<TransactionResponse> for AdmissionOutcome {
     fn from(response: TransactionResponse) -> Self {
         match response {
@@ -103,30 +100,6 @@ impl From<TransactionResponse> for AdmissionOutcome {
             TransactionResponse::AddPartitions(Err(error)) => Self::failed(error.code()),
             _ => Self::failed(ErrorCode::UnknownServerError),
         }
-    }
-}
-
-impl TransactionShard {
-    /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
-    /// verifies it, depending on the version of the client's request. Returns the outcome, or
-    /// `None` if it follows as the response to `request`. O(log partitions) to verify, and
-    /// O(partitions of the transaction) to add.
-    #[must_use = "a verification has no other response"]
-    pub fn verify(
-        &mut self,
-        request: RequestId,
-        transactional_id: &str,
-        admission: &Admission,
-        env: &mut TransactionEnv<'_>,
-    ) -> Option<AdmissionOutcome> {
-        admission.with_request(transactional_id, |add_partitions, verify_only| {
-            if verify_only {
-                let verified = self.coordinator.verify_one(add_partitions);
-                return Some(TransactionResponse::AddPartitions(verified).into());
-            }
-            self.coordinator.add_partitions(request, add_partitions, env);
-            None
-        })
     }
 }
 

@@ -15,7 +15,6 @@ use super::live_records::{LiveBatch, LiveRecords};
 use super::read::ReadLimits;
 use super::stored_batches::StoredBatches;
 use super::validation::ValidBatch;
-use super::{GroupShard, Shard as _, TransactionShard};
 use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::events::{error, info, warn};
@@ -30,10 +29,13 @@ use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 use crate::transaction::{ProducerKey, TransactionMarker};
 
+pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(super) const TRANSACTION_TOPIC: &str = "__transaction_state";
+
 /// The topics that only their coordinators write to.
 const COORDINATOR_TOPICS: &[&str] = &[
-    "__consumer_offsets",
-    "__transaction_state",
+    OFFSETS_TOPIC,
+    TRANSACTION_TOPIC,
     #[cfg(feature = "share")]
     "__share_group_state",
 ];
@@ -220,7 +222,7 @@ impl PartitionLog {
 
     /// Whether the log is a coordinator's, in which a record stays live until its key has another.
     pub(super) fn is_compacted_coordinators(&self) -> bool {
-        [GroupShard::TOPIC, TransactionShard::TOPIC].contains(&self.partition.topic.as_str())
+        [OFFSETS_TOPIC, TRANSACTION_TOPIC].contains(&self.partition.topic.as_str())
     }
 
     /// The log start offset.
@@ -474,7 +476,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        if self.partition.topic.as_str() == GroupShard::TOPIC
+        if self.partition.topic.as_str() == OFFSETS_TOPIC
             && !core::mem::replace(&mut self.logged.misrouted_marker, true)
         {
             let partition = self.partition.partition;

@@ -2,7 +2,7 @@
 
 use super::batch::{LogBatch, LogError};
 use super::load::load_from;
-use super::log::PartitionLog;
+use super::log::{OFFSETS_TOPIC, PartitionLog, TRANSACTION_TOPIC};
 use super::validation::Decompress;
 use super::{GroupShard, TransactionShard};
 use crate::codec::RecordBatch;
@@ -105,7 +105,7 @@ mod sealed {
 }
 
 impl Shard for GroupShard {
-    const TOPIC: &'static str = "__consumer_offsets";
+    const TOPIC: &'static str = OFFSETS_TOPIC;
     type Env<'a> = GroupEnv<'a>;
     type Output = GroupOutput;
     type Response = GroupResponse;
@@ -160,7 +160,7 @@ impl Shard for GroupShard {
 }
 
 impl Shard for TransactionShard {
-    const TOPIC: &'static str = "__transaction_state";
+    const TOPIC: &'static str = TRANSACTION_TOPIC;
     type Env<'a> = TransactionEnv<'a>;
     type Output = TransactionOutput;
     type Response = TransactionResponse;

@@ -12,7 +12,7 @@ use crate::producer::Origin;
 use crate::request_id::RequestId;
 use crate::transaction::{
     MarkId, MarkOutcome, TransactionConfig, TransactionCoordinator, TransactionEffect,
-    TransactionEnv, TransactionOutput, TransactionStats,
+    TransactionEnv, TransactionOutput, TransactionResponse, TransactionStats,
 };
 
 /// A [`TransactionCoordinator`] that writes to a [`PartitionLog`], under one leader epoch.
@@ -99,6 +99,28 @@ impl TransactionShard {
         env: &mut TransactionEnv<'_>,
     ) {
         self.coordinator.marked(mark, outcomes, env);
+    }
+
+    /// Runs a transaction verification (KIP-890): adds the partition to the transaction or only
+    /// verifies it, depending on the version of the client's request. Returns the outcome, or
+    /// `None` if it follows as the response to `request`. O(log partitions) to verify, and
+    /// O(partitions of the transaction) to add.
+    #[must_use = "a verification has no other response"]
+    pub fn verify(
+        &mut self,
+        request: RequestId,
+        transactional_id: &str,
+        admission: &Admission,
+        env: &mut TransactionEnv<'_>,
+    ) -> Option<AdmissionOutcome> {
+        admission.with_request(transactional_id, |add_partitions, verify_only| {
+            if verify_only {
+                let verified = self.coordinator.verify_one(add_partitions);
+                return Some(TransactionResponse::AddPartitions(verified).into());
+            }
+            self.coordinator.add_partitions(request, add_partitions, env);
+            None
+        })
     }
 
     /// Like [`verify`](Self::verify), with an error code.

@@ -4,7 +4,7 @@
 //! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
 //!   exactly-once semantics is rejected, or is impossible.
 //! - [`restart_mistakes`]: each mistake in a restart or a load is refused or logged.
-//! - `async_storage`: the write queue, checkpoints, and storage that assigns offsets.
+//! - [`async_storage`]: the write queue, checkpoints, and storage that assigns offsets.
 //! - [`coordinator_compaction`]: the cleaner on the logs of both coordinators.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
@@ -23,7 +23,6 @@
 
 extern crate alloc;
 
-#[cfg(feature = "wire")]
 mod async_storage;
 mod cluster;
 mod coordinator_compaction;
