@@ -333,7 +333,7 @@ impl PartitionLog {
             error!(partition = %self.partition(), %error, "a checkpoint may have batches that are not stored");
             // No replay brings back the state of deleted batches, so the recovery has to fall back
             // to an older checkpoint.
-            let producers = (self.start_offset() > 0).then_some(INVALID_PRODUCER);
+            let producers = (self.start_offset() > 0).then(invalid_producer);
             Checkpoint {
                 offset: 0,
                 producers: producers.into_iter().collect(),
@@ -344,13 +344,6 @@ impl PartitionLog {
 }
 
 /// An entry that neither a snapshot file nor a checkpoint at offset 0 may have.
-const INVALID_PRODUCER: SnapshotEntry = SnapshotEntry {
-    producer_id: -1,
-    producer_epoch: -1,
-    last_sequence: -1,
-    last_offset: -1,
-    offset_delta: 0,
-    timestamp: -1,
-    coordinator_epoch: -1,
-    current_txn_first_offset: 0,
-};
+fn invalid_producer() -> SnapshotEntry {
+    SnapshotEntry { current_txn_first_offset: 0, ..SnapshotEntry::new(-1, &ProducerEntry::UNKNOWN) }
+}

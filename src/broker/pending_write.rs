@@ -206,3 +206,40 @@ impl PartitionLog {
         }))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{BatchHeader, RecordBatch, encode_records};
+    use crate::producer::ProducerConfig;
+    use crate::topic::TopicPartition;
+    use crate::transaction::ProducerKey;
+    use crate::transaction_version::TransactionVersion;
+
+    #[test]
+    fn the_copy_of_a_written_marker_does_not_end_the_next_transaction() {
+        let now = Timestamp::from_millis(1_700_000_000_000);
+        let issued_at = |offset| TransactionMarker {
+            issued_at: Some(offset),
+            ..TransactionMarker::new(ProducerKey::new(7, 0), true, 0, TransactionVersion::V0)
+        };
+        let partition = TopicPartition::new("orders", 0);
+        let mut log = PartitionLog::new(partition, ProducerConfig::default());
+        log.set_leader_epoch(Some(0));
+        log.begin_marker_write(&issued_at(5), now).unwrap().written(&mut log, 0, now).unwrap();
+
+        let header = BatchHeader {
+            base_offset: 1,
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            is_transactional: true,
+            ..BatchHeader::new(now)
+        };
+        let bytes = encode_records(header, [(&b"key"[..], None)]).unwrap();
+        log.replay(&RecordBatch::read(&bytes).unwrap(), now).unwrap();
+        let copy = log.begin_marker_write(&issued_at(5), now);
+        assert_eq!(copy.unwrap_err().code(), ErrorCode::TransactionCoordinatorFenced);
+        assert!(log.begin_marker_write(&issued_at(6), now).is_ok());
+    }
+}

@@ -486,3 +486,23 @@ impl WriteQueue {
         updates
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::Checkpoint;
+    use crate::producer::ProducerConfig;
+
+    /// A share coordinator's log is pruned, so its load may begin above offset 0.
+    #[test]
+    fn a_load_must_replay_each_offset_from_the_start_of_a_restored_log() {
+        let checkpoint =
+            Checkpoint { offset: 10, producers: Vec::new(), aborted_transactions: Vec::new() };
+        let partition = TopicPartition::new("__share_group_state", 0);
+        let (config, now) = (ProducerConfig::default(), Timestamp::default());
+        let mut log = PartitionLog::restore(partition, config, checkpoint, 10, now).unwrap();
+        log.advance_start_offset(4);
+        WriteQueue::new(1).open(&mut log, 0).unwrap();
+        assert_eq!(log.stored_offsets, Some(6));
+    }
+}

@@ -1,31 +1,18 @@
 //! Saved states at each boundary, and calls that the API allows though no tidy host makes them.
 
-use super::host::{Host, OFFSETS, ORDERS, ROOM, record};
+use super::fixtures::{ROOM, from_checkpoint, new_log, orders, record, three_records};
 use crate::assert_logs;
 use crate::replica::{NOW, batch, validated};
+use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::IsolationLevel::ReadCommitted;
-use kafka_coordination::broker::{PartitionLog, WriteQueue, WriteStart};
+use kafka_coordination::broker::{
+    Checkpoint, CheckpointError, PartitionLog, WriteQueue, WriteStart,
+};
 use kafka_coordination::producer::{
-    BatchHeader, EndMarker, ExpiryTime, MarkerKind, ProducerConfig, RecordBatch, encode_marker,
-    encode_records,
+    EndMarker, ExpiryTime, MarkerKind, ProducerConfig, RecordBatch, Snapshot, encode_marker,
+    encode_snapshot,
 };
 use kafka_coordination::transaction::ProducerKey;
-use kafka_coordination::{ErrorCode, TopicPartition};
-
-fn orders() -> TopicPartition {
-    TopicPartition::new(ORDERS, 0)
-}
-
-fn new_log() -> PartitionLog {
-    PartitionLog::new(orders(), ProducerConfig::default())
-}
-
-/// Producer 1's batch of three records.
-fn three_records(base_sequence: i32) -> Vec<u8> {
-    let header = BatchHeader::new(NOW);
-    let header = BatchHeader { producer_id: 1, producer_epoch: 0, base_sequence, ..header };
-    encode_records(header, [(&b"key"[..], None); 3]).unwrap()
-}
 
 /// Transactions that overlap, of which the last stays open, and sequences that wrap.
 fn history() -> Vec<Vec<u8>> {
@@ -67,11 +54,6 @@ fn consumers_view(log: &PartitionLog) -> impl PartialEq + core::fmt::Debug + use
     (offsets, log.high_watermark(), log.latest_offset(ReadCommitted), aborted)
 }
 
-fn from_checkpoint(log: &PartitionLog) -> PartitionLog {
-    let bytes = log.begin_checkpoint().unwrap().poll(log).unwrap().unwrap();
-    PartitionLog::from_checkpoint(orders(), log.producers().config().clone(), Some(&bytes)).unwrap()
-}
-
 #[test]
 fn a_checkpoint_at_any_offset_with_any_log_start_offset_changes_nothing() {
     let history = history();
@@ -97,6 +79,52 @@ fn a_checkpoint_at_any_offset_with_any_log_start_offset_changes_nothing() {
                 assert!(recovered.producers().producers().eq(log.producers().producers()));
             }
         }
+    }
+}
+
+#[test]
+fn a_checkpoint_is_restored_only_at_or_below_the_high_watermark() {
+    for (high_watermark, is_restored) in [(-1, false), (4, false), (5, true), (6, true)] {
+        let checkpoint = Checkpoint { offset: 5, producers: vec![], aborted_transactions: vec![] };
+        let log = PartitionLog::restore(orders(), <_>::default(), checkpoint, high_watermark, NOW);
+        let error = CheckpointError::AboveHighWatermark { offset: 5, high_watermark };
+        let offsets = log.map(|it| (it.end_offset(), it.high_watermark()));
+        assert_eq!(offsets, if is_restored { Ok((5, 5)) } else { Err(error) });
+    }
+}
+
+/// A host with Kafka's files has one transaction index for all of its snapshots.
+#[test]
+fn an_older_snapshot_takes_only_its_own_part_of_the_transaction_index() {
+    let (history, mut whole) = (history(), new_log());
+    replay(&mut whole, &history);
+    for count in 0..=history.len() {
+        let mut log = new_log();
+        replay(&mut log, &history[..count]);
+        let older = log.try_checkpoint().unwrap();
+        let aborted_transactions = whole.try_checkpoint().unwrap().aborted_transactions;
+        let checkpoint = Checkpoint { aborted_transactions, ..older.clone() };
+        let restored = PartitionLog::restore(orders(), <_>::default(), checkpoint, i64::MAX, NOW);
+        assert_eq!(restored.unwrap().try_checkpoint(), Ok(older));
+    }
+}
+
+#[test]
+#[expect(deprecated, reason = "it tests the call that cannot fail")]
+fn the_empty_checkpoint_of_a_log_with_deleted_batches_is_no_valid_snapshot() {
+    for start_offset in [0, 1] {
+        let (mut log, mut queue) = (new_log(), WriteQueue::new(ROOM));
+        log.advance_start_offset(start_offset);
+        queue.open(&mut log, 0).unwrap();
+        assert_eq!(Ok(log.checkpoint()), log.try_checkpoint());
+        log.append(&validated(&record(1, 0), 12), None, NOW, |it| queue.push(it)).unwrap();
+        assert_logs(&["ERROR a checkpoint may have batches that are not stored"], || {
+            let (checkpoint, mut file) = (log.checkpoint(), Vec::new());
+            encode_snapshot(checkpoint.producers.iter().copied(), &mut file);
+            assert_eq!(Snapshot::parse(&file).is_ok(), start_offset == 0);
+            let restored = PartitionLog::restore(orders(), <_>::default(), checkpoint, 1, NOW);
+            assert_eq!(restored.ok().map(|it| it.end_offset()), (start_offset == 0).then_some(0));
+        });
     }
 }
 
@@ -129,50 +157,6 @@ fn a_log_without_batches_goes_on_at_its_start_offset() {
         update.apply(&mut log);
     }
     assert_eq!((appended.offsets, log.start_offset(), log.high_watermark()), (700..703, 700, 703));
-}
-
-#[test]
-fn a_queue_without_room_takes_one_batch_at_a_time() {
-    let mut host = Host::new(0);
-    for sequence in [0, 3] {
-        let produce = host.produce(-1, three_records(sequence));
-        let refused = host.produce(-1, record(2, 0)).result(host.log(ORDERS));
-        assert_eq!(refused, Some(Err(ErrorCode::NotEnoughReplicas)));
-        host.flush();
-        assert_eq!(produce.result(host.log(ORDERS)), Some(Ok(sequence.into())));
-    }
-}
-
-#[test]
-fn a_result_for_another_queue_or_another_log_commits_nothing() {
-    let [mut host, mut other] = [ROOM; 2].map(Host::new);
-    host.commit("a", 0, 1);
-    host.produce(-1, record(1, 0));
-    let write = host.next_write();
-    for report in [WriteQueue::stored, WriteQueue::failed] {
-        other.produce(-1, record(1, 0));
-        assert!(report(&mut host.queue, other.next_write()).is_empty());
-        other = Host::new(ROOM);
-    }
-    let mut updates = host.queue.stored(write);
-    let of_orders = updates.pop().unwrap();
-    assert_logs(&["ERROR an update was applied to the wrong partition"], || {
-        of_orders.apply(host.log(OFFSETS));
-    });
-    assert_eq!([ORDERS, OFFSETS].map(|it| host.log(it).high_watermark()), [0, 0]);
-    host.apply(updates);
-    assert_eq!(host.commit_results(), [ErrorCode::None]);
-}
-
-#[test]
-fn closing_a_replaced_log_leaves_its_successor_open() {
-    let mut host = Host::new(ROOM);
-    let mut replaced = host.logs.remove(ORDERS).unwrap();
-    host.recover(ORDERS);
-    host.queue.close(&mut replaced);
-    let produce = host.produce(-1, record(1, 0));
-    host.flush();
-    assert_eq!(produce.result(host.log(ORDERS)), Some(Ok(0)));
 }
 
 #[test]

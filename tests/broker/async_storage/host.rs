@@ -1,6 +1,7 @@
 //! A broker whose logs share one write queue. The test decides what becomes of each write.
 
-use crate::replica::{NOW, batch};
+pub(super) use super::fixtures::{OFFSETS, ORDERS, ROOM, record};
+use crate::replica::NOW;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_coordination::broker::{
@@ -12,7 +13,6 @@ use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupResponse};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::producer::{ProducerConfig, RecordBatch};
-use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{
     Call, CallId, CommitCall, Context, PreparedAppend, ProduceExchange, ProduceOutcome,
 };
@@ -20,15 +20,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, TopicId,
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName, TransactionalId};
 
-pub(super) const ORDERS: &str = "orders";
-pub(super) const OFFSETS: &str = GroupShard::TOPIC;
-/// The size of a queue that does not fill.
-pub(super) const ROOM: usize = 1 << 20;
 const ORDERS_ID: TopicId = TopicId::from_u128(1);
-
-pub(super) fn record(producer_id: i64, sequence: i32) -> Vec<u8> {
-    batch(ProducerKey::new(producer_id, 0), sequence, false, 0)
-}
 
 pub(super) fn image() -> ClusterImage {
     let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));

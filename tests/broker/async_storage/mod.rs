@@ -1,11 +1,14 @@
 //! Hosts that await their storage, whose writes can be lost or have an unknown outcome.
 
-#[cfg(feature = "wire")]
+mod any_calls;
 mod boundaries;
+mod checkpoint_format;
 #[cfg(feature = "wire")]
 mod checkpoints;
+mod fixtures;
 #[cfg(feature = "wire")]
 mod host;
+mod inherited_refusals;
 #[cfg(feature = "wire")]
 mod metadata;
 mod model;

@@ -1,5 +1,6 @@
 //! A fetch returns the batches that the log has acknowledged, or fails.
 
+use super::fixtures::at;
 use super::host::{Host, ORDERS, ROOM, record, with_context};
 use crate::assert_logs;
 use crate::replica::{NOW, Replica, validated};
@@ -175,10 +176,6 @@ fn assigned(offsets: impl IntoIterator<Item = i64>) -> Replica {
         write.written(&mut replica.log, offset, NOW).unwrap();
     }
     replica
-}
-
-fn at(base_offset: i64, batch: &[u8]) -> Vec<u8> {
-    [&base_offset.to_be_bytes(), &batch[8..]].concat()
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! No response depends on a batch that is only queued.
 
+use super::fixtures::three_records;
 use super::host::{Host, OFFSETS, ORDERS, ROOM, group_shard, record};
 use crate::assert_logs;
 use crate::replica::{NOW, validated};
@@ -248,6 +249,50 @@ fn a_shard_that_lacks_a_batch_does_not_serve() {
         assert_eq!(host.commit_results(), [NotCoordinator]);
         assert!(host.groups.load_from(&host.logs[OFFSETS]).is_err());
     }
+}
+
+#[test]
+fn a_queue_without_room_takes_one_batch_at_a_time() {
+    let mut host = Host::new(0);
+    for sequence in [0, 3] {
+        let produce = host.produce(-1, three_records(sequence));
+        let refused = host.produce(-1, record(2, 0)).result(host.log(ORDERS));
+        assert_eq!(refused, Some(Err(ErrorCode::NotEnoughReplicas)));
+        host.flush();
+        assert_eq!(produce.result(host.log(ORDERS)), Some(Ok(sequence.into())));
+    }
+}
+
+#[test]
+fn a_result_for_another_queue_or_another_log_commits_nothing() {
+    let [mut host, mut other] = [ROOM; 2].map(Host::new);
+    host.commit("a", 0, 1);
+    host.produce(-1, record(1, 0));
+    let write = host.next_write();
+    for report in [WriteQueue::stored, WriteQueue::failed] {
+        other.produce(-1, record(1, 0));
+        assert!(report(&mut host.queue, other.next_write()).is_empty());
+        other = Host::new(ROOM);
+    }
+    let mut updates = host.queue.stored(write);
+    let of_orders = updates.pop().unwrap();
+    assert_logs(&["ERROR an update was applied to the wrong partition"], || {
+        of_orders.apply(host.log(OFFSETS));
+    });
+    assert_eq!([ORDERS, OFFSETS].map(|it| host.log(it).high_watermark()), [0, 0]);
+    host.apply(updates);
+    assert_eq!(host.commit_results(), [ErrorCode::None]);
+}
+
+#[test]
+fn closing_a_replaced_log_leaves_its_successor_open() {
+    let mut host = Host::new(ROOM);
+    let mut replaced = host.logs.remove(ORDERS).unwrap();
+    host.recover(ORDERS);
+    host.queue.close(&mut replaced);
+    let produce = host.produce(-1, record(1, 0));
+    host.flush();
+    assert_eq!(produce.result(host.log(ORDERS)), Some(Ok(0)));
 }
 
 /// One write in ten fails. Half of these reach the storage.
