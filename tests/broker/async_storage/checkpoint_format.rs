@@ -88,6 +88,10 @@ fn pairs() -> impl Iterator<Item = [i64; 2]> {
     OFFSETS_AROUND.into_iter().flat_map(|first| OFFSETS_AROUND.map(|second| [first, second]))
 }
 
+const fn aborted_at(last_offset: i64) -> AbortedTransaction {
+    AbortedTransaction { producer_id: 1, first_offset: 0, last_offset, last_stable_offset: 0 }
+}
+
 /// A producer with one batch of one record.
 fn producer(offset: i64, transaction: Option<i64>) -> ProducerEntry {
     let mut window = BatchWindow::EMPTY;
@@ -109,12 +113,7 @@ fn a_checkpoint_does_not_start_below_zero_or_after_its_offset() {
 fn the_markers_and_the_records_of_a_checkpoint_ascend_below_its_offset() {
     for [first, second] in pairs() {
         let is_valid = 0 <= first && first < second && second < 3;
-        let aborted = [first, second].map(|last_offset| AbortedTransaction {
-            producer_id: 1,
-            first_offset: 0,
-            last_offset,
-            last_stable_offset: 0,
-        });
+        let aborted = [first, second].map(aborted_at);
         Content { aborted: aborted.into(), ..Content::of(ORDERS) }.assert_valid_if(is_valid);
         let records: Vec<Record> = vec![(first, -1, b"a"), (second, 1, b"a")];
         Content { records: records.clone(), ..Content::of(OFFSETS) }.assert_valid_if(is_valid);
@@ -168,9 +167,22 @@ fn a_coordinators_checkpoint_has_the_last_committed_and_the_pending_record_of_a_
 }
 
 #[test]
+fn only_a_coordinators_log_needs_all_of_its_records_for_a_checkpoint() {
+    for topic in [ORDERS, OFFSETS] {
+        let partition = || TopicPartition::new(topic, 7);
+        let mut trimmed = PartitionLog::from_checkpoint(partition(), <_>::default(), None).unwrap();
+        trimmed.advance_start_offset(1);
+        for log in [trimmed, PartitionLog::new(partition(), <_>::default())] {
+            assert_eq!(log.begin_checkpoint().is_ok(), topic == ORDERS);
+        }
+    }
+}
+
+#[test]
 fn only_the_whole_bytes_of_the_partitions_own_checkpoint_are_read() {
     let content = Content {
         producers: vec![(1, producer(2, None))],
+        aborted: vec![aborted_at(0)],
         records: vec![(1, -1, b"a")],
         ..Content::of(OFFSETS)
     };
@@ -184,6 +196,7 @@ fn only_the_whole_bytes_of_the_partitions_own_checkpoint_are_read() {
     assert!(is_corrupt(OFFSETS, 7, &with_header(&[&body[..], &[0]].concat())));
     for length in 0..body.len() {
         assert!(is_corrupt(OFFSETS, 7, &with_header(&body[..length])), "{length}");
+        assert!(is_corrupt(OFFSETS, 7, &bytes[..length]), "{length}");
     }
     for position in 2..bytes.len() {
         let mut damaged = bytes.clone();
