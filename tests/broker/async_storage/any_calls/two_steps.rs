@@ -8,7 +8,7 @@ use kafka_coordination::broker::{
     Admitted, Appended, LogBatch, LogError, PartitionLog, PendingWrite, ValidBatch, WriteQueue,
     WriteStart,
 };
-use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
+use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch, encode_records};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
@@ -83,7 +83,7 @@ impl Host {
         let id = choices.pick(&[1, 2]);
         let entry = self.twin.producers().producer(id);
         let epoch = entry.map_or(0, |it| it.epoch() + choices.pick(&[-1, 0, 0, 0, 0, 0, 0, 1]));
-        let window = entry.filter(|it| it.epoch() == epoch).map(|it| it.window());
+        let window = entry.filter(|it| it.epoch() == epoch).map(ProducerEntry::window);
         let next = window.map_or(0, |it| it.last_sequence() + 1);
         let sequence = next + choices.pick(&[-2, -1, 0, 0, 0, 0, 1]);
         (ProducerKey::new(id, epoch.max(0)), sequence.max(0))
