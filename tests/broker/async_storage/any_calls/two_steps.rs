@@ -224,7 +224,8 @@ impl Host {
             }
             12 if self.is_busy() || self.needs_recovery => {
                 assert!(WriteQueue::new(ROOM).open_compacted(&mut self.log, 0).is_err());
-                let bytes = at(self.log.end_offset(), &self.any_batch(choices));
+                // No batch can be read whose last offset is `i64::MAX`.
+                let bytes = at(self.log.end_offset().min(i64::MAX - 2), &self.any_batch(choices));
                 assert!(self.log.replay(&RecordBatch::read(&bytes).unwrap(), NOW).is_err());
             }
             _ => self.finish(choices),
