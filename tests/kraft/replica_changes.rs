@@ -7,7 +7,10 @@ use crate::host::{Host, config, endpoints, key, storage};
 use crate::peers::fetch_request;
 use crate::random::ZeroRandom;
 use kafka_coordination::kraft::message::{RemoveVoter, Response};
-use kafka_coordination::kraft::{ChangeError, ElectionState, ReplicaRole, Reply};
+use kafka_coordination::kraft::voters::KRaftVersion;
+use kafka_coordination::kraft::{
+    ChangeError, ElectionState, ReplicaRole, Reply, UpgradeError, UpgradeMode,
+};
 use kafka_coordination::{ErrorCode, RequestId};
 
 fn remove_voter(host: &mut Host, id: i32) -> RequestId {
@@ -137,4 +140,20 @@ fn a_leader_whose_log_has_no_offset_left_for_the_voters_resigns() {
     host.tick();
     assert_eq!(change_result(&host, request), Some(&Err(ChangeError::LeadershipLost)));
     assert_eq!((host.replica.role(), voter_ids(&host)), (ReplicaRole::Resigned, vec![1, 2, 3]));
+}
+
+#[test]
+fn a_leader_that_a_fatal_error_has_stopped_refuses_an_upgrade() {
+    let mut host = Host::unattached();
+    host.elect(&[2]);
+    let (begin_quorum_epoch, ..) = host.take_requests().remove(0);
+    host.respond(begin_quorum_epoch, Response::Failed(ErrorCode::ClusterAuthorizationFailed));
+    let (replica, mode) = (&mut host.replica, UpgradeMode::Apply);
+    let upgraded = replica.upgrade_kraft_version(replica.epoch(), KRaftVersion::V1, mode, host.now);
+    assert_eq!((replica.role(), upgraded), (ReplicaRole::Leader, Err(UpgradeError::NotLeader)));
+}
+
+#[test]
+fn a_follower_reports_the_kraft_version_of_its_log() {
+    assert_eq!(Host::follower().replica.kraft_version(), KRaftVersion::V1);
 }

@@ -142,7 +142,7 @@ fn a_log_that_contradicts_the_leaders_election_is_not_upgraded() {
     }
 }
 
-/// Kafka throws `NotLeaderException`, `IllegalStateException`, or an exception of an invalid update.
+/// `UNKNOWN_SERVER_ERROR` stands for Kafka's `IllegalStateException`.
 #[test]
 fn a_refused_upgrade_has_kafkas_error_code() {
     let (epoch, level) = (EPOCH, KRaftVersion::V1);
