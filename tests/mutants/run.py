@@ -72,6 +72,8 @@ def load_survivors() -> Counter[str]:
         if not re.fullmatch(r"(src/.+\n)+(    .+\n)+", paragraph + "\n"):
             sys.exit(f"survivors.txt: expected mutants and then an indented reason:\n{paragraph}")
         listed.update(it for it in paragraph.splitlines() if it.startswith("src/"))
+    if gone := [it for it in listed if not (ROOT / it.split(":")[0]).exists()]:
+        sys.exit(f"survivors.txt: no such file: {gone[0]}")
     return listed
 
 
