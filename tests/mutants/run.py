@@ -86,6 +86,10 @@ def build_tests(suite: Suite) -> str:
     return next(it["executable"] for it in map(json.loads, build.stdout.splitlines()) if it.get("executable"))
 
 
+def runner_command(suite: Suite) -> list[str]:
+    return [sys.executable, "-BS", str(HERE / "runner.py"), str(suite.directory / "runner.json")]
+
+
 def time_tests(suite: Suite, program: str) -> None:
     """Writes the state of runner.py. A test that fails without a mutant would catch them all."""
     skipped = [f"--skip={it}" for it in ["every_folder_of_vectors", *suite.skip]]
@@ -96,6 +100,9 @@ def time_tests(suite: Suite, program: str) -> None:
         if failed:
             sys.exit(f"{suite.name}: {name} fails without a mutant")
     (suite.directory / "runner.json").write_text(json.dumps({"seconds": seconds, "failures": []}))
+    # The runner has tighter limits, and runs several tests in one process.
+    if subprocess.run([*runner_command(suite), program], env=suite.environment).returncode != 0:
+        sys.exit(f"{suite.name}: the runner fails without a mutant")
     slowest = sorted(seconds, key=seconds.__getitem__, reverse=True)[:5]
     print(f"{suite.name}: {len(seconds)} tests pass in {sum(seconds.values()):.1f} s. The slowest:")
     print("".join(f"  {seconds[it]:5.2f} s  {it}\n" for it in slowest), end="", flush=True)
@@ -108,8 +115,8 @@ def test_mutants(suite: Suite, selected: list[Mutant], mutants: list[Mutant], ou
     output.mkdir()
     # `--iterate` skips these. A pattern would not: it has no effect on mutants that delete a field.
     (output / "caught.txt").write_text("".join(f"{it.name}\n" for it in set(mutants) - set(selected)))
-    runner = [sys.executable, "-BS", str(HERE / "runner.py"), str(suite.directory / "runner.json")]
-    cargo_options = [*suite.cargo_options, f"--config=target.'cfg(all())'.runner={json.dumps(runner)}"]
+    runner = json.dumps(runner_command(suite))
+    cargo_options = [*suite.cargo_options, f"--config=target.'cfg(all())'.runner={runner}"]
     try:
         run = cargo_mutants(
             suite,
