@@ -377,7 +377,19 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// So that `?` converts a code to `Box<dyn Error>`.
+/// So that `?` converts a code, as it converts other errors to one.
+///
+/// ```
+/// use kafka_coordination::ErrorCode;
+/// use kafka_coordination::producer::RecordBatch;
+///
+/// fn base_offset(bytes: &[u8]) -> Result<i64, ErrorCode> {
+///     Ok(RecordBatch::read(bytes)?.header().base_offset)
+/// }
+///
+/// let error: Box<dyn std::error::Error> = base_offset(&[]).unwrap_err().into();
+/// assert_eq!(error.to_string(), "CORRUPT_MESSAGE");
+/// ```
 impl core::error::Error for ErrorCode {}
 
 /// A string is not the name of an error code.

@@ -169,4 +169,4 @@ pub use state::{CacheState, CachedPartition, SessionState, StateError};
 pub use fetcher::ResponseVerdict as Verdict;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CachedPartition`")]
-pub type PartitionState = state::CachedPartition;
+pub type PartitionState = CachedPartition;

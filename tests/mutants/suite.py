@@ -108,17 +108,19 @@ def manifest(dev_dependencies: list[str]) -> str:
 
 
 def keep_modules(file: Path, pattern: str) -> None:
-    """Removes the modules of a file whose names do not match, with their imports and their lines in a list."""
+    """Removes the modules of a file whose names do not match, with their imports, aliases and lines in a list."""
     text = file.read_text()
     declared = re.findall(r"^(?:pub(?:\(crate\))? )?mod (\w+)(?:;| \{)$", text, flags=re.MULTILINE)
     removed = "|".join(it for it in declared if not re.fullmatch(pattern, it))
     if not removed:
         sys.exit(f"suites.toml: {pattern} keeps all modules of {file}")
     visibility = r"(?:pub(?:\(crate\))? )?"
+    imported = re.findall(r"\w+", " ".join(re.findall(rf"use (?:{removed})::([^;]*);", text)))
     items = [
         rf"{visibility}mod (?:{removed});",
         rf"{visibility}mod (?:{removed}) \{{\n(?:.*\n)*?\}}",
-        rf"{visibility}(?:use|type \w+ =) (?:{removed})::[^;]*;",
+        rf"{visibility}use (?:{removed})::[^;]*;",
+        rf"{visibility}type \w+ = (?:{'|'.join(imported)});",
         rf"    (?:{removed}),",
     ]
     # The lines keep their numbers, for the compiler's messages.

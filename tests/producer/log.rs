@@ -71,7 +71,7 @@ impl Log {
             Ok(ProducerVerdict::Duplicate(cached)) => {
                 AppendOutcome::Duplicate(cached.first_offset(), cached.last_offset)
             }
-            Err(error) => AppendOutcome::Rejected(error.code()),
+            Err(error) => AppendOutcome::Rejected(error.into()),
         };
         drop(append);
         assert_eq!(before, self.states.export(), "{append_outcome:?} changes nothing");

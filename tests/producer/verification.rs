@@ -70,7 +70,7 @@ fn the_producer_limit_also_bounds_pending_verifications() {
     }
     let rejected = log.states.start_verification(3, 0, 0, bump, now).unwrap_err();
     assert_eq!(rejected, VerificationError::TooMany { max: 2 });
-    assert_eq!(rejected.code(), ErrorCode::NotEnoughReplicas);
+    assert_eq!(ErrorCode::from(rejected), ErrorCode::NotEnoughReplicas);
     assert!(log.states.start_verification(2, 0, 0, bump, now).is_ok());
     log.states.clear_verifications();
     assert!(log.states.start_verification(3, 0, 0, bump, now).is_ok());

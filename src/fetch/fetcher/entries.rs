@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn the_hashes_of_neighbouring_partitions_do_not_collide() {
         let hasher = &FixedState::with_seed(1);
-        let hashes = (0..8).flat_map(|topic| (-4..4).map(move |index| hash(hasher, topic, index)));
-        assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 64);
+        let values = (0..8).flat_map(|topic| (-4..4).map(move |index| hash(hasher, topic, index)));
+        assert_eq!(values.collect::<BTreeSet<_>>().len(), 64);
     }
 }

@@ -317,8 +317,8 @@ mod tests {
     #[test]
     fn the_hashes_of_neighbouring_ids_do_not_collide() {
         let hasher = FixedState::with_seed(1);
-        let hashes = (0..64).map(|id| hash(&hasher, TopicId::from_u128(id)));
-        assert_eq!(hashes.collect::<BTreeSet<_>>().len(), 64);
+        let values = (0..64).map(|id| hash(&hasher, TopicId::from_u128(id)));
+        assert_eq!(values.collect::<BTreeSet<_>>().len(), 64);
     }
 
     /// Dropping them costs O(ids), which the replaced ids must amortise.

@@ -257,7 +257,7 @@ fn a_queue_without_room_takes_one_batch_at_a_time() {
     for sequence in [0, 3] {
         let produce = host.produce(-1, three_records(sequence));
         let refused = host.produce(-1, record(2, 0)).result(host.log(ORDERS));
-        assert_eq!(refused, Some(Err(ErrorCode::NotEnoughReplicas)));
+        assert_eq!(refused, Some(Err(NotEnoughReplicas)));
         host.flush();
         assert_eq!(produce.result(host.log(ORDERS)), Some(Ok(sequence.into())));
     }

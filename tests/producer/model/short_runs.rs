@@ -96,7 +96,9 @@ fn offer_batches(checked: &mut Checked) {
 fn explore(run: &mut Vec<Call>) {
     let result = std::panic::catch_unwind(|| {
         let mut checked = start();
-        run.iter().for_each(|call| checked.call(call));
+        for call in &*run {
+            checked.call(call);
+        }
         checked.compare();
         offer_batches(&mut checked);
         if run.len() < LENGTH { choices(&checked) } else { Vec::new() }

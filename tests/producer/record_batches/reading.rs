@@ -203,7 +203,7 @@ fn error_codes_match_kafka() {
     assert_eq!(read(&corrupt[..50]).unwrap_err().code(), ErrorCode::CorruptMessage);
     assert_eq!(read(&corrupt[..77]).unwrap_err().code(), ErrorCode::CorruptMessage);
     let two_batches = [bytes(kafka::COMMIT), bytes(kafka::COMMIT)].concat();
-    assert_eq!(read(&two_batches).unwrap_err().code(), ErrorCode::InvalidRecord);
+    assert_eq!(ErrorCode::from(read(&two_batches).unwrap_err()), ErrorCode::InvalidRecord);
     let truncated = fix_length_and_checksum(bytes(kafka::COMMIT)[..77].to_vec());
     assert_eq!(read(&truncated).unwrap_err().code(), ErrorCode::InvalidRecord);
     // Magic 1, an old message format whose entries may be shorter than a batch header.

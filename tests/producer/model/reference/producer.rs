@@ -295,7 +295,8 @@ impl Producer {
         if let Content::Data { max_timestamp, is_transactional, .. } = batch.content {
             self.batches.push(cached(batch));
             self.timestamp = max_timestamp.as_millis();
-            self.transaction = self.transaction.or(is_transactional.then_some(batch.base_offset));
+            self.transaction =
+                self.transaction.or_else(|| is_transactional.then_some(batch.base_offset));
         } else if let Content::Marker(marker) = batch.content {
             self.coordinator_epoch = marker.coordinator_epoch;
             self.timestamp = marker.timestamp.as_millis();
