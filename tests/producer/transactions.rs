@@ -1,4 +1,4 @@
-//! Transactions, where the crate deviates from Kafka.
+//! Transactions: where the crate deviates from Kafka, and those that outlive their producer.
 
 use crate::log::{
     AppendOutcome, FENCED, INVALID_STATE, Log, data_batch, emptied_marker, marker, transactional,
@@ -79,4 +79,15 @@ fn two_transactions_cannot_have_the_same_first_offset() {
         log.append_as_follower(&same_offset_batch),
         AppendOutcome::Rejected(ErrorCode::UnknownServerError)
     );
+}
+
+#[test]
+fn a_state_without_producers_is_empty_once_their_markers_are_replicated() {
+    let mut log = Log::without_verification();
+    let abort_marker = marker(1, 0, MarkerKind::Abort, 0, 1);
+    log.replicate(&[transactional(data_batch(1, 0, 0, 0, 0)), abort_marker]);
+    log.complete_transactions();
+    assert_eq!((log.expire(i64::MAX), log.states.is_empty()), (1, false));
+    log.states.on_high_watermark(2);
+    assert!(log.states.is_empty());
 }

@@ -63,6 +63,12 @@ fn appends_and_verifications_match_the_model() {
 }
 
 #[test]
+fn transactions_that_outlive_their_producer_match_the_model() {
+    let subjects = &[(Append, 10), (Transaction, 5), (Expiry, 8), (Reset, 1)];
+    run(60, 60, Mix { subjects, producers: 1, limits: &[u32::MAX] });
+}
+
+#[test]
 fn evictions_match_the_model() {
     let subjects = &[(Append, 10), (AppendStep, 2), (Transaction, 3), (Expiry, 2)];
     run(60, 50, Mix { subjects, producers: 6, limits: &[1, 2, 3, 4] });
