@@ -400,6 +400,7 @@ impl Cluster {
     }
 
     /// Moves the partition to a new leader that starts from a checkpoint.
+    #[cfg(feature = "wire")]
     pub(crate) fn take_over(&mut self, topic: &str) {
         self.fail_over(topic, i64::MAX);
         self.replica(topic).recover_from_checkpoint();
