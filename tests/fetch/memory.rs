@@ -163,6 +163,16 @@ fn a_session_does_not_grow_while_its_order_stays_the_same() {
     }
 }
 
+#[test]
+fn clean_partitions_take_no_memory_for_change_tracking() {
+    let mut host = Host::new(18, ChangeTracking::On);
+    host.fetch(&partitions(0..1, 0..50), &[], 0);
+    let before = host.heap_bytes;
+    // The first incremental fetch reads all partitions.
+    host.fetch(&[], &[], 0);
+    assert_eq!(host.heap_bytes, before);
+}
+
 /// Forgets the partitions one by one from the end. Returns how many are left when the session first
 /// releases memory.
 fn partitions_left_at_first_release(mut all: Vec<Partition>) -> usize {
