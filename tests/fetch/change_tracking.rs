@@ -388,3 +388,16 @@ fn the_last_of_two_reads_of_a_dirty_partition_decides_whether_it_stays_dirty() {
         assert_eq!(broker.partitions_to_read(&context).len(), usize::from(stays_dirty));
     }
 }
+
+#[test]
+fn a_throttled_fetch_no_longer_waits_for_a_mark() {
+    let mut broker = broker(10, ChangeTracking::On);
+    let id = broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
+    let context = broker.begin(&fetch(id, 1));
+    broker.throttle(context, 5);
+    let mut is_waiting = None;
+    broker.cache.mark(TopicId::from_u128(FOO.id), FOO.name, 0, Change::HighWatermark, |it| {
+        is_waiting = Some(it.is_waiting);
+    });
+    assert_eq!(is_waiting, Some(false));
+}
