@@ -120,12 +120,13 @@ def test_mutants(suite: Suite, selected: list[Mutant], mutants: list[Mutant], ou
     try:
         run = cargo_mutants(
             suite,
-            *("--in-place", "--iterate", "--baseline=skip", "--timeout=3600", "--no-times", "--level=warn"),
+            *("--in-place", "--iterate", "--baseline=skip", "--no-times", "--level=warn"),
+            *("--build-timeout=1800", "--timeout=1800"),
             f"--output={suite.directory}",
             *{f"--file={it.file}" for it in selected},
             *(f"--cargo-arg={it}" for it in cargo_options),
         )
-        # 2 stands for survivors. runner.py limits the processor time, so a timeout is a fault of the machine.
+        # 2 stands for survivors. runner.py limits the processor time, so a timeout needs a look.
         if run.returncode not in (0, 2):
             sys.exit(f"{suite.name}: cargo-mutants has failed with status {run.returncode}")
     finally:

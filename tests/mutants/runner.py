@@ -9,6 +9,7 @@ import math
 import os
 import re
 import resource
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -41,6 +42,10 @@ def run_tests(
     seconds = usage.ru_utime + usage.ru_stime
     if status == 0:
         return None, seconds
+    # The limit kills with SIGKILL too, so only an earlier one is from outside.
+    killed_by = os.WTERMSIG(status) if os.WIFSIGNALED(status) else None
+    if killed_by in (signal.SIGINT, signal.SIGTERM) or (killed_by == signal.SIGKILL and seconds < 0.9 * cpu_seconds):
+        sys.exit("the tests were killed from outside, which says nothing about the mutant")
     print(output[-20_000:], f"wait status {status}, after {seconds:.1f} s", sep="\n")
     # The last test that has started, since a crash reports none.
     return re.findall(r"^test (\S+) (?:- should panic )?\.\.\. ", output, flags=re.MULTILINE)[-1], seconds
