@@ -210,6 +210,22 @@ fn the_limit_on_detached_sessions_counts_partitions_too() {
 }
 
 #[test]
+fn the_newest_detached_sessions_that_fit_the_limit_are_kept_whatever_their_sizes() {
+    const PARTITIONS_MAX: u32 = 5;
+    // Each two bits of `sizes` are the size of a session, from 1 to 4.
+    for sizes in 0..=u8::MAX {
+        let sizes = [0, 2, 4, 6].map(|shift| 1 + (sizes >> shift) % 4);
+        let mut broker = Broker::new(one_shard(100, 1000).with_detached_max(100, PARTITIONS_MAX));
+        let delayed_fetches = sizes.map(|size| detach_session(&mut broker, size.into()));
+        for (index, context) in delayed_fetches.iter().enumerate() {
+            let with_newer: u32 = sizes[index..].iter().copied().map(u32::from).sum();
+            let expected = if with_newer <= PARTITIONS_MAX { sizes[index] } else { 0 };
+            assert_eq!(broker.partitions_to_read(context).len(), expected.into(), "{sizes:?}");
+        }
+    }
+}
+
+#[test]
 fn a_detached_session_that_alone_exceeds_the_limit_evicts_no_other() {
     let config = one_shard(100, 1000).with_detached_max(100, 5);
     let mut broker = Broker::new(config);
