@@ -89,6 +89,35 @@ fn response_topics_groups_the_included_partitions_in_order() {
 }
 
 #[test]
+fn a_new_response_topic_starts_where_the_id_or_below_version_13_the_name_changes() {
+    let mut cache = FetchCache::default();
+    let list = (0..3).map(|partition| (id(1), "a", partition_request(partition)));
+    let request = FetchRequest::new(12, FetchMetadata::LEGACY);
+    let context = request.with_lists(list, [], |it| cache.begin(it, &(), NOW));
+    let mut reads: Vec<_> =
+        cache.visit(&context).map(|it| PartitionRead::new(it.slot, 1, 0)).collect();
+    cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
+    // Each partition has one bit for its topic's id, and one for its name.
+    for bits in 0..64_u8 {
+        let partitions = [0, 2, 4].map(|shift| {
+            let name = TopicName::from(if (bits >> shift) & 2 == 0 { "a" } else { "b" });
+            (id(u128::from((bits >> shift) & 1)), Some(name), shift)
+        });
+        for version in [12, 13] {
+            let runs =
+                partitions.chunk_by(|a, b| if version < 13 { a.1 == b.1 } else { a.0 == b.0 });
+            let expected: Vec<(_, _, Vec<_>)> = runs
+                .map(|run| (run[0].0, run[0].1.clone(), run.iter().map(|it| it.2).collect()))
+                .collect();
+            let topics = response_topics(version, &reads, partitions.clone());
+            let topics: Vec<_> =
+                topics.into_iter().map(|it| (it.id, it.name, it.partitions)).collect();
+            assert_eq!(topics, expected, "version {version}");
+        }
+    }
+}
+
+#[test]
 fn a_host_without_topic_ids_has_no_names_to_look_up() {
     let mut cache = FetchCache::default();
     for (version, error) in [(12, ErrorCode::None), (13, ErrorCode::UnknownTopicId)] {
