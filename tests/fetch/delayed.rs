@@ -220,7 +220,11 @@ fn the_newest_detached_sessions_that_fit_the_limit_are_kept_whatever_their_sizes
         for (index, context) in delayed_fetches.iter().enumerate() {
             let with_newer: u32 = sizes[index..].iter().copied().map(u32::from).sum();
             let expected = if with_newer <= PARTITIONS_MAX { sizes[index] } else { 0 };
-            assert_eq!(broker.partitions_to_read(context).len(), expected.into(), "{sizes:?}");
+            assert_eq!(
+                broker.partitions_to_read(context).len(),
+                usize::from(expected),
+                "{sizes:?}"
+            );
         }
     }
 }
