@@ -150,7 +150,8 @@ struct InFlight {
 /// Batches of a [`WriteQueue`] that the host stores together. Pass it back to
 /// [`stored`](WriteQueue::stored) or [`failed`](WriteQueue::failed). A write that is dropped counts
 /// as failed: its logs [need recovery](PartitionLog::needs_recovery) at once. The queue discards its
-/// batches when one of these logs is replaced, or a later write is reported.
+/// batches when one of these logs is replaced, or a later write is reported. Until then they count
+/// against its size, so closing these logs does not make room in a full queue.
 #[derive(Debug)]
 #[must_use = "no later batch is committed until this write is reported"]
 pub struct QueuedWrite {
