@@ -70,6 +70,10 @@
 //! | [`metadata`] | holds topics, partitions, brokers and racks for the state machines: Kafka's `MetadataImage` |
 //! | [`group_record`] | reads and writes the records of groups in `__consumer_offsets` |
 #![cfg_attr(
+    feature = "codecs",
+    doc = "| [`codecs`] | compresses and decompresses the records of batches, within limits |"
+)]
+#![cfg_attr(
     feature = "wire",
     doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first. Its `dispatch` also authorizes requests, and routes them to the coordinators |"
 )]
@@ -115,6 +119,8 @@
 //!   `cluster` also replication throttles. It works without `std`.
 //! - `cluster`: what a broker in a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
+//! - `codecs`: the module `codecs`, with gzip, Snappy, LZ4 and Zstandard for record batches. It
+//!   implies `std`, and needs a C compiler.
 //! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
 //!   also [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases can
 //!   read the output of earlier releases.
@@ -135,6 +141,9 @@ extern crate std;
 #[cfg_attr(docsrs, doc(cfg(feature = "access")))]
 pub mod access;
 pub mod broker;
+#[cfg(feature = "codecs")]
+#[cfg_attr(docsrs, doc(cfg(feature = "codecs")))]
+pub mod codecs;
 pub mod fetch;
 pub mod group;
 pub mod group_record;

@@ -27,7 +27,11 @@ const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 /// `None` if the bytes are corrupt or expand beyond the host's limit. `&mut |_, _| None` rejects
 /// compressed batches.
 ///
-/// A few kilobytes can expand to gigabytes, so stop reading at the limit. With the crate `flate2`:
+/// The feature `codecs` has all four codecs: `&mut |compression, bytes|
+/// codecs.decompress_to_vec(compression, bytes).ok()`, with a `codecs::Codecs`.
+///
+/// A few kilobytes can expand to gigabytes, so a function of your own must stop reading at the
+/// limit. With the crate `flate2`:
 ///
 /// ```
 /// use flate2::read::{GzEncoder, MultiGzDecoder};
@@ -105,7 +109,7 @@ impl From<Record<'_>> for RecordSummary {
 }
 
 /// The compression codec of a host that decompresses batches as streams, or re-encodes them. Other
-/// hosts need only a [`Decompress`].
+/// hosts need only a [`Decompress`]. With the feature `codecs`, `codecs::Codecs` is one.
 pub trait RecordCodec {
     /// Checks the format of each record of a compressed batch, and passes it to `each`.
     ///

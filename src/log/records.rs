@@ -17,7 +17,8 @@ const MAX_LENGTH_BYTES: usize = 5;
 const MAX_PREFIX_BYTES: usize = 16;
 
 /// The host's compression libraries, for the cleaner and for searches by timestamp. They work on
-/// streams, so that no batch has to fit into memory uncompressed.
+/// streams, so that no batch has to fit into memory uncompressed. With the feature `codecs`,
+/// `codecs::Codecs` is one.
 ///
 /// Where a call takes `None` for the codec, a compressed batch is an error.
 pub trait StreamCodec {

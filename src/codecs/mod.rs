@@ -1,0 +1,219 @@
+//! The compression of record batches: gzip, Snappy, LZ4 and Zstandard, safe for untrusted input.
+//!
+//! [`Codecs`] fits each place where the crate asks its host for a codec:
+//!
+//! | to | the crate takes | pass |
+//! | --- | --- | --- |
+//! | validate and re-encode produced batches | a [`RecordCodec`] | `&mut codecs` |
+//! | compact a log, or search it by timestamp | a [`StreamCodec`] | `Some(&codecs)` |
+//! | read a whole batch, as in a coordinator's load | a [`Decompress`](crate::broker::Decompress) | a closure that calls [`Codecs::decompress_to_vec`] |
+//!
+//! The decoders accept what Kafka's Java consumer can read, and nothing else: one unreadable batch
+//! would block every Java consumer of its partition. The encoders compress about as well as
+//! Kafka's default levels. Their bytes may differ from Kafka's, and between releases.
+//!
+//! ```
+//! use kafka_coordination::broker::{LogValidator, RecordCodec};
+//! use kafka_coordination::codecs::Codecs;
+//! use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
+//! use kafka_coordination::{ErrorCode, Timestamp};
+//!
+//! let now = Timestamp::from_millis(1_000);
+//! let value = vec![7; 100_000];
+//! let produced = encode_records(BatchHeader::new(now), [(&b"key"[..], Some(&value[..]))])?;
+//!
+//! // A topic with `compression.type=zstd` stores the batch compressed.
+//! let mut validator = LogValidator::default();
+//! validator.compression = Some(Compression::Zstd);
+//! let mut codecs = Codecs::default();
+//! let valid = validator.validate_with(&produced, 12, now, &mut codecs)?;
+//! assert_eq!(valid.header().compression, Compression::Zstd);
+//!
+//! // A few bytes can expand beyond the limit.
+//! let compressed = codecs.encode(&RecordBatch::read(&produced)?, Compression::Zstd)?;
+//! assert!(compressed.len() < 100);
+//! let refused = Codecs::new(50_000).decompress_to_vec(Compression::Zstd, &compressed);
+//! assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::MessageTooLarge));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod decoders;
+mod encoders;
+mod records;
+mod stream;
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use std::io::{self, BufRead, Read};
+
+use crate::broker::{LogError, RecordCodec, RecordSummary};
+use crate::codec::{Compression, RecordBatch};
+use crate::error_code::ErrorCode;
+use crate::log::{Decoder, StreamCodec};
+use encoders::{Sink, Source};
+use records::RecordReader;
+
+/// Kafka's four codecs, with limits on the memory and the work for one batch.
+///
+/// It holds only these limits, so each thread can have a copy. A call takes O(decompressed bytes),
+/// up to a fraction of a second with the default limit: keep large batches off an async worker.
+///
+/// A batch beyond a limit gets `MESSAGE_TOO_LARGE`, after which producers split it. A corrupt batch
+/// gets `INVALID_RECORD`, and so does one that decompresses to more than 2 GiB.
+///
+/// The limits also apply to stored batches. Do not lower them for an existing log, or its
+/// compaction and its searches by timestamp may fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Codecs {
+    limit_bytes: usize,
+    decompressed_bytes_max: usize,
+}
+
+impl Default for Codecs {
+    /// A limit of 32 MiB, which is 32 times Kafka's default `max.message.bytes`.
+    fn default() -> Self {
+        Self::new(32 << 20)
+    }
+}
+
+impl Codecs {
+    /// Codecs for batches whose records have at most `limit_bytes` uncompressed.
+    ///
+    /// The limit also bounds each thing that a call holds in memory:
+    ///
+    /// - the part of a zstd window that is in use, or a Snappy block. An LZ4 block has at most
+    ///   4 MiB, whatever the limit;
+    /// - a record that is re-encoded or compacted. [`scan`](RecordCodec::scan) holds none;
+    /// - what [`encode`](RecordCodec::encode) adds to the size of a batch, and the results of
+    ///   [`compress`](StreamCodec::compress) and [`decompress_to_vec`](Self::decompress_to_vec).
+    pub const fn new(limit_bytes: usize) -> Self {
+        Self { limit_bytes, decompressed_bytes_max: limit_bytes }
+    }
+
+    /// Sets the maximum uncompressed size of a batch's records, and leaves the limit on memory.
+    /// Batches are streamed, so a larger one costs only time.
+    #[must_use]
+    pub const fn with_decompressed_bytes_max(mut self, bytes: usize) -> Self {
+        self.decompressed_bytes_max = bytes;
+        self
+    }
+
+    /// Decompresses the bytes that follow a batch's header, as a whole.
+    ///
+    /// # Errors
+    /// [`LogError::Codec`].
+    pub fn decompress_to_vec(
+        &self,
+        compression: Compression,
+        compressed: &[u8],
+    ) -> Result<Vec<u8>, LogError> {
+        let max_bytes = self.decompressed_bytes_max.min(self.limit_bytes);
+        let codecs = self.with_decompressed_bytes_max(max_bytes);
+        let mut decoder = decoders::decompress(codecs, compression, compressed, |_| {});
+        let mut records = Vec::new();
+        decoder.read_to_end(&mut records).map_err(|error| codec_error(&error))?;
+        Ok(records)
+    }
+}
+
+/// For a host whose threads share a budget of memory. What a decoder needs shows only while it
+/// runs, so it tells the host, which may block until there is room.
+impl Codecs {
+    /// Like [`scan`](RecordCodec::scan), but calls `reserve` with the size of the decoder's window
+    /// or block. The sizes do not add up: the decoder needs the largest, until it is done.
+    ///
+    /// A block is reported before it is allocated. A zstd window is reported as it fills, and as a
+    /// whole, within the limit, once more than 256 KiB of it are in use. gzip reports nothing.
+    ///
+    /// # Errors
+    /// [`LogError::Codec`], or the first error of `each`.
+    pub fn scan_reserving(
+        &self,
+        batch: &RecordBatch<'_>,
+        reserve: impl Fn(usize),
+        mut each: impl FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let mut records = RecordReader::new(*self, batch, reserve);
+        while let Some(record) = records.next_summary().map_err(|error| codec_error(&error))? {
+            each(record)?;
+        }
+        Ok(())
+    }
+
+    /// Like [`decompress`](StreamCodec::decompress), but calls `reserve` as
+    /// [`scan_reserving`](Self::scan_reserving) does. The decoder owns `reserve`.
+    pub fn decompress_reserving<'a>(
+        &self,
+        compression: Compression,
+        compressed: &'a [u8],
+        reserve: impl Fn(usize) + 'a,
+    ) -> Decoder<'a> {
+        let mut decoder = decoders::decompress(*self, compression, compressed, reserve);
+        Box::new(move |out| {
+            let chunk = decoder.fill_buf().map_err(|error| error.to_string())?;
+            let len = chunk.len();
+            out.extend_from_slice(chunk);
+            decoder.consume(len);
+            Ok(len > 0)
+        })
+    }
+
+    /// An upper estimate of the memory of an encoder, without its input and its output.
+    pub const fn encoder_bytes(&self, compression: Compression) -> usize {
+        match compression {
+            Compression::None => 0,
+            Compression::Gzip | Compression::Snappy | Compression::Lz4 => 512 << 10,
+            // A window of 2 MiB, and the tables of level 3.
+            Compression::Zstd => 4 << 20,
+        }
+    }
+}
+
+impl RecordCodec for Codecs {
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        self.scan_reserving(batch, |_| {}, each)
+    }
+
+    fn encode(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        compression: Compression,
+    ) -> Result<Vec<u8>, LogError> {
+        records::reencode(*self, batch, compression).map_err(|error| codec_error(&error))
+    }
+}
+
+impl StreamCodec for Codecs {
+    fn decompress<'a>(&'a self, compression: Compression, compressed: &'a [u8]) -> Decoder<'a> {
+        self.decompress_reserving(compression, compressed, |_| {})
+    }
+
+    fn compress(
+        &self,
+        compression: Compression,
+        out: Vec<u8>,
+        fill: &mut dyn FnMut(&mut Vec<u8>) -> bool,
+    ) -> Result<Vec<u8>, String> {
+        let fill = |chunk: &mut Vec<u8>| Ok(fill(chunk));
+        let source = Source { fill, max_bytes: self.decompressed_bytes_max };
+        let sink = Sink { bytes: out, max_bytes: self.limit_bytes };
+        encoders::compress(compression, source, sink).map_err(|error| error.to_string())
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        self.limit_bytes
+    }
+}
+
+fn codec_error(error: &io::Error) -> LogError {
+    let code = match error.kind() {
+        io::ErrorKind::OutOfMemory => ErrorCode::MessageTooLarge,
+        _ => ErrorCode::InvalidRecord,
+    };
+    LogError::Codec { code, message: error.to_string() }
+}

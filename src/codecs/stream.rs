@@ -1,0 +1,94 @@
+//! Uncompressed bytes as a stream of chunks, with a limit on their total.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+use core::error::Error;
+use std::io::{self, BufRead, Read};
+
+/// The maximum decompressed size of a batch's records, whatever the host allows.
+const MAX_DECOMPRESSED_BYTES: u64 = 1 << 31;
+/// How many bytes a codec handles at a time, where the format leaves a choice.
+pub(super) const CHUNK_BYTES: usize = 32 << 10;
+
+/// Appends the next bytes of a stream, possibly none. Returns `false` at the end of the stream.
+pub(super) trait FillChunk: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> FillChunk for F {}
+
+/// A stream that is produced chunk by chunk.
+pub(super) struct ChunkReader<'a> {
+    fill: Box<dyn FillChunk + 'a>,
+    chunk: Vec<u8>,
+    consumed: usize,
+    total_bytes: u64,
+    max_bytes: usize,
+    has_ended: bool,
+}
+
+impl<'a> ChunkReader<'a> {
+    /// A stream that fails after `max_bytes`. `fill` gets an empty chunk each time.
+    pub(super) fn new(fill: Box<dyn FillChunk + 'a>, max_bytes: usize) -> Self {
+        Self { fill, chunk: Vec::new(), consumed: 0, total_bytes: 0, max_bytes, has_ended: false }
+    }
+
+    #[cold]
+    fn next_chunk(&mut self) -> io::Result<()> {
+        self.chunk.clear();
+        self.consumed = 0;
+        let filled = (self.fill)(&mut self.chunk).and_then(|has_more| {
+            self.has_ended = !has_more;
+            self.total_bytes += self.chunk.len() as u64;
+            check_decompressed_size(self.total_bytes, self.max_bytes)
+        });
+        if filled.is_err() {
+            // A caller that reads on must get neither a partial block nor a regular end.
+            self.chunk.clear();
+            self.has_ended = false;
+            self.fill = Box::new(|_: &mut Vec<u8>| Err(invalid("the stream has failed before")));
+        }
+        filled
+    }
+}
+
+impl BufRead for ChunkReader<'_> {
+    #[inline]
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        while self.consumed == self.chunk.len() && !self.has_ended {
+            self.next_chunk()?;
+        }
+        Ok(self.chunk.split_at(self.consumed).1)
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.consumed += bytes;
+    }
+}
+
+impl Read for ChunkReader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.fill_buf()?.read(buffer)?;
+        self.consume(bytes);
+        Ok(bytes)
+    }
+}
+
+pub(super) fn check_decompressed_size(bytes: u64, max_bytes: usize) -> io::Result<()> {
+    if bytes > MAX_DECOMPRESSED_BYTES {
+        return Err(invalid("the records decompress to more than 2 GiB"));
+    }
+    if bytes > max_bytes as u64 {
+        return Err(too_large("the decompressed batch", max_bytes));
+    }
+    Ok(())
+}
+
+/// The error for input that is corrupt, or that Kafka's consumers cannot read.
+pub(super) fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// The error for valid input that exceeds a limit of the host.
+pub(super) fn too_large(what: &str, limit: usize) -> io::Error {
+    let message = format!("{what} exceeds the codecs' limit of {limit} bytes");
+    io::Error::new(io::ErrorKind::OutOfMemory, message)
+}
