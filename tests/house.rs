@@ -149,8 +149,9 @@ fn layering_violations(path: &Path, contents: &str) -> Vec<usize> {
     }
     let forbidden: Vec<String> = STATE_MACHINES
         .iter()
-        .filter(|_| top_module != "broker")
-        .chain(&["broker", "wire"])
+        .filter(|_| !["broker", "codecs"].contains(&top_module))
+        .chain(["broker"].iter().filter(|_| top_module != "codecs"))
+        .chain(&["codecs", "wire"])
         .filter(|&&module| module != top_module)
         .map(|module| format!("crate::{module}"))
         .collect();
@@ -224,8 +225,8 @@ fn doc_comment_lines(contents: &str) -> impl Iterator<Item = (usize, &str)> {
 #[test]
 fn std_is_only_used_with_the_std_feature() {
     for (path, contents) in source_files() {
-        // All of `wire` is gated by a feature that enables `std`.
-        if !path.starts_with("wire") {
+        // All of `wire` and of `codecs` is gated by a feature that enables `std`.
+        if !path.starts_with("wire") && !path.starts_with("codecs") {
             assert_eq!(
                 ungated_std(&contents),
                 Vec::<usize>::new(),
@@ -313,6 +314,11 @@ fn layering_violations_are_detected() {
     assert_eq!(
         found("group/hash.rs", "use crate::group_record::X;\nuse crate::group::Y;\n"),
         Vec::<usize>::new()
+    );
+    assert_eq!(found("broker/log.rs", "use crate::codec::X;\nuse crate::codecs::Y;\n"), [2]);
+    assert_eq!(
+        found("codecs/mod.rs", "use crate::broker::X;\nuse crate::log::Y;\nuse crate::wire::Z;\n"),
+        [3]
     );
     assert_eq!(found("wire/fetch.rs", "use crate::fetch::X;\n"), Vec::<usize>::new());
 }
@@ -419,6 +425,9 @@ const _: () = {
     assert_send_sync::<kafka_coordination::access::Authorizer>();
     assert_send_sync::<kafka_coordination::access::Permissions<'_>>();
 };
+
+#[cfg(feature = "codecs")]
+const _: () = assert_send_sync::<kafka_coordination::codecs::Codecs>();
 
 #[cfg(feature = "std")]
 const _: () = assert_send_sync::<kafka_coordination::SystemClock>();

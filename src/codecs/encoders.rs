@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::mem;
 use flate2::write::GzEncoder;
 use std::io::{self, Write};
+use zstd::zstd_safe::CParameter;
 
 use super::decoders::{LZ4_UNCOMPRESSED, XERIAL_HEADER};
 use super::stream::{CHUNK_BYTES, FillChunk, check_decompressed_size, invalid, too_large};
@@ -19,7 +20,9 @@ const LZ4_HEADER: &[u8] = b"\x04\x22\x4d\x18\x60\x40\x82";
 const LZ4_BLOCK_BYTES: usize = 64 << 10;
 const LZ4_END_MARK: [u8; 4] = [0; 4];
 
-const ZSTD_BLOCK_BYTES: usize = 128 << 10;
+/// The shortest match of the default level for input of unknown size, as in Kafka. For a small
+/// known size libzstd picks a shorter one, and writes 3 % more.
+const ZSTD_MIN_MATCH: u32 = 5;
 
 /// The input of an encoder.
 pub(super) struct Source<F> {
@@ -121,11 +124,12 @@ fn lz4(source: Source<impl FillChunk>, sink: &mut Sink) -> io::Result<()> {
 fn zstd(source: Source<impl FillChunk>, sink: &mut Sink) -> io::Result<()> {
     let mut encoder = zstd::Encoder::new(sink, zstd::DEFAULT_COMPRESSION_LEVEL)?;
     let mut is_first = true;
-    source.for_each_block(ZSTD_BLOCK_BYTES, |block| {
+    source.for_each_block(CHUNK_BYTES, |block| {
         // A short first block is the whole input, and libzstd then fits its tables to it. Clearing
-        // those for an unknown size takes as long as compressing 16 kB.
-        if mem::take(&mut is_first) && block.len() < ZSTD_BLOCK_BYTES {
+        // those for an unknown size takes twice as long as compressing 1 kB.
+        if mem::take(&mut is_first) && block.len() < CHUNK_BYTES {
             encoder.set_pledged_src_size(Some(block.len() as u64))?;
+            encoder.set_parameter(CParameter::MinMatch(ZSTD_MIN_MATCH))?;
         }
         encoder.write_all(block)
     })?;

@@ -193,7 +193,8 @@ pub(super) fn reencode(
 ) -> io::Result<Vec<u8>> {
     let base_timestamp = batch.header().base_timestamp.as_millis();
     let mut records = RecordReader::new(codecs, batch, |_| {});
-    let (mut deltas, mut offset_delta) = (Vec::new(), 0);
+    let mut deltas = Vec::new();
+    let mut offset_delta = 0;
     let fill = |out: &mut Vec<u8>| {
         let Some(record) = records.next()? else { return Ok(false) };
         let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();

@@ -241,10 +241,9 @@ pub(super) fn needs_compression_codec(cache: &MetadataCache, request: &RequestKi
 mod tests {
     use super::*;
     use crate::args::Args;
-    use crate::records::{self, batch_fields};
+    use crate::records::tests::compressed_batch;
     use crate::self_test::client::{TestTopic, batch, produce};
     use kafka_coordination::TopicId;
-    use kafka_coordination::producer::Record;
     use kafka_protocol::protocol::StrBytes;
 
     /// A request that needs a compression codec runs off the network thread, whatever its size.
@@ -256,11 +255,8 @@ mod tests {
         let uncompressed = batch(&[1], 1).unwrap();
         assert!(!needs_compression_codec(&broker.cache, &request(uncompressed.clone())));
 
-        let uncompressed = RecordBatch::read(&uncompressed).unwrap();
-        let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-            let mut compressed = records::rewrite(&uncompressed, codec, 1 << 20, copy).unwrap();
-            batch_fields::set_length_and_crc(&mut compressed);
+            let compressed = compressed_batch(&uncompressed, codec);
             assert!(
                 needs_compression_codec(&broker.cache, &request(compressed.into())),
                 "{codec:?}"

@@ -5,7 +5,7 @@ use super::files::{LOG, Operation, SNAPSHOT, TXN_INDEX, extension};
 use super::gaps::without_transaction;
 use super::space::storage_error;
 use super::{LocalLog, Log, RecoveryStats};
-use crate::records::compression::invalid;
+use crate::records::invalid;
 use crate::storage::{Priority, disk};
 use crate::tasks::block;
 use kafka_coordination::broker::{

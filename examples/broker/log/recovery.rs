@@ -15,7 +15,7 @@ use super::follower::{LocalLogStorage, RETRY_WINDOW_BYTES};
 use super::listing::Listing;
 use super::scan::{self, InvalidTail, SINGLE_NODE_EPOCH, Scanned};
 use super::{Log, LogContext, LogFolder};
-use crate::records::compression::invalid;
+use crate::records::invalid;
 use crate::storage::disk::{self, corrupt_file_error, is_disk_full};
 use crate::storage::{CheckpointedOffsets, Priority};
 use kafka_coordination::broker::AbortedTransaction;

@@ -2,7 +2,7 @@
 
 use super::LocalLog;
 use super::files::{Operation, SNAPSHOT};
-use crate::records::compression::invalid;
+use crate::records::invalid;
 use crate::storage::{Priority, disk};
 use crate::tasks::block;
 use kafka_coordination::broker::PartitionLog;

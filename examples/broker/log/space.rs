@@ -53,7 +53,7 @@ pub(crate) struct LogResources {
     pub(crate) producers_max: u32,
     /// The memory for a compaction's offset map. No segment in memory is larger.
     pub(crate) compaction_bytes: usize,
-    /// The memory limit of [`crate::records::compression`].
+    /// The memory limit of a [`crate::records::Codec`].
     pub(crate) decompression_bytes: usize,
     pub(crate) codec_memory: Arc<CodecMemory>,
     /// The number of active segments whose files stay open.

@@ -8,7 +8,8 @@ use std::cell::Cell;
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// A window or block of this size needs no reservation, so most batches never wait. The number of
-/// [permits](super::Limits::decompression_permits) bounds that memory.
+/// [permits](super::Limits::decompression_permits) bounds that memory. Up to this size, `Codecs`
+/// reports only the used part of a zstd window.
 pub(crate) const UNRESERVED_BYTES: usize = 256 << 10;
 
 /// A limit on the memory of all codecs. One reservation that is alone may exceed it.

@@ -2,12 +2,12 @@
 
 use super::Partition;
 use crate::log::{StoreBatch, read_blocking};
-use crate::records::compression;
 use crate::storage::Priority;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{Decompress, LogError, PartitionLog};
+use kafka_coordination::codecs::Codecs;
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
-use std::io::{self, Read};
+use std::io;
 
 /// The maximum number of bytes that loading reads at a time.
 const LOAD_BUFFER_BYTES: usize = 1 << 20;
@@ -48,11 +48,8 @@ impl Partition {
     ) -> io::Result<()> {
         // Kafka compresses these batches if `offsets.topic.compression.codec` is set. The
         // decompressed size is not limited when loading.
-        let mut decompress = |codec, bytes: &[u8]| {
-            let mut records = Vec::new();
-            compression::decompress(bytes, codec, usize::MAX).read_to_end(&mut records).ok()?;
-            Some(records)
-        };
+        let codecs = Codecs::new(usize::MAX);
+        let mut decompress = |codec, bytes: &[u8]| codecs.decompress_to_vec(codec, bytes).ok();
         let mut offset = self.log().state.start_offset();
         loop {
             let bytes = read_blocking(&self.log, offset..i64::MAX, LOAD_BUFFER_BYTES, true)?;

@@ -11,6 +11,7 @@ const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
 #[cfg(test)]
 pub(crate) const MAX_TIMESTAMP: Field<8> = Field(35);
+#[cfg(test)]
 pub(crate) const RECORD_COUNT: Field<4> = Field(57);
 /// The size of the batch header, after which the records begin.
 pub(crate) const HEADER_BYTES: usize = 61;
@@ -18,6 +19,7 @@ pub(crate) const HEADER_BYTES: usize = 61;
 /// The attribute bits of the compression type.
 pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 /// The bit of the attributes for `LogAppendTime`.
+#[cfg(test)]
 pub(crate) const LOG_APPEND_TIME_FLAG: i16 = 1 << 3;
 /// The bit of the attributes for a batch of a transaction.
 pub(crate) const TRANSACTIONAL_FLAG: i16 = 1 << 4;

@@ -1,7 +1,6 @@
 //! Producing to a dead-letter queue, on this broker or on another.
 
 use super::SharePartitions;
-use crate::records::compression::decompress;
 use crate::sync::lock;
 use crate::tasks::block_if_large;
 use crate::topics::Topics;
@@ -11,7 +10,6 @@ use kafka_coordination::wire::dispatch::{
 use kafka_coordination::{Clock, ErrorCode, TopicId, TopicIdPartition};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, RequestHeader};
 use std::collections::HashMap;
-use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -72,12 +70,8 @@ impl SharePartitions {
     fn request(&self, letters: &mut DeadLetters, topics: &Topics) -> ProduceRequest {
         let source = letters.source().and_then(|id| topics.partition_by_id(id));
         let batches = source.and_then(|it| it.dead_letter_source(letters));
-        let limit = self.codec.0;
-        let decompress = &mut |compression, bytes: &[u8]| {
-            let (decoder, mut records) = (decompress(bytes, compression, limit), Vec::new());
-            let size = decoder.take(limit as u64 + 1).read_to_end(&mut records).ok()?;
-            (size <= limit).then_some(records)
-        };
+        let codecs = self.codec.codecs();
+        let decompress = &mut |codec, bytes: &[u8]| codecs.decompress_to_vec(codec, bytes).ok();
         letters.request(batches, decompress, self.clock.timestamp())
     }
 

@@ -12,10 +12,10 @@ use super::transactions::{fetch_committed, read_committed_summary};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::OFFSETS_TOPIC;
-use crate::records::{self, batch_fields};
+use crate::records::tests::compressed_batch;
 use crate::scheduler;
 use crate::storage::disk::{DISK_BLOCK_BYTES, injection};
-use kafka_coordination::producer::{Compression, Record, RecordBatch};
+use kafka_coordination::producer::{Compression, RecordBatch};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -356,11 +356,7 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let crash_copy = directory.copy_as_if_crashed("compressed-image").unwrap();
     let path = crash_copy.path().join(format!("{OFFSETS_TOPIC}-0/00000000000000000000.log"));
     let uncompressed = fs::read(&path).unwrap();
-    let batch = RecordBatch::read(&uncompressed).unwrap();
-    let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
-    let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
-    batch_fields::set_length_and_crc(&mut compressed);
-    fs::write(&path, compressed).unwrap();
+    fs::write(&path, compressed_batch(&uncompressed, Compression::Gzip)).unwrap();
     assert_eq!(
         committed_offsets(&mut start(args_with_data_dir(&crash_copy)).await.1, "g").await,
         [10]

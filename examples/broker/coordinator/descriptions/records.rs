@@ -9,17 +9,15 @@
 //! other producers and records with other keys are ignored.
 
 use crate::coordinator::plugin::{MAX_DESCRIPTION_BYTES, check_capacity, stored_size};
-use crate::records::batch_fields::{COMPRESSION_MASK, HEADER_BYTES, set_attributes, set_length};
-use crate::records::compression::{self, invalid};
+use crate::records::{Codec, invalid};
 use kafka_coordination::group::streams::TopologyDescription;
 use kafka_coordination::producer::{
-    BatchHeader, Compression, RecordBatch, RecordBatchError, encode_records, increment,
-    last_sequence,
+    BatchHeader, RecordBatch, RecordBatchError, encode_records, increment, last_sequence,
 };
 use kafka_coordination::topology::TopologyEpoch;
 use kafka_coordination::{Timestamp, TopicId};
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io;
 use tracing::warn;
 
 /// The producer id of all coordinators. The controller allocates producer ids from 0 upwards, and
@@ -197,19 +195,10 @@ fn for_each_record(
     mut on_record: impl FnMut(i64, &[u8], Option<&[u8]>),
 ) -> io::Result<()> {
     batch.check_checksum().map_err(invalid)?;
-    let (header, mut uncompressed) = (batch.header(), Vec::new());
-    let mut records = batch.records();
+    let header = batch.header();
     // The leader compresses the batches if the topic's `compression.type` was changed.
-    if header.compression != Compression::None {
-        let (fields, compressed) = batch.bytes().split_at(HEADER_BYTES);
-        uncompressed.extend_from_slice(fields);
-        compression::decompress(compressed, header.compression, MAX_DESCRIPTION_BYTES)
-            .take(MAX_DESCRIPTION_BYTES as u64)
-            .read_to_end(&mut uncompressed)?;
-        set_attributes(&mut uncompressed, COMPRESSION_MASK, 0);
-        set_length(&mut uncompressed);
-        records = RecordBatch::read(&uncompressed).and_then(|batch| batch.records());
-    }
+    let uncompressed = Codec(MAX_DESCRIPTION_BYTES).uncompressed(batch)?;
+    let records = RecordBatch::read(&uncompressed).and_then(|batch| batch.records());
     for record in records.map_err(invalid)? {
         let record = record.map_err(invalid)?;
         let offset = header.base_offset.saturating_add(record.offset_delta.into());

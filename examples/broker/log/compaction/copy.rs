@@ -9,7 +9,7 @@ use crate::log::Log;
 use crate::log::files::{CLEANED, Operation, SWAP};
 use crate::log::reader::SEQUENTIAL_BYTES;
 use crate::log::segments::NewSegment;
-use crate::records::compression::invalid;
+use crate::records::invalid;
 use crate::storage::{Priority, disk};
 use kafka_coordination::broker::{FetchedRecords, PartitionLog, Refetch};
 use kafka_coordination::log::BatchSummary;

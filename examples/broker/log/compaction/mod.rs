@@ -17,8 +17,7 @@ use super::files::{CLEANED, INDEXES, LOG, Operation, SWAP, encode_txn_index, fil
 use super::reader::SEQUENTIAL_BYTES;
 use super::segments::NewSegment;
 use super::{LocalLog, Log, LogFolder, flush};
-use crate::records::Streams;
-use crate::records::compression::invalid;
+use crate::records::{Streams, invalid};
 use crate::storage::Priority;
 use crate::storage::disk::{self, with_suffix};
 use crate::sync::lock;

@@ -4,12 +4,12 @@ use super::crash::NOW;
 use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{Log, LogContext, LogResources, compact, find_timestamp};
-use crate::records::Records;
+use crate::records::Codec;
 use crate::self_test::client::batch;
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{LogStorage, LogValidator};
-use kafka_coordination::producer::{BatchHeader, Compression, encode_records};
+use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, encode_records};
 use kafka_coordination::{Random, Timestamp};
 use rand_pcg::Pcg32;
 use std::num::NonZeroU32;
@@ -19,8 +19,8 @@ use std::sync::{Arc, Mutex};
 fn scan(log: &Log) -> Vec<(Timestamp, i64)> {
     let mut found = Vec::new();
     for batch in parse(&log.bytes()) {
-        let mut records = Records::of(&batch, usize::MAX);
-        while let Some(record) = records.next().unwrap() {
+        let stored = Codec(usize::MAX).uncompressed(&batch).unwrap();
+        for record in RecordBatch::read(&stored).unwrap().records().unwrap().map(Result::unwrap) {
             found.push((
                 record.timestamp,
                 batch.header().base_offset + i64::from(record.offset_delta),

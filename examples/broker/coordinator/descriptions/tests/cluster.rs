@@ -6,7 +6,7 @@ use crate::coordinator::descriptions::plugin::{
 use crate::coordinator::descriptions::records::{Fence, PRODUCER_ID};
 use crate::coordinator::descriptions::topic::{CONFIGS, Partition, TopicState};
 use crate::records::batch_fields::{HEADER_BYTES, RECORD_COUNT, set_length_and_crc};
-use crate::records::varint::put_signed;
+use crate::records::tests::put_signed;
 use kafka_coordination::broker::{GroupShard, LogValidator, PartitionLog};
 use kafka_coordination::group::streams::{StreamsConfig, StreamsHeartbeat, TopologyDescription};
 use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupResponse};

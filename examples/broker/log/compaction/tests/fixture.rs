@@ -6,12 +6,12 @@ use crate::log::compaction::{CompactionTrigger, Round, compact, reclaim};
 use crate::log::tests::leader::parse;
 use crate::log::tests::simulation::history::{Batch, History, Value};
 use crate::log::{LastShutdown, Log, LogContext};
-use crate::records::Records;
+use crate::records::Codec;
 use crate::storage::disk::injection::{self, Loss};
 use crate::sync::lock;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{Appended, IsolationLevel};
-use kafka_coordination::producer::{Content, MarkerKind};
+use kafka_coordination::producer::{Content, MarkerKind, RecordBatch};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::HashSet;
 use std::sync::Mutex;
@@ -321,8 +321,8 @@ pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
         if header.is_transactional && aborted_producers.contains(&header.producer_id) {
             continue;
         }
-        let mut stored = Records::of(&batch, usize::MAX);
-        while let Some(record) = stored.next().unwrap() {
+        let stored = Codec(usize::MAX).uncompressed(&batch).unwrap();
+        for record in RecordBatch::read(&stored).unwrap().records().unwrap().map(Result::unwrap) {
             let offset = header.base_offset + i64::from(record.offset_delta);
             if offset >= log.start() {
                 let value = record.value.map(|value| u16::from_be_bytes(value.try_into().unwrap()));

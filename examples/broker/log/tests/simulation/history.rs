@@ -2,7 +2,7 @@
 
 use crate::log::Log;
 use crate::log::tests::leader::{marker, parse};
-use crate::records::Records;
+use crate::records::Codec;
 use kafka_coordination::producer::{
     BatchHeader, CachedBatch, Content, MarkerKind, ProducerEntry, RecordBatch, encode_records,
 };
@@ -48,8 +48,9 @@ impl Batch {
         if let Content::Marker(marker) = batch.producer_batch().unwrap().content {
             commits = Some(marker.kind != MarkerKind::Abort);
         }
-        let mut stored = Records::of(batch, usize::MAX);
-        while let Some(record) = stored.next().unwrap().filter(|_| !header.is_control) {
+        let stored = Codec(usize::MAX).uncompressed(batch).unwrap();
+        let stored = RecordBatch::read(&stored).unwrap().records().unwrap();
+        for record in stored.map(Result::unwrap).filter(|_| !header.is_control) {
             records.push(Record {
                 offset: header.base_offset + i64::from(record.offset_delta),
                 key: record.key.unwrap()[0],
