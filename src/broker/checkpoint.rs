@@ -140,6 +140,12 @@ impl PendingCheckpoint {
     pub fn poll(&self, log: &PartitionLog) -> Option<Result<Bytes, ErrorCode>> {
         Some(self.epoch.poll(log, self.offset)?.map(|()| self.bytes.clone()))
     }
+
+    /// The bytes, for a caller that waits for the commit itself.
+    #[cfg(feature = "wire")]
+    pub(crate) fn into_uncommitted_bytes(self) -> Bytes {
+        self.bytes
+    }
 }
 
 impl PartitionLog {
@@ -158,16 +164,22 @@ impl PartitionLog {
         config: ProducerConfig,
         checkpoint: Option<&[u8]>,
     ) -> Result<Self, CheckpointError> {
-        let mut log = Self::new(partition, config);
-        if log.is_coordinators() {
-            let keeps_all = !log.is_compacted_coordinators();
-            log.live_records = Some(LiveRecords::new(keeps_all).into());
-        }
+        let mut log = Self::with_live_records(partition, config);
         if let Some(bytes) = checkpoint {
             log.decode(&mut Reader::new(bytes))?;
         }
         log.check_invariants();
         Ok(log)
+    }
+
+    /// Creates an empty log, which keeps its live records if it is a coordinator's.
+    pub(crate) fn with_live_records(partition: TopicPartition, config: ProducerConfig) -> Self {
+        let mut log = Self::new(partition, config);
+        if log.is_coordinators() {
+            let keeps_all = !log.is_compacted_coordinators();
+            log.live_records = Some(LiveRecords::new(keeps_all).into());
+        }
+        log
     }
 
     /// Begins a checkpoint at the log end offset. O(its size).

@@ -16,6 +16,14 @@ pub struct ExpiredSegments {
     pub start_offset: i64,
 }
 
+impl LogConfig {
+    /// Whether records of this age may go, if the records after them have this size.
+    pub(crate) fn is_beyond_retention(&self, later_bytes: u64, age_ms: i64) -> bool {
+        self.retention_bytes.is_some_and(|it| later_bytes >= it)
+            || self.retention_ms.is_some_and(|it| it >= 0 && age_ms > it)
+    }
+}
+
 /// Decides which segments to delete: those below the log start offset, and with the policy `delete`
 /// those beyond `retention.bytes` or `retention.ms`. O(segments).
 ///
@@ -34,8 +42,7 @@ pub fn expired_segments(
         later_bytes = later_bytes.saturating_sub(segment.size_bytes);
         let is_active = expired.count + 1 == segments.len();
         let age_ms = now.millis_since(segment.largest_timestamp());
-        let is_beyond_retention = config.retention_bytes.is_some_and(|it| later_bytes >= it)
-            || config.retention_ms.is_some_and(|it| it >= 0 && age_ms > it);
+        let is_beyond_retention = config.is_beyond_retention(later_bytes, age_ms);
         let has_expired =
             (config.delete && is_beyond_retention) || (!is_active && end <= offsets.start);
         if !has_expired || end > offsets.high_watermark || (is_active && segment.size_bytes == 0) {

@@ -8,7 +8,7 @@
 //! [`decode_response`] and [`encode_request`] are for clients. [`fields`] adds the fields that the
 //! types of `kafka-protocol` lack.
 //!
-//! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
+//! [`standalone`] has a whole broker. [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
 //! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
@@ -30,6 +30,7 @@ pub mod kraft;
 pub mod partition;
 #[doc(hidden)]
 pub mod producer;
+pub mod standalone;
 pub mod streams;
 pub mod transaction;
 

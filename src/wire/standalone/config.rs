@@ -1,0 +1,178 @@
+//! The config of a whole broker.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::ops::RangeInclusive;
+
+use super::BrokerError;
+use super::format::MAX_WRITES_IN_FLIGHT;
+use super::logs::MAX_PARTITIONS;
+use crate::fetch::{CacheConfig, ChangeTracking};
+use crate::group::GroupConfig;
+use crate::log::TopicConfig;
+use crate::producer::{ExpiryTime, ProducerConfig};
+use crate::transaction::TransactionConfig;
+use crate::wire::dispatch::IdMatcher;
+
+/// The config of a [`Broker`](super::Broker). Each limit that is reached emits a `WARN` event, at most
+/// once in ten seconds.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BrokerConfig {
+    /// The host that clients are sent to.
+    pub advertised_host: String,
+    /// The port that clients are sent to.
+    pub advertised_port: u16,
+    /// Whether `Metadata` creates missing topics: `auto.create.topics.enable`. True by default.
+    pub auto_create_topics: bool,
+    /// The partition count of a topic that is created without one: `num.partitions`. 1 by default.
+    pub default_partitions: i32,
+    /// The defaults of topic configs, by their names for a topic, such as `retention.ms`. They also apply
+    /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
+    pub topic_defaults: BTreeMap<String, String>,
+    /// Compiles a regular expression in RE2's syntax to a function that matches whole strings, or returns
+    /// `None` if it is invalid or too large. Without it, subscriptions and `ListTransactions` with a
+    /// pattern get `INVALID_REGULAR_EXPRESSION`. Classic consumers match their patterns themselves.
+    pub compile_regex: Option<fn(&str) -> Option<IdMatcher>>,
+
+    /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
+    pub partitions_max: usize,
+    /// The limit on connections: 1,000 by default. At the limit, a new one replaces one that has been idle
+    /// for 30 seconds, or has sent no request within its first second.
+    pub connections_max: usize,
+    /// After how long without a request or a response a connection is closed: `connections.max.idle.ms`.
+    /// Ten minutes by default.
+    pub connection_idle_ms: i64,
+    /// How many requests of a connection may lack a response that is sent. 16 by default.
+    pub pipelined_requests_max: usize,
+    /// The limit on the reads for fetches and the unsent responses of all connections: 256 MiB by default.
+    ///
+    /// A fetch gets a quarter of what is left, and at least one batch. At the limit, fetches wait, and
+    /// connections that have not taken a response for five seconds are closed. At twice the limit, those
+    /// with the oldest responses are closed at once.
+    pub response_bytes_max: usize,
+    /// The limit on the produced batches that are not stored yet: 64 MiB by default. Beyond it producers
+    /// get `NOT_ENOUGH_REPLICAS`, which they retry. The coordinators have as much room again.
+    pub queued_bytes_max: usize,
+
+    /// The size of the batches in one write, unless a single batch is larger: 16 MiB by default, and at
+    /// most 1 GiB.
+    pub write_bytes_max: usize,
+    /// How many writes may be in flight: 1 by default, and at most 16.
+    pub writes_in_flight_max: usize,
+    /// The least time between the starts of two writes, unless the second is full. 0 by default.
+    pub write_interval_ms: i64,
+    /// After how many writes a checkpoint is taken, or after 64 MiB of them, but not before they have three
+    /// times the size of the last checkpoint. 200 by default.
+    pub checkpoint_writes: u64,
+    /// How often retention is applied: `log.retention.check.interval.ms`. Five minutes by default.
+    pub retention_check_interval_ms: i64,
+
+    /// The config of the group coordinator. The broker sets the hash seed, here and in the other configs.
+    pub groups: GroupConfig,
+    /// The config of the transaction coordinator.
+    pub transactions: TransactionConfig,
+    /// The config of each partition's producers. By default a partition has at most 100,000, whose age
+    /// counts from their last append.
+    pub producers: ProducerConfig,
+    /// The config of the fetch sessions. By default they track changes.
+    pub fetch_sessions: CacheConfig,
+}
+
+impl BrokerConfig {
+    /// The defaults, for a broker that clients reach at this address.
+    pub fn new(advertised_host: impl Into<String>, advertised_port: u16) -> Self {
+        // With the records' own time, a producer of old records would expire while it still retries.
+        let producers = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
+        Self {
+            advertised_host: advertised_host.into(),
+            advertised_port,
+            auto_create_topics: true,
+            default_partitions: 1,
+            topic_defaults: BTreeMap::new(),
+            compile_regex: None,
+            partitions_max: 100_000,
+            connections_max: 1_000,
+            connection_idle_ms: 600_000,
+            pipelined_requests_max: 16,
+            response_bytes_max: 256 << 20,
+            queued_bytes_max: 64 << 20,
+            write_bytes_max: 16 << 20,
+            writes_in_flight_max: 1,
+            write_interval_ms: 0,
+            checkpoint_writes: 200,
+            retention_check_interval_ms: 300_000,
+            groups: GroupConfig::default(),
+            transactions: TransactionConfig::default(),
+            producers: producers.with_producers_max(100_000).unwrap_or_default(),
+            fetch_sessions: CacheConfig::default().with_change_tracking(ChangeTracking::On),
+        }
+    }
+
+    /// Checks all values, as [`Broker::new`](super::Broker::new) does.
+    ///
+    /// # Errors
+    /// [`BrokerError::Config`], for the first invalid value.
+    pub fn validate(&self) -> Result<(), BrokerError> {
+        check("advertised_host", self.advertised_host.len(), 1..=i16::MAX.unsigned_abs().into())?;
+        check("advertised_port", self.advertised_port, 1..=u16::MAX)?;
+        check("partitions_max", self.partitions_max, 1..=MAX_PARTITIONS)?;
+        let partitions_max = self.partitions_max.try_into().unwrap_or(i32::MAX);
+        check("default_partitions", self.default_partitions, 1..=partitions_max)?;
+        check("connections_max", self.connections_max, 1..=usize::MAX)?;
+        check("connection_idle_ms", self.connection_idle_ms, 1..=i64::MAX)?;
+        check("pipelined_requests_max", self.pipelined_requests_max, 1..=usize::MAX)?;
+        check("response_bytes_max", self.response_bytes_max, 1..=usize::MAX)?;
+        check("queued_bytes_max", self.queued_bytes_max, 1..=usize::MAX)?;
+        check("write_bytes_max", self.write_bytes_max, 1..=1 << 30)?;
+        check("writes_in_flight_max", self.writes_in_flight_max, 1..=MAX_WRITES_IN_FLIGHT.into())?;
+        check("write_interval_ms", self.write_interval_ms, 0..=60_000)?;
+        check("checkpoint_writes", self.checkpoint_writes, 1..=u64::MAX)?;
+        check("retention_check_interval_ms", self.retention_check_interval_ms, 1..=i64::MAX)?;
+        TopicConfig::new(as_pairs(&self.topic_defaults), |_| None)
+            .map_err(invalid("topic_defaults"))?;
+        self.groups.validate().map_err(invalid("groups"))?;
+        self.transactions.validate().map_err(invalid("transactions"))?;
+        self.producers.validate().map_err(invalid("producers"))?;
+        self.fetch_sessions.validate().map_err(invalid("fetch_sessions"))
+    }
+
+    /// Clients choose the keys of these hash tables, so each needs a seed that they cannot guess.
+    pub(super) fn seed_hashes(&mut self, mut random_id: impl FnMut() -> u128) {
+        #[allow(clippy::cast_possible_truncation, reason = "any of its bits will do")]
+        let mut seed = || random_id() as u64;
+        self.groups = self.groups.clone().with_hash_seed(seed());
+        self.transactions = self.transactions.clone().with_hash_seed(seed());
+        self.producers = self.producers.clone().with_hash_seed(seed());
+        self.fetch_sessions = self.fetch_sessions.clone().with_hash_seed(seed());
+    }
+
+    /// The defaults of topic configs that differ from Kafka's.
+    pub(super) fn effective_topic_defaults(&self) -> BTreeMap<String, String> {
+        let mut defaults = self.topic_defaults.clone();
+        // Kafka's seven days would delete records of a host that has not asked for that.
+        defaults.entry("retention.ms".into()).or_insert_with(|| "-1".into());
+        defaults
+    }
+}
+
+pub(super) fn as_pairs(configs: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    configs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+}
+
+fn check<T: Copy + PartialOrd + core::fmt::Display>(
+    name: &'static str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<(), BrokerError> {
+    if range.contains(&value) {
+        return Ok(());
+    }
+    let (min, max) = range.into_inner();
+    Err(BrokerError::Config { name, reason: format!("{value} is not in {min}..={max}") })
+}
+
+fn invalid<E: ToString>(name: &'static str) -> impl FnOnce(E) -> BrokerError {
+    move |error| BrokerError::Config { name, reason: error.to_string() }
+}

@@ -1,0 +1,411 @@
+//! The clients' connections: the order of their requests, their timers, and the memory of their responses.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::net::IpAddr;
+use kafka_protocol::messages::{ApiKey, RequestHeader};
+
+use super::journal::{Journal, Position};
+use super::requests::{Closed, CommittingProduce, Request};
+use super::{Broker, BrokerConfig, BrokerError, ConnectionId, Output};
+use crate::events::debug;
+use crate::metadata::ClusterImage;
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+use crate::wire::Preamble;
+use crate::wire::dispatch::{Context, Operation, ProduceOrder, Resource};
+
+/// At the limit on connections, one gives way after this long without a request, and a new one after
+/// this long without its first.
+const REPLACEABLE_IDLE_MS: i64 = 30_000;
+const REPLACEABLE_SILENCE_MS: i64 = 1_000;
+/// For how long a connection may keep a response while fetches wait for memory.
+const SLOW_READER_MS: i64 = 5_000;
+const SLOW_READER_CHECK_MS: i64 = 1_000;
+
+pub(super) type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
+
+pub(super) struct Client {
+    pub(super) address: IpAddr,
+    authorizer: Option<Authorizer>,
+}
+
+impl Client {
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
+    }
+
+    pub(super) fn with_context<T>(
+        &self,
+        header: &RequestHeader,
+        image: &ClusterImage,
+        config: &BrokerConfig,
+        call: impl FnOnce(&Context<'_>) -> T,
+    ) -> T {
+        let compile_regex = config.compile_regex;
+        let compile = move |regex: &str| compile_regex?(regex);
+        let is_valid = move |regex: &str| compile(regex).is_some();
+        let context = Context::new(header, self.address, image, 1, 1);
+        let context = context.with_topic_regexes(&is_valid).with_id_patterns(&compile);
+        call(&self.authorizer.as_deref().map_or(context, |it| context.with_authorizer(it)))
+    }
+}
+
+/// A request goes through `unstarted`, `current`, `committing` if it is a `Produce`, and `unsent`.
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    pub(super) client: Client,
+    pub(super) order: ProduceOrder,
+    unstarted: VecDeque<Bytes>,
+    pub(super) current: Option<Request>,
+    pub(super) committing: VecDeque<CommittingProduce>,
+    /// The size and the time of each response that the host has yet to send.
+    unsent: VecDeque<(usize, Monotonic)>,
+    /// The size of what `current` has read.
+    pub(super) read_bytes: usize,
+    has_requests: bool,
+    /// `None` if the host has made a call for it since the last poll.
+    last_activity: Option<Monotonic>,
+    is_disconnected: bool,
+    /// Its entries in [`Connections`].
+    is_runnable: bool,
+    pub(super) waits_for_memory: bool,
+    deadline: Option<Monotonic>,
+    awaited: Option<Position>,
+}
+
+impl Connection {
+    fn request_count(&self) -> usize {
+        let started = self.committing.len() + usize::from(self.current.is_some());
+        self.unstarted.len() + started + self.unsent.len()
+    }
+
+    /// The next request, if it may start. A `Produce` may pass the wait of others for their commit, so that
+    /// one write carries all that the client has in flight.
+    fn next_frame(&mut self) -> Option<Bytes> {
+        let preamble = Preamble::read(self.unstarted.front()?);
+        let is_produce = preamble.is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
+        let is_first = self.committing.is_empty() && self.unsent.is_empty();
+        if self.current.is_none() && (is_produce || is_first) {
+            self.unstarted.pop_front()
+        } else {
+            None
+        }
+    }
+
+    fn is_replaceable(&self, now: Monotonic) -> bool {
+        let idle_ms = if self.has_requests { REPLACEABLE_IDLE_MS } else { REPLACEABLE_SILENCE_MS };
+        self.request_count() == 0
+            && self.last_activity.is_some_and(|it| now.millis_since(it) >= idle_ms)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Connections {
+    /// A connection is taken out while it runs.
+    open: BTreeMap<ConnectionId, Box<Connection>>,
+    last_id: u64,
+    runnable: VecDeque<ConnectionId>,
+    deadlines: BTreeSet<(Monotonic, ConnectionId)>,
+    commit_waits: BTreeSet<(Position, ConnectionId)>,
+    memory_waits: VecDeque<ConnectionId>,
+    /// When to look for slow readers, while `memory_waits` has any.
+    slow_reader_check: Option<Monotonic>,
+    /// The size of the reads in progress, and of each connection's `read_bytes` and `unsent`.
+    pub(super) response_bytes: usize,
+}
+
+impl Connections {
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn is_open(&self, id: ConnectionId) -> bool {
+        self.open.contains_key(&id)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.slow_reader_check).min()
+    }
+
+    /// Returns a connection, which runs in the next poll.
+    pub(super) fn wake(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        let connection = self.open.get_mut(&id)?;
+        if !core::mem::replace(&mut connection.is_runnable, true) {
+            self.runnable.push_back(id);
+        }
+        Some(connection)
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        id: ConnectionId,
+        frame: Bytes,
+        max: usize,
+    ) -> Result<(), BrokerError> {
+        let connection = self.wake(id).filter(|it| !it.is_disconnected);
+        let connection = connection.ok_or(BrokerError::ConnectionClosed)?;
+        if connection.request_count() >= max {
+            let reason =
+                "the connection has pipelined_requests_max requests whose responses are not sent";
+            return Err(BrokerError::Misuse { reason });
+        }
+        connection.unstarted.push_back(frame);
+        connection.has_requests = true;
+        connection.last_activity = None;
+        Ok(())
+    }
+
+    pub(super) fn sent(&mut self, id: ConnectionId) -> Result<(), BrokerError> {
+        let Some(connection) = self.wake(id).filter(|it| !it.is_disconnected) else {
+            return Ok(());
+        };
+        let reason = "the connection has no response to send";
+        let (bytes, _) = connection.unsent.pop_front().ok_or(BrokerError::Misuse { reason })?;
+        connection.last_activity = None;
+        self.response_bytes -= bytes;
+        Ok(())
+    }
+
+    pub(super) fn disconnect(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.wake(id) {
+            connection.is_disconnected = true;
+        }
+    }
+
+    pub(super) fn wake_committed(&mut self, journal: &Journal) {
+        while let Some(&(position, id)) = self.commit_waits.first()
+            && journal.is_committed(position)
+        {
+            self.commit_waits.pop_first();
+            if let Some(connection) = self.wake(id) {
+                connection.awaited = None;
+            }
+        }
+    }
+
+    pub(super) fn wait_for_memory(&mut self, connection: &mut Connection, now: Monotonic) {
+        if !core::mem::replace(&mut connection.waits_for_memory, true) {
+            self.memory_waits.push_back(connection.id);
+        }
+        self.slow_reader_check.get_or_insert_with(|| now.saturating_add(SLOW_READER_CHECK_MS));
+    }
+}
+
+/// Replaces the entry of a connection in an ordered set of waits.
+fn reschedule<T: Copy + Ord>(
+    waits: &mut BTreeSet<(T, ConnectionId)>,
+    id: ConnectionId,
+    current: &mut Option<T>,
+    next: Option<T>,
+) {
+    if *current == next {
+        return;
+    }
+    if let Some(previous) = core::mem::replace(current, next) {
+        waits.remove(&(previous, id));
+    }
+    waits.extend(next.map(|it| (it, id)));
+}
+
+impl Broker {
+    pub(super) fn open_connection(
+        &mut self,
+        address: IpAddr,
+        authorizer: Option<Authorizer>,
+    ) -> Result<ConnectionId, BrokerError> {
+        if self.connections.len() >= self.config.connections_max {
+            self.limits.reached("connections_max", self.now);
+            let idle = self.connections.open.values().filter(|it| it.is_replaceable(self.now));
+            let idlest = idle.min_by_key(|it| (it.has_requests, it.last_activity)).map(|it| it.id);
+            self.close_by_id(
+                idlest.ok_or(BrokerError::TooManyConnections)?,
+                "a new one needs its place",
+            );
+        }
+        self.connections.last_id += 1;
+        let id = ConnectionId(self.connections.last_id);
+        let connection = Connection {
+            id,
+            client: Client { address, authorizer },
+            order: ProduceOrder::default(),
+            unstarted: VecDeque::new(),
+            current: None,
+            committing: VecDeque::new(),
+            unsent: VecDeque::new(),
+            read_bytes: 0,
+            has_requests: false,
+            last_activity: None,
+            is_disconnected: false,
+            is_runnable: false,
+            waits_for_memory: false,
+            deadline: None,
+            awaited: None,
+        };
+        self.connections.open.insert(id, Box::new(connection));
+        self.connections.wake(id);
+        Ok(id)
+    }
+
+    /// Runs the connections until each waits.
+    pub(super) fn run_requests(&mut self) {
+        loop {
+            while let Some((connection, id, reply)) = self.coordinators.replies.pop_front() {
+                let request = self.connections.wake(connection).and_then(|it| it.current.as_mut());
+                if let Some(request) = request {
+                    request.complete(id, reply);
+                }
+            }
+            while let Some(RequestId(id)) = self.sessions.poll_woken() {
+                let request =
+                    self.connections.wake(ConnectionId(id)).and_then(|it| it.current.as_mut());
+                if let Some(request) = request {
+                    request.wake_fetch();
+                }
+            }
+            // Those that have waited for memory get it before a new request does.
+            if self.has_response_memory()
+                && let Some(id) = self.connections.memory_waits.pop_front()
+            {
+                self.run_connection(id, |it| it.waits_for_memory = false);
+            } else if let Some(id) = self.connections.runnable.pop_front() {
+                self.run_connection(id, |it| it.is_runnable = false);
+            } else {
+                return;
+            }
+        }
+    }
+
+    pub(super) const fn has_response_memory(&self) -> bool {
+        self.connections.response_bytes < self.config.response_bytes_max
+    }
+
+    /// What the reads of one request may take.
+    pub(super) const fn response_memory_share(&self) -> usize {
+        self.config.response_bytes_max.saturating_sub(self.connections.response_bytes) / 4 + 1
+    }
+
+    fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
+        let Some(mut connection) = self.connections.open.remove(&id) else { return };
+        dequeue(&mut connection);
+        let last_activity = *connection.last_activity.get_or_insert(self.now);
+        let idle_deadline = last_activity.saturating_add(self.config.connection_idle_ms);
+        match self.advance_connection(&mut connection) {
+            Err(Closed(reason)) => return self.close(&mut connection, reason),
+            // A call that has its reply at once lets the connection go on.
+            Ok(()) if connection.is_disconnected && self.coordinators.replies.is_empty() => {
+                return self.close(&mut connection, "the client has disconnected");
+            }
+            Ok(()) if idle_deadline <= self.now => {
+                return self.close(&mut connection, "it is idle");
+            }
+            Ok(()) => {}
+        }
+        if connection.is_disconnected {
+            self.connections.runnable.push_back(id);
+        }
+        let produce = connection.committing.front();
+        let current = connection.current.as_ref();
+        let deadlines = [produce.map(|it| it.deadline), current.and_then(Request::deadline)];
+        let deadline = deadlines.into_iter().flatten().fold(idle_deadline, Monotonic::min);
+        let awaited = produce.map(|it| it.position).or_else(|| current?.awaited());
+        // An earlier deadline only runs the connection once in vain, which is cheaper than to move it.
+        let deadline = connection.deadline.map_or(deadline, |it| it.min(deadline));
+        reschedule(&mut self.connections.deadlines, id, &mut connection.deadline, Some(deadline));
+        reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, awaited);
+        self.connections.open.insert(id, connection);
+        if self.connections.response_bytes / 2 >= self.config.response_bytes_max {
+            self.close_slow_readers(self.config.response_bytes_max.saturating_mul(2), 0);
+        }
+    }
+
+    fn advance_connection(&mut self, connection: &mut Connection) -> Result<(), Closed> {
+        loop {
+            self.continue_request(connection)?;
+            while let Some(response) = self.finish_produce(connection)? {
+                self.send(connection, response);
+            }
+            let Some(frame) = connection.next_frame() else { return Ok(()) };
+            self.start_request(connection, frame)?;
+        }
+    }
+
+    /// Hands a response to the host. It takes over the memory of the request's reads, which it may share.
+    pub(super) fn send(&mut self, connection: &mut Connection, response: Vec<Bytes>) {
+        if connection.is_disconnected {
+            return;
+        }
+        let read_bytes = core::mem::take(&mut connection.read_bytes);
+        let bytes = response.iter().map(Bytes::len).sum::<usize>().max(read_bytes);
+        self.connections.response_bytes += bytes - read_bytes;
+        connection.unsent.push_back((bytes, self.now));
+        self.outputs.push_back(Output::Send { connection: connection.id, response });
+    }
+
+    pub(super) fn handle_connection_timeouts(&mut self) {
+        while let Some(&(deadline, id)) = self.connections.deadlines.first()
+            && deadline <= self.now
+        {
+            self.connections.deadlines.pop_first();
+            if let Some(connection) = self.connections.wake(id) {
+                connection.deadline = None;
+            }
+        }
+        if self.connections.slow_reader_check.take_if(|at| *at <= self.now).is_some()
+            && !self.connections.memory_waits.is_empty()
+        {
+            self.close_slow_readers(self.config.response_bytes_max, SLOW_READER_MS);
+            self.connections.slow_reader_check =
+                Some(self.now.saturating_add(SLOW_READER_CHECK_MS));
+        }
+    }
+
+    /// Closes the connections with the oldest unsent responses, until less than `max_bytes` are in use. The
+    /// newest stays, so that a response that exceeds the limit by itself can be sent.
+    fn close_slow_readers(&mut self, max_bytes: usize, min_age_ms: i64) {
+        self.limits.reached("response_bytes_max", self.now);
+        let oldest_response = |it: &Connection| {
+            let bytes: usize = it.unsent.iter().map(|(bytes, _)| bytes).sum();
+            // Closing a connection with a heartbeat's response would hurt, and free nothing.
+            let is_large = bytes >= max_bytes / self.config.connections_max / 2;
+            Some((it.unsent.front().filter(|_| is_large)?.1, it.id))
+        };
+        let mut holders: Vec<_> =
+            self.connections.open.values().filter_map(|it| oldest_response(it)).collect();
+        holders.sort_unstable();
+        holders.pop_if(|_| min_age_ms == 0);
+        for (since, id) in holders {
+            if self.connections.response_bytes < max_bytes
+                || self.now.millis_since(since) < min_age_ms
+            {
+                return;
+            }
+            self.close_by_id(id, "others need the memory of its responses");
+        }
+    }
+
+    fn close_by_id(&mut self, id: ConnectionId, reason: &'static str) {
+        if let Some(mut connection) = self.connections.open.remove(&id) {
+            self.close(&mut connection, reason);
+        }
+    }
+
+    /// Frees all that a connection holds, which is no longer among the open ones.
+    fn close(&mut self, connection: &mut Connection, reason: &'static str) {
+        let id = connection.id;
+        debug!(connection = id.0, client = %connection.client.address, reason, "a connection has ended");
+        reschedule(&mut self.connections.deadlines, id, &mut connection.deadline, None);
+        reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, None);
+        if connection.waits_for_memory {
+            self.connections.memory_waits.retain(|it| *it != id);
+        }
+        self.sessions.unwatch(RequestId(id.0));
+        let unsent: usize = connection.unsent.iter().map(|(bytes, _)| bytes).sum();
+        self.connections.response_bytes -= unsent + connection.read_bytes;
+        if !connection.is_disconnected {
+            self.outputs.push_back(Output::Close { connection: id });
+        }
+    }
+}

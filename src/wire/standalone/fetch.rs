@@ -1,0 +1,186 @@
+//! A `Fetch`: its passes, its wait and its reads.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::hash::BuildHasher as _;
+use core::ops::Range;
+use foldhash::fast::FixedState;
+use kafka_protocol::messages::{FetchRequest, RequestHeader};
+
+use super::Broker;
+use super::connection::{Client, Connection};
+use super::index::{BatchIndex, StoredBatch};
+use super::logs::Partition;
+use super::reads::Reads;
+use crate::error_code::ErrorCode;
+use crate::random::Random;
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+use crate::wire::WireError;
+use crate::wire::dispatch::{BatchRead, FetchCall, FetchExchange};
+
+/// How many batches one response has at most, which bounds the work for small ones.
+const MAX_BATCHES: usize = 1 << 16;
+
+#[derive(Debug)]
+pub(super) struct Fetch {
+    exchange: FetchExchange,
+    /// The partitions that the exchange wants read.
+    granted: Vec<(FetchCall, BatchRead)>,
+    /// `Some` while they are being read.
+    pub(super) reads: Option<Reads>,
+    /// Whether a partition may have changed since the pass began.
+    pub(super) is_woken: bool,
+}
+
+impl Fetch {
+    /// A fetch that has records to read waits for these, however long.
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        self.granted.is_empty().then(|| self.exchange.deadline())
+    }
+}
+
+impl Broker {
+    pub(super) fn begin_fetch(
+        &mut self,
+        client: &Client,
+        header: &RequestHeader,
+        request: &FetchRequest,
+    ) -> Box<Fetch> {
+        // The broker knows no principals, so the limit on their sessions applies to each address.
+        let principal = FixedState::default().hash_one(client.address);
+        let exchange = client.with_context(header, &self.logs.image, &self.config, |context| {
+            FetchExchange::new(request, principal, context, &mut self.sessions, self.now)
+        });
+        let mut fetch =
+            Box::new(Fetch { exchange, granted: Vec::new(), reads: None, is_woken: false });
+        self.find_sizes(&mut fetch.exchange);
+        fetch
+    }
+
+    /// Makes the calls of a pass. It reads nothing: the index has the sizes.
+    fn find_sizes(&mut self, exchange: &mut FetchExchange) {
+        exchange.set_max_bytes(self.response_memory_share().min(FetchExchange::DEFAULT_MAX_BYTES));
+        while let Some(call) = exchange.next_call() {
+            match self.logs.topics.get(call.topic_id(), call.partition().partition) {
+                Ok(Partition { log, index }) => {
+                    if let Some(read) = exchange.start(&call, log) {
+                        exchange.available(&call, log, index.available(&read.offsets));
+                    }
+                }
+                Err(code) => exchange.fail(&call, code),
+            }
+        }
+    }
+
+    /// Returns whether the fetch is ready.
+    pub(super) fn continue_fetch(
+        &mut self,
+        connection: &mut Connection,
+        header: &RequestHeader,
+        fetch: &mut Fetch,
+    ) -> bool {
+        loop {
+            if let Some(reads) = fetch.reads.take_if(|it| it.is_finished()) {
+                self.complete_reads(fetch, &reads);
+            } else if fetch.reads.is_some() {
+                return false;
+            } else if fetch.granted.is_empty() && core::mem::take(&mut fetch.is_woken) {
+                self.release_reads(connection);
+                connection.client.with_context(header, &self.logs.image, &self.config, |context| {
+                    fetch.exchange.read_again(context, &mut self.sessions);
+                });
+                self.find_sizes(&mut fetch.exchange);
+            }
+            fetch.granted.extend(core::iter::from_fn(|| fetch.exchange.next_read(self.now)));
+            if !fetch.granted.is_empty() {
+                if !self.await_response_memory(connection) {
+                    return false;
+                }
+                let batches = self.granted_batches(&fetch.granted);
+                fetch.reads = Some(self.start_reads(connection, batches));
+            } else if fetch.exchange.is_ready(self.now) {
+                return true;
+            } else if !fetch.is_woken {
+                self.sessions.watch(RequestId(connection.id.0), &fetch.exchange);
+                return false;
+            }
+        }
+    }
+
+    /// The batches that the response has room for. The one that must be read comes first.
+    fn granted_batches(&self, granted: &[(FetchCall, BatchRead)]) -> Vec<StoredBatch> {
+        let mut batches = Vec::new();
+        for (call, read) in granted {
+            let topic = self.logs.topics.0.get(&call.topic_id());
+            if let Some(partition) = topic.and_then(|it| it.partition(call.partition().partition)) {
+                batches
+                    .extend(batches_of(&partition.index, read).take(MAX_BATCHES - batches.len()));
+            }
+        }
+        batches
+    }
+
+    fn complete_reads(&mut self, fetch: &mut Fetch, reads: &Reads) {
+        for (call, read) in fetch.granted.drain(..) {
+            let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
+            let buffers =
+                partition.and_then(|it| Ok((buffers_of(&it.index, &read, reads)?, &it.log)));
+            match buffers {
+                Ok((buffers, log)) => fetch.exchange.complete(&call, log, buffers),
+                Err(code) => fetch.exchange.fail(&call, code),
+            }
+        }
+    }
+
+    pub(super) fn finish_fetch(
+        &mut self,
+        connection: &Connection,
+        header: &RequestHeader,
+        fetch: Fetch,
+    ) -> Result<Vec<Bytes>, WireError> {
+        self.sessions.unwatch(RequestId(connection.id.0));
+        let mut random: &mut dyn Random = &mut *self.random;
+        let outcome =
+            connection.client.with_context(header, &self.logs.image, &self.config, |context| {
+                fetch.exchange.finish(context, &mut self.sessions, &mut random, 0, self.now)
+            });
+        outcome.encode()
+    }
+}
+
+/// The batches of a read, within its limits.
+fn batches_of(index: &BatchIndex, read: &BatchRead) -> impl Iterator<Item = StoredBatch> {
+    let mut bytes = 0_usize;
+    index.batches_from(read.offsets.start).take_while(move |batch| {
+        let is_required = bytes == 0 && read.min_one_batch;
+        bytes = bytes.saturating_add(batch.size as usize);
+        batch.base_offset < read.offsets.end && (is_required || bytes <= read.max_bytes)
+    })
+}
+
+/// The batches of a read, up to the first that was not read or is damaged. The next fetch starts there,
+/// and gets the error.
+fn buffers_of(
+    index: &BatchIndex,
+    read: &BatchRead,
+    reads: &Reads,
+) -> Result<Vec<Bytes>, ErrorCode> {
+    let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
+    for batch in batches_of(index, read) {
+        let (buffer, range) = match reads.get(&batch) {
+            Some(Ok(found)) => found,
+            Some(Err(code)) if runs.is_empty() => return Err(code),
+            _ => break,
+        };
+        let is_before = |last: &&mut (&Bytes, Range<usize>)| {
+            core::ptr::eq(last.0, buffer) && last.1.end == range.start
+        };
+        match runs.last_mut().filter(is_before) {
+            Some(last) => last.1.end = range.end,
+            None => runs.push((buffer, range)),
+        }
+    }
+    Ok(runs.into_iter().map(|(buffer, range)| buffer.slice(range)).collect())
+}

@@ -1,0 +1,440 @@
+//! The names and the bytes of the stored objects.
+//!
+//! Numbers are zigzag varlongs, strings and bytes are compact, a topic id has 16 bytes, and `[..]` is a
+//! compact array.
+//!
+//! ```text
+//! object:     "KCDL", version: uint16, CRC-32C of the next two: uint32, length: uint32, header, body
+//! header:     kind: int8, number, and one of:
+//! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]
+//! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes
+//! index:      rows
+//! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
+//!             [index, write after its last], rows, least end of a replay, [gap to an obsolete write]
+//! log:        0 for groups | 1 for transactions | 2, topic id, partition
+//! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
+//!             | 2, topic id | 3, topic id, partition, start offset
+//! rows:       [new topic: int8, topic id if new, and partition, write, position, size, base offset,
+//!             offsets and time, each less that of the row before]
+//! ```
+//!
+//! Only a write has a body: its record batches, as Kafka stores them. The header has what their own
+//! checksums do not cover. [`version_1`](super::version_1) reads the format before this one.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::BrokerError;
+use super::index::StoredBatch;
+use crate::broker::{CheckpointError, LogError};
+use crate::codec::{
+    Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
+};
+use crate::metadata::ImageError;
+use crate::topic::{TopicId, TopicIdPartition, TopicName};
+
+const MAGIC: &[u8; 4] = b"KCDL";
+const VERSION: u16 = 2;
+
+/// A broker starts a write only once the write this far before it is stored. So the first write after a
+/// fence has a number this much higher, and the names in between belong to the fenced broker.
+pub(super) const MAX_WRITES_IN_FLIGHT: u8 = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// Numbered from 1.
+    Write = 0,
+    /// Numbered by the first write that it does not replace.
+    Checkpoint = 1,
+    /// Numbered by the epoch of its writer in the high half, and a counter in the low one.
+    Index = 2,
+}
+
+impl Kind {
+    pub(super) const fn prefix(self) -> &'static str {
+        match self {
+            Self::Write => "journal/",
+            Self::Checkpoint => "checkpoints/",
+            Self::Index => "index/",
+        }
+    }
+
+    /// The numbers of the objects of this kind, in order.
+    pub(super) fn numbers(self, names: &[String]) -> Vec<u64> {
+        let digits = names.iter().filter_map(|name| name.strip_prefix(self.prefix()));
+        let digits = digits.filter(|it| it.len() == 20 && it.bytes().all(|it| it.is_ascii_digit()));
+        // A higher number could not be encoded, nor have a successor.
+        let numbers = digits.filter_map(|it| it.parse::<i64>().ok()).filter(|it| *it > 0);
+        let mut numbers: Vec<_> = numbers.map(i64::cast_unsigned).collect();
+        numbers.sort_unstable();
+        numbers.dedup();
+        numbers
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Object(pub(super) Kind, pub(super) u64);
+
+impl fmt::Display for Object {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{:020}", self.0.prefix(), self.1)
+    }
+}
+
+/// What is wrong with an object.
+#[derive(Clone, Debug)]
+pub(super) struct Damage {
+    pub(super) reason: String,
+    /// Whether a later release has written it. No older object may then take its place.
+    pub(super) is_newer: bool,
+}
+
+impl Damage {
+    pub(super) fn of(self, name: &impl fmt::Display) -> BrokerError {
+        BrokerError::Damaged { name: name.to_string(), reason: self.reason }
+    }
+}
+
+macro_rules! damage_from {
+    ($($error:ty),*) => {$(
+        impl From<$error> for Damage {
+            fn from(error: $error) -> Self {
+                Self { reason: error.to_string(), is_newer: false }
+            }
+        }
+    )*};
+}
+
+damage_from!(&str, CheckpointError, ImageError, LogError, RecordBatchError);
+
+impl From<Malformed> for Damage {
+    fn from(error: Malformed) -> Self {
+        Self { reason: format!("it is malformed: {error:?}"), is_newer: false }
+    }
+}
+
+pub(super) fn ensure(condition: bool, reason: &'static str) -> Result<(), Damage> {
+    if condition { Ok(()) } else { Err(reason.into()) }
+}
+
+/// Puts the frame of an object around its header, without the body.
+pub(super) fn seal(object: Object, header: &[&[u8]]) -> Vec<u8> {
+    let mut start = Vec::from([object.0 as u8]);
+    put_number(object.1, &mut start);
+    let len = start.len() + header.iter().map(|it| it.len()).sum::<usize>();
+    let length = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
+    let checked = [&[&length[..], &start], header].concat();
+    let checksum = crc32c(&checked).to_be_bytes();
+    [&[MAGIC, &VERSION.to_be_bytes()[..], &checksum], &checked[..]].concat().concat()
+}
+
+/// The header and the body of an object whose checksum is right.
+pub(super) enum Opened<'a> {
+    /// The body follows the header, which has no length.
+    Version1(Reader<'a>),
+    Version2 {
+        header: Reader<'a>,
+        body: &'a [u8],
+    },
+}
+
+pub(super) fn open(object: Object, bytes: &[u8]) -> Result<Opened<'_>, Damage> {
+    let reader =
+        &mut Reader::new(bytes.strip_prefix(MAGIC).ok_or("no such broker has written it")?);
+    let version = reader.int16("version")?.cast_unsigned();
+    let checksum = reader.int32("checksum")?.cast_unsigned();
+    let checked = reader.rest();
+    if version == 1 {
+        ensure(checksum == crc32c(&[checked]), "its checksum is wrong")?;
+        return Ok(Opened::Version1(*reader));
+    } else if version != VERSION {
+        let reason =
+            format!("it has the format version {version}, and this broker reads {VERSION}");
+        return Err(Damage { reason, is_newer: version > VERSION });
+    }
+    let length = reader.array("length")?;
+    let header = reader.take(u32::from_be_bytes(length) as usize, "header")?;
+    ensure(checksum == crc32c(&[&length, header]), "its checksum is wrong")?;
+    let mut header = Reader::new(header);
+    let is_right =
+        header.array("kind")? == [object.0 as u8] && number::<u64>(&mut header)? == object.1;
+    ensure(is_right, "it is the copy of another object")?;
+    Ok(Opened::Version2 { header, body: reader.rest() })
+}
+
+pub(super) fn put_number(number: u64, out: &mut Vec<u8>) {
+    put_varlong(number.cast_signed(), out);
+}
+
+pub(super) fn number<T: TryFrom<i64>>(reader: &mut Reader<'_>) -> Result<T, Damage> {
+    reader.varlong("number")?.try_into().or(Err("a number is out of range".into()))
+}
+
+/// Reads an array. No count is trusted: each element consumes bytes.
+pub(super) fn array<'a, T>(
+    reader: &mut Reader<'a>,
+    mut element: impl FnMut(&mut Reader<'a>) -> Result<T, Damage>,
+) -> Result<Vec<T>, Damage> {
+    let count = reader.compact_count(1, "array")?.unwrap_or(0);
+    (0..count).map(|_| element(reader)).collect()
+}
+
+fn topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Damage> {
+    Ok(TopicId::from_bytes(reader.array("topic id")?))
+}
+
+fn partition(reader: &mut Reader<'_>) -> Result<TopicIdPartition, Damage> {
+    Ok(TopicIdPartition::new(topic_id(reader)?, number(reader)?))
+}
+
+fn put_partition(partition: TopicIdPartition, out: &mut Vec<u8>) {
+    out.extend(partition.topic_id.as_bytes());
+    put_varlong(partition.partition.into(), out);
+}
+
+/// Identifies a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LogKey {
+    Groups,
+    Transactions,
+    Partition(TopicIdPartition),
+}
+
+impl LogKey {
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Groups => out.push(0),
+            Self::Transactions => out.push(1),
+            Self::Partition(partition) => {
+                out.push(2);
+                put_partition(partition, out);
+            }
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
+        match reader.int8("log")? {
+            0 => Ok(Self::Groups),
+            1 => Ok(Self::Transactions),
+            2 => partition(reader).map(Self::Partition),
+            _ => Err("it has an unknown kind of log".into()),
+        }
+    }
+}
+
+/// A change of the topics. It takes effect after the batches of its write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum TopicChange {
+    Create {
+        id: TopicId,
+        name: TopicName,
+        partitions: i32,
+        configs: BTreeMap<String, String>,
+    },
+    /// `partitions` is the new count.
+    AddPartitions {
+        id: TopicId,
+        partitions: i32,
+    },
+    Delete {
+        id: TopicId,
+    },
+    StartOffset {
+        partition: TopicIdPartition,
+        offset: i64,
+    },
+}
+
+impl TopicChange {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Create { id, name, partitions, configs } => {
+                out.push(0);
+                out.extend(id.as_bytes());
+                put_compact_string(Some(name), out);
+                put_varlong((*partitions).into(), out);
+                put_compact_count(Some(configs.len()), out);
+                for (name, value) in configs {
+                    put_compact_string(Some(name), out);
+                    put_compact_string(Some(value), out);
+                }
+            }
+            Self::AddPartitions { id, partitions } => {
+                out.push(1);
+                out.extend(id.as_bytes());
+                put_varlong((*partitions).into(), out);
+            }
+            Self::Delete { id } => {
+                out.push(2);
+                out.extend(id.as_bytes());
+            }
+            Self::StartOffset { partition, offset } => {
+                out.push(3);
+                put_partition(*partition, out);
+                put_varlong(*offset, out);
+            }
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
+        let config = |reader: &mut Reader<'_>| {
+            Ok((reader.compact_string("config")?.into(), reader.compact_string("value")?.into()))
+        };
+        Ok(match reader.int8("change")? {
+            0 => Self::Create {
+                id: topic_id(reader)?,
+                name: reader.compact_string("topic")?.into(),
+                partitions: number(reader)?,
+                configs: array(reader, config)?.into_iter().collect(),
+            },
+            1 => Self::AddPartitions { id: topic_id(reader)?, partitions: number(reader)? },
+            2 => Self::Delete { id: topic_id(reader)? },
+            3 => Self::StartOffset { partition: partition(reader)?, offset: number(reader)? },
+            _ => return Err("it has an unknown kind of change".into()),
+        })
+    }
+}
+
+/// Consecutive batches of one log in a write.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run {
+    pub(super) log: LogKey,
+    pub(super) base_offset: i64,
+    pub(super) batches: usize,
+}
+
+/// The header of an object of the journal.
+#[derive(Debug)]
+pub(super) struct WriteHeader {
+    pub(super) epoch: i32,
+    /// The first write that was not known to be stored when this one began. If an earlier one is
+    /// missing, it was lost.
+    pub(super) first_unstored: u64,
+    pub(super) content: WriteContent,
+}
+
+#[derive(Debug)]
+pub(super) enum WriteContent {
+    Batches {
+        runs: Vec<Run>,
+        changes: Vec<TopicChange>,
+    },
+    /// The nonce tells apart two brokers that want the same name and epoch.
+    Fence {
+        cluster_id: String,
+        nonce: u128,
+    },
+}
+
+impl WriteHeader {
+    pub(super) fn encode(&self, number: u64) -> Vec<u8> {
+        let out = &mut Vec::new();
+        put_varlong(self.epoch.into(), out);
+        put_number(self.first_unstored, out);
+        match &self.content {
+            WriteContent::Batches { runs, changes } => {
+                out.push(0);
+                put_compact_count(Some(runs.len()), out);
+                for run in runs {
+                    run.log.encode(out);
+                    put_varlong(run.base_offset, out);
+                    put_number(run.batches as u64, out);
+                }
+                put_compact_count(Some(changes.len()), out);
+                for change in changes {
+                    change.encode(out);
+                }
+            }
+            WriteContent::Fence { cluster_id, nonce } => {
+                out.push(1);
+                put_compact_string(Some(cluster_id), out);
+                out.extend(nonce.to_be_bytes());
+            }
+        }
+        seal(Object(Kind::Write, number), &[out])
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
+        let run = |reader: &mut Reader<'_>| {
+            let log = LogKey::decode(reader)?;
+            Ok(Run { log, base_offset: number(reader)?, batches: number(reader)? })
+        };
+        let epoch = number(reader)?;
+        let first_unstored = number(reader)?;
+        let content = match reader.int8("content")? {
+            0 => WriteContent::Batches {
+                runs: array(reader, run)?,
+                changes: array(reader, TopicChange::decode)?,
+            },
+            1 => WriteContent::Fence {
+                cluster_id: reader.compact_string("cluster id")?.into(),
+                nonce: u128::from_be_bytes(reader.array("nonce")?),
+            },
+            _ => return Err("it is an unknown kind of write".into()),
+        };
+        Ok(Self { epoch, first_unstored, content })
+    }
+}
+
+/// A batch in the stored index.
+pub(super) type Row = (TopicIdPartition, StoredBatch);
+
+fn row_fields((partition, batch): &Row) -> [i64; 7] {
+    [
+        partition.partition.into(),
+        batch.write.cast_signed(),
+        batch.position.into(),
+        batch.size.into(),
+        batch.base_offset,
+        batch.offset_count.into(),
+        batch.max_timestamp,
+    ]
+}
+
+pub(super) fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
+    let mut last_topic = None;
+    let mut last_fields = [0_i64; 7];
+    put_compact_count(Some(rows.len()), out);
+    for row in rows {
+        let topic = row.0.topic_id;
+        let is_new_topic = last_topic.replace(topic) != Some(topic);
+        out.push(is_new_topic.into());
+        if is_new_topic {
+            out.extend(topic.as_bytes());
+        }
+        let fields = row_fields(row);
+        for (field, last) in fields.into_iter().zip(last_fields) {
+            put_varlong(field.wrapping_sub(last), out);
+        }
+        last_fields = fields;
+    }
+}
+
+pub(super) fn rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, Damage> {
+    fn convert<T: TryFrom<i64>>(field: i64) -> Result<T, Damage> {
+        field.try_into().or(Err("a row of the index is out of range".into()))
+    }
+    let mut topic = TopicId::ZERO;
+    let mut fields = [0_i64; 7];
+    array(reader, |reader| {
+        if reader.int8("new topic")? != 0 {
+            topic = topic_id(reader)?;
+        }
+        for field in &mut fields {
+            *field = field.wrapping_add(reader.varlong("row")?);
+        }
+        let [partition, write, position, size, base_offset, offset_count, max_timestamp] = fields;
+        let batch = StoredBatch {
+            base_offset,
+            offset_count: convert(offset_count)?,
+            max_timestamp,
+            write: convert(write)?,
+            position: convert(position)?,
+            size: convert(size)?,
+        };
+        Ok((TopicIdPartition::new(topic, convert(partition)?), batch))
+    })
+}

@@ -1,0 +1,163 @@
+//! Where the batches of a partition are stored, by offset and by time.
+
+use alloc::collections::VecDeque;
+use core::ops::Range;
+
+use crate::codec::BatchHeader;
+use crate::log::LogConfig;
+use crate::time::Timestamp;
+use crate::wire::dispatch::{AvailableBytes, RecordSearch};
+
+/// The time of a batch that has to be read to find out. Each search has to consider it, and it is not old.
+pub(super) const UNKNOWN_TIME: i64 = i64::MAX;
+/// For how many batches a search looks at one time.
+const BLOCK_LEN: usize = 1024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StoredBatch {
+    pub(super) base_offset: i64,
+    pub(super) offset_count: u32,
+    pub(super) max_timestamp: i64,
+    /// The number of its object in the journal.
+    pub(super) write: u64,
+    pub(super) position: u32,
+    pub(super) size: u32,
+}
+
+impl StoredBatch {
+    /// `bytes` are its place in the object, which is smaller than 4 GiB.
+    pub(super) fn new(header: &BatchHeader, write: u64, bytes: Range<usize>) -> Self {
+        Self {
+            base_offset: header.base_offset,
+            offset_count: header.last_offset_delta.unsigned_abs() + 1,
+            max_timestamp: header.max_timestamp.as_millis().min(UNKNOWN_TIME - 1),
+            write,
+            position: bytes.start.try_into().unwrap_or(u32::MAX),
+            size: bytes.len().try_into().unwrap_or(u32::MAX),
+        }
+    }
+
+    pub(super) fn end_offset(&self) -> i64 {
+        self.base_offset.saturating_add(self.offset_count.into())
+    }
+
+    pub(super) const fn bytes(&self) -> Range<usize> {
+        self.position as usize..(self.position as usize).saturating_add(self.size as usize)
+    }
+}
+
+/// The committed batches from the log start offset on. Their offsets have no gaps.
+#[derive(Debug, Default)]
+pub(super) struct BatchIndex {
+    /// Each with the size of all batches up to its end.
+    batches: VecDeque<(StoredBatch, u64)>,
+    /// The largest time in each block of batches.
+    block_times: VecDeque<i64>,
+    /// How many batches the first block has lost.
+    removed: usize,
+}
+
+impl BatchIndex {
+    /// The offsets of all batches. `None` if there are none.
+    pub(super) fn offsets(&self) -> Option<Range<i64>> {
+        Some(self.batches.front()?.0.base_offset..self.batches.back()?.0.end_offset())
+    }
+
+    pub(super) fn push(&mut self, batch: StoredBatch) {
+        let is_new_block = self.removed + self.batches.len() == self.block_times.len() * BLOCK_LEN;
+        match self.block_times.back_mut() {
+            Some(time) if !is_new_block => *time = batch.max_timestamp.max(*time),
+            _ => self.block_times.push_back(batch.max_timestamp),
+        }
+        let before = self.batches.back().map_or(0, |(_, end)| *end);
+        self.batches.push_back((batch, before + u64::from(batch.size)));
+    }
+
+    /// Removes the batches that end at or below `offset`, and passes each to `removed`.
+    pub(super) fn remove_below(&mut self, offset: i64, removed: impl FnMut(StoredBatch)) {
+        let count = self.position(offset);
+        self.batches.drain(..count).map(|(batch, _)| batch).for_each(removed);
+        if self.batches.is_empty() {
+            *self = Self::default();
+            return;
+        }
+        self.removed += count;
+        self.block_times.drain(..self.removed / BLOCK_LEN);
+        self.removed %= BLOCK_LEN;
+        self.update_block(0);
+        if self.batches.capacity() / 4 > self.batches.len() {
+            self.batches.shrink_to_fit();
+        }
+    }
+
+    /// The position of the batch that has `offset`, or of the first after it.
+    fn position(&self, offset: i64) -> usize {
+        self.batches.partition_point(|(batch, _)| batch.end_offset() <= offset)
+    }
+
+    /// The batches from the one that has `offset` on.
+    pub(super) fn batches_from(&self, offset: i64) -> impl Iterator<Item = StoredBatch> {
+        self.batches.range(self.position(offset)..).map(|(batch, _)| *batch)
+    }
+
+    /// The size of the batches that begin before the end of `offsets`. O(log n).
+    pub(super) fn available(&self, offsets: &Range<i64>) -> AvailableBytes {
+        let end = self.batches.partition_point(|(batch, _)| batch.base_offset < offsets.end);
+        let mut batches = self.batches.range(self.position(offsets.start).min(end)..end);
+        let Some((first, first_end)) = batches.next() else {
+            return AvailableBytes { first_batch: 0, total: 0 };
+        };
+        let later = batches.next_back().map_or(0, |(_, end)| end - first_end);
+        let total = (later + u64::from(first.size)).try_into().unwrap_or(usize::MAX);
+        AvailableBytes { first_batch: first.size as usize, total }
+    }
+
+    /// The first batch that may have the record. O(n / 1024 + 1024).
+    pub(super) fn candidate(&self, search: RecordSearch) -> Option<StoredBatch> {
+        let time = match search {
+            RecordSearch::AtOrAfter(time) => time.as_millis(),
+            RecordSearch::MaxTimestamp => *self.block_times.iter().max()?,
+        };
+        let block = self.block_times.iter().position(|it| *it >= time)?;
+        self.block(block).find(|batch| batch.max_timestamp >= time)
+    }
+
+    /// Sets the time of the batch that has `offset`, once its records are read.
+    pub(super) fn set_time(&mut self, offset: i64, max_timestamp: i64) {
+        let position = self.position(offset);
+        let Some((batch, _)) = self.batches.get_mut(position) else { return };
+        batch.max_timestamp = max_timestamp;
+        self.update_block((self.removed + position) / BLOCK_LEN);
+    }
+
+    fn block(&self, block: usize) -> impl Iterator<Item = StoredBatch> {
+        let start = (block * BLOCK_LEN).saturating_sub(self.removed);
+        let end = ((block + 1) * BLOCK_LEN - self.removed).min(self.batches.len());
+        self.batches.range(start..end).map(|(batch, _)| *batch)
+    }
+
+    fn update_block(&mut self, block: usize) {
+        let largest = self.block(block).map(|batch| batch.max_timestamp).max();
+        if let Some((time, largest)) = self.block_times.get_mut(block).zip(largest) {
+            *time = largest;
+        }
+    }
+
+    /// The log start offset after retention, if a batch has expired. It stops at the first batch that
+    /// stays, as Kafka does at the first segment. O(expired batches).
+    pub(super) fn expired_offset(&self, config: &LogConfig, now: Timestamp) -> Option<i64> {
+        let total_bytes = self.batches.back()?.1;
+        let mut offset = None;
+        for (batch, end) in &self.batches {
+            // A batch without a time is as old as the next batch that has one.
+            let has_time = batch.max_timestamp >= 0;
+            let time = if has_time { Timestamp::from_millis(batch.max_timestamp) } else { now };
+            if config.is_beyond_retention(total_bytes - end, now.millis_since(time)) {
+                offset = Some(batch.end_offset());
+            } else if has_time || config.retention_ms.is_none() {
+                break;
+            }
+        }
+        offset
+    }
+}

@@ -1,0 +1,410 @@
+//! The load of a broker's state, and the fence against the brokers before it.
+//!
+//! Nothing is created before the fence, so a damaged store and a running broker stay as they are.
+
+use alloc::collections::VecDeque;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+use super::admin::PlannedTopics;
+use super::checkpoint::{self, Checkpoints, Restored};
+use super::coordinators::Coordinators;
+use super::format::{self, Damage, Kind, Object, Opened, WriteContent, WriteHeader, ensure};
+use super::journal::Journal;
+use super::logs::Logs;
+use super::storage::{Purpose, Storage, StorageRequest, StorageResponse};
+use super::{Broker, BrokerError, Output, random_id, version_1};
+use crate::events::{info, warn};
+use crate::request_id::RequestId;
+use crate::topic::TopicId;
+
+const CONCURRENT_READS: usize = 16;
+const MISSING: &str = "it is missing";
+
+/// What the load waits for, in the order of a load.
+#[derive(Clone, Debug)]
+enum Step {
+    ListCheckpoints,
+    /// Reads the checkpoint `Load::loaded`.
+    ReadCheckpoint,
+    ReadIndex,
+    ListIndex,
+    ListJournal,
+    ReadJournal,
+    /// Reads a write that a later one says was stored, though the list lacks it. A list need not have
+    /// what is created while it runs.
+    ReadUnlisted,
+    Fence {
+        epoch: i32,
+        cluster_id: String,
+    },
+    /// Lists the checkpoints again, to see that a running broker has deleted nothing under the load.
+    Verify,
+    /// Lists the checkpoints after this error, which such a deletion can explain.
+    Explain(BrokerError),
+}
+
+#[derive(Debug)]
+struct Request {
+    id: RequestId,
+    /// The number of the object that it reads, or else 0.
+    number: u64,
+    response: Option<StorageResponse>,
+}
+
+#[derive(Debug)]
+pub(super) struct Load {
+    step: Step,
+    /// The requests of this step. Their responses are handled in order.
+    requests: VecDeque<Request>,
+    /// The objects that this step has yet to ask for.
+    unread: VecDeque<u64>,
+    /// The checkpoints at the start.
+    checkpoints: Vec<u64>,
+    /// The checkpoint that the load starts from, or 0.
+    loaded: u64,
+    restored: Restored,
+    /// Why a newer checkpoint was passed over, and its number.
+    skipped: Option<(BrokerError, u64)>,
+    unlisted_parts: Vec<u64>,
+}
+
+impl Load {
+    pub(super) fn begin(storage: &mut Storage) -> Self {
+        let mut load = Self {
+            step: Step::ListCheckpoints,
+            requests: VecDeque::new(),
+            unread: VecDeque::new(),
+            checkpoints: Vec::new(),
+            loaded: 0,
+            restored: Restored::default(),
+            skipped: None,
+            unlisted_parts: Vec::new(),
+        };
+        load.request(Step::ListCheckpoints, StorageRequest::list(Kind::Checkpoint, 0), storage);
+        load
+    }
+
+    /// Begins a step with one request. The responses to earlier steps are ignored from now on.
+    fn request(&mut self, step: Step, request: StorageRequest, storage: &mut Storage) {
+        self.begin_reads(step, []);
+        let id = storage.submit(request, Purpose::Load);
+        self.requests.push_back(Request { id, number: 0, response: None });
+    }
+
+    fn begin_reads(&mut self, step: Step, numbers: impl IntoIterator<Item = u64>) {
+        self.step = step;
+        self.requests.clear();
+        self.unread = numbers.into_iter().collect();
+    }
+
+    fn read_ahead(&mut self, next_write: u64, storage: &mut Storage) {
+        let kind = match self.step {
+            Step::ReadCheckpoint => Kind::Checkpoint,
+            Step::ReadIndex => Kind::Index,
+            _ => Kind::Write,
+        };
+        while self.requests.len() < CONCURRENT_READS
+            && let Some(number) = self.unread.pop_front()
+        {
+            if kind != Kind::Write || number >= next_write {
+                let id =
+                    storage.submit(StorageRequest::read(Object(kind, number), None), Purpose::Load);
+                self.requests.push_back(Request { id, number, response: None });
+            }
+        }
+    }
+
+    fn next_response(&mut self) -> Option<(u64, StorageResponse)> {
+        let response = self.requests.front_mut()?.response.take()?;
+        Some((self.requests.pop_front()?.number, response))
+    }
+}
+
+impl Broker {
+    pub(super) fn continue_load(
+        &mut self,
+        id: RequestId,
+        response: StorageResponse,
+    ) -> Result<(), BrokerError> {
+        let Some(mut load) = self.load.take() else { return Ok(()) };
+        if let Some(request) = load.requests.iter_mut().find(|it| it.id == id) {
+            request.response = Some(response);
+        }
+        loop {
+            load.read_ahead(self.logs.next_write, &mut self.storage);
+            let result = match load.next_response() {
+                Some((_, StorageResponse::Failed)) => Err(BrokerError::StorageFailed),
+                Some((_, StorageResponse::Names(names))) if matches!(load.step, Step::Verify) => {
+                    let checkpoints = Kind::Checkpoint.numbers(&names);
+                    if is_complete(load.loaded, &checkpoints) {
+                        return self.open(&load, &checkpoints);
+                    }
+                    self.load_checkpoint(&mut load, checkpoints);
+                    Ok(())
+                }
+                Some((number, response)) => self.handle_load_response(&mut load, number, response),
+                None if load.requests.is_empty() => self.end_reads(&mut load),
+                None => break,
+            };
+            match result {
+                Err(error @ BrokerError::Damaged { .. })
+                    if !matches!(load.step, Step::Explain(_)) =>
+                {
+                    let request = StorageRequest::list(Kind::Checkpoint, 0);
+                    load.request(Step::Explain(error), request, &mut self.storage);
+                }
+                result => result?,
+            }
+        }
+        self.load = Some(load);
+        Ok(())
+    }
+
+    fn handle_load_response(
+        &mut self,
+        load: &mut Load,
+        number: u64,
+        response: StorageResponse,
+    ) -> Result<(), BrokerError> {
+        let is_done = response == StorageResponse::Done;
+        let (names, bytes) = match response {
+            StorageResponse::Names(names) => (names, None),
+            StorageResponse::Bytes(bytes) => (Vec::new(), Some(bytes)),
+            _ => (Vec::new(), None),
+        };
+        let write = Object(Kind::Write, number);
+        match load.step.clone() {
+            Step::ListCheckpoints | Step::Verify => {
+                self.load_checkpoint(load, Kind::Checkpoint.numbers(&names));
+            }
+            Step::ReadCheckpoint => self.restore_checkpoint(load, bytes)?,
+            Step::ReadIndex => {
+                let object = Object(Kind::Index, number);
+                self.restore_part(object, bytes).map_err(|damage| damage.of(&object))?;
+            }
+            Step::ListIndex => {
+                let mut listed: Vec<_> = self.logs.objects.parts.values().copied().collect();
+                listed.sort_unstable();
+                load.unlisted_parts = Kind::Index.numbers(&names);
+                load.unlisted_parts.retain(|part| listed.binary_search(part).is_err());
+                self.list_journal(load);
+            }
+            Step::ListJournal => load.begin_reads(Step::ReadJournal, Kind::Write.numbers(&names)),
+            // Such a write was in flight when its broker was fenced.
+            Step::ReadJournal if number < self.logs.next_write => {}
+            Step::ReadJournal => {
+                let bytes = bytes.ok_or_else(|| Damage::from(MISSING).of(&write))?;
+                if number == self.logs.next_write {
+                    self.replay(&bytes).map_err(|damage| damage.of(&write))?;
+                } else if first_unstored(write, &bytes).map_err(|it| it.of(&write))?
+                    > self.logs.next_write
+                {
+                    load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]);
+                }
+            }
+            Step::ReadUnlisted => {
+                let replayed = bytes.ok_or_else(|| MISSING.into()).and_then(|it| self.replay(&it));
+                replayed.map_err(|damage| damage.of(&write))?;
+                self.list_journal(load);
+            }
+            Step::Fence { epoch, cluster_id } if is_done => {
+                self.logs.add_fence(epoch, cluster_id);
+                let request = StorageRequest::list(Kind::Checkpoint, 0);
+                load.request(Step::Verify, request, &mut self.storage);
+            }
+            // Another broker has won the race for the name.
+            Step::Fence { .. } => load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]),
+            Step::Explain(error) => {
+                let checkpoints = Kind::Checkpoint.numbers(&names);
+                if checkpoints.last() == load.checkpoints.last() {
+                    return Err(error);
+                }
+                self.load_checkpoint(load, checkpoints);
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes on after the last read of a step.
+    fn end_reads(&mut self, load: &mut Load) -> Result<(), BrokerError> {
+        if matches!(load.step, Step::ReadJournal) {
+            return self.create_fence(load);
+        }
+        let object = Object(Kind::Checkpoint, load.loaded);
+        for row in core::mem::take(&mut load.restored.tail) {
+            self.logs.index(row).map_err(|damage| damage.of(&object))?;
+        }
+        let ends: Vec<_> = self.logs.objects.parts.keys().copied().collect();
+        for end in ends {
+            self.logs.objects.remove_part_if_obsolete(end, self.logs.next_write);
+        }
+        load.request(Step::ListIndex, StorageRequest::list(Kind::Index, 0), &mut self.storage);
+        Ok(())
+    }
+
+    fn list_journal(&mut self, load: &mut Load) {
+        let request = StorageRequest::list(Kind::Write, self.logs.next_write - 1);
+        load.request(Step::ListJournal, request, &mut self.storage);
+    }
+
+    /// Starts anew, from the newest of these checkpoints.
+    fn load_checkpoint(&mut self, load: &mut Load, checkpoints: Vec<u64>) {
+        load.skipped = None;
+        let newest = checkpoints.last().copied();
+        load.checkpoints = checkpoints;
+        self.start_from(load, newest);
+    }
+
+    fn start_from(&mut self, load: &mut Load, checkpoint: Option<u64>) {
+        self.logs = Logs::new(&self.config);
+        self.checkpoints = Checkpoints::default();
+        load.loaded = checkpoint.unwrap_or(0);
+        load.restored = Restored::default();
+        load.begin_reads(Step::ReadCheckpoint, checkpoint);
+    }
+
+    fn restore_checkpoint(
+        &mut self,
+        load: &mut Load,
+        bytes: Option<Bytes>,
+    ) -> Result<(), BrokerError> {
+        let object = Object(Kind::Checkpoint, load.loaded);
+        let bytes = bytes.ok_or_else(|| Damage::from(MISSING).of(&object))?;
+        self.logs.next_write = load.loaded;
+        self.logs.objects.newest_checkpoint = load.loaded;
+        self.checkpoints.last_size = bytes.len() as u64;
+        let restored = format::open(object, &bytes).and_then(|opened| match opened {
+            Opened::Version1(mut reader) => {
+                // The next load is then spared the whole index in one object.
+                self.checkpoints.is_requested = true;
+                version_1::restore(&mut self.logs, &mut reader)
+            }
+            Opened::Version2 { mut header, .. } => checkpoint::restore(&mut self.logs, &mut header),
+        });
+        match restored {
+            Ok(restored) => {
+                load.restored = restored;
+                let parts: Vec<_> = self.logs.objects.parts.values().copied().collect();
+                load.begin_reads(Step::ReadIndex, parts);
+            }
+            // The writes before the second newest checkpoint may be deleted.
+            Err(damage) if damage.is_newer || load.skipped.is_some() => {
+                return Err(damage.of(&object));
+            }
+            Err(damage) => {
+                warn!(%object, reason = damage.reason.as_str(), "the load passes over a checkpoint");
+                load.skipped = Some((damage.of(&object), load.loaded));
+                let older = load.checkpoints.iter().rev().nth(1).copied();
+                self.start_from(load, older);
+                self.checkpoints.is_requested = true;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_part(&mut self, object: Object, bytes: Option<Bytes>) -> Result<(), Damage> {
+        let bytes = bytes.ok_or(MISSING)?;
+        let Opened::Version2 { mut header, .. } = format::open(object, &bytes)? else {
+            return Err("it has the wrong format version".into());
+        };
+        for row in format::rows(&mut header)? {
+            self.logs.index_stored(row)?;
+        }
+        Ok(())
+    }
+
+    fn replay(&mut self, bytes: &[u8]) -> Result<(), Damage> {
+        self.checkpoints.add_write(bytes.len());
+        match format::open(Object(Kind::Write, self.logs.next_write), bytes)? {
+            Opened::Version1(mut reader) => {
+                version_1::replay_write(&mut self.logs, &mut reader, bytes.len(), self.time)
+            }
+            Opened::Version2 { mut header, body } => {
+                let header = WriteHeader::decode(&mut header)?;
+                self.logs.replay_write(header, body, bytes.len(), self.time)
+            }
+        }
+    }
+
+    fn create_fence(&mut self, load: &mut Load) -> Result<(), BrokerError> {
+        let number = self.logs.next_write;
+        let object = Object(Kind::Write, number);
+        // A checkpoint is stored after the writes that it has, so these are lost.
+        if let Some((error, _)) = load.skipped.as_ref().filter(|(_, skipped)| number < *skipped) {
+            return Err(error.clone());
+        } else if number < load.restored.least_next_write {
+            return Err(Damage::from(MISSING).of(&object));
+        }
+        self.check_indexes().map_err(|damage| damage.of(&Object(Kind::Checkpoint, load.loaded)))?;
+        let epoch = self.logs.epoch.checked_add(1).filter(|epoch| *epoch > 0);
+        let epoch = epoch.ok_or_else(|| Damage::from("no epoch is left").of(&object))?;
+        let mut cluster_id = self.logs.cluster_id.clone();
+        if cluster_id.is_empty() {
+            cluster_id = TopicId::from_u128(random_id(&mut *self.random)).to_string();
+        }
+        let nonce = random_id(&mut *self.random);
+        let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
+        let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number);
+        let request = StorageRequest::create(object, [fence.into()].into());
+        load.request(Step::Fence { epoch, cluster_id }, request, &mut self.storage);
+        Ok(())
+    }
+
+    fn check_indexes(&self) -> Result<(), Damage> {
+        for partition in self.logs.topics.0.values().flat_map(|topic| &topic.partitions) {
+            let end_offset = partition.log.end_offset();
+            let indexed = partition.index.offsets().unwrap_or(end_offset..end_offset);
+            let is_whole =
+                indexed.start <= partition.log.start_offset() && indexed.end == end_offset;
+            ensure(is_whole, "its index lacks batches")?;
+        }
+        Ok(())
+    }
+
+    /// Makes the logs lead in the new epoch, and loads the coordinators.
+    fn open(&mut self, load: &Load, checkpoints: &[u64]) -> Result<(), BrokerError> {
+        for &checkpoint in checkpoints {
+            self.logs.objects.add_obsolete_checkpoint(checkpoint);
+        }
+        for &part in &load.unlisted_parts {
+            // A checkpoint of an earlier broker may still list it.
+            self.logs.objects.add_obsolete(Object(Kind::Index, part), self.logs.next_write);
+        }
+        self.planned = PlannedTopics::new(&self.logs);
+        self.journal = Journal::new(&self.config, self.logs.next_write);
+        self.coordinators = Coordinators::new(&self.config, self.logs.epoch);
+        self.open_logs().map_err(|damage| damage.of(&Object(Kind::Checkpoint, load.loaded)))?;
+        info!(
+            leader_epoch = self.logs.epoch,
+            checkpoint = load.loaded,
+            "the broker has loaded its state"
+        );
+        self.outputs.push_back(Output::Ready);
+        Ok(())
+    }
+
+    fn open_logs(&mut self) -> Result<(), Damage> {
+        let topics: Vec<_> = self.logs.topics.0.keys().copied().collect();
+        for id in topics {
+            self.open_partitions(id, 0)?;
+        }
+        self.journal.queue.open(&mut self.logs.groups, self.logs.epoch)?;
+        self.journal.queue.open(&mut self.logs.transactions, self.logs.epoch)?;
+        Ok(self.coordinators.load_from(&self.logs)?)
+    }
+}
+
+/// Whether no write from the checkpoint `loaded` on can have been deleted. Otherwise the fence may have
+/// taken the name of a deleted write, and the load lacks all that followed.
+fn is_complete(loaded: u64, checkpoints: &[u64]) -> bool {
+    checkpoints.iter().filter(|it| **it > loaded).count() < 2
+}
+
+fn first_unstored(object: Object, bytes: &[u8]) -> Result<u64, Damage> {
+    match format::open(object, bytes)? {
+        Opened::Version1(_) => Ok(object.1),
+        Opened::Version2 { mut header, .. } => Ok(WriteHeader::decode(&mut header)?.first_unstored),
+    }
+}

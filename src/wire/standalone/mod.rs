@@ -1,0 +1,511 @@
+//! A whole broker that owns all its partitions. Its host only moves bytes: between the [`Broker`] and
+//! its clients, and between the broker and a store of named objects.
+//!
+//! | when | call |
+//! | --- | --- |
+//! | a client connects | [`connect`](Broker::connect) |
+//! | a request has arrived | [`receive`](Broker::receive) |
+//! | a response is written | [`sent`](Broker::sent) |
+//! | a connection has ended | [`disconnect`](Broker::disconnect) |
+//! | the storage has responded | [`complete`](Broker::complete) |
+//! | at the start, after these calls, and at the [`next_deadline`](Broker::next_deadline) | [`poll`](Broker::poll) until `None` |
+//!
+//! ```
+//! use kafka_coordination::wire::bytes::Bytes;
+//! use kafka_coordination::wire::standalone::{
+//!     Broker, BrokerConfig, Output, StorageRequest, StorageResponse,
+//! };
+//! use kafka_coordination::{SeededRandom, SystemClock};
+//! use std::collections::BTreeMap;
+//!
+//! let mut broker = Broker::new(BrokerConfig::new("localhost", 9092), SeededRandom::new(7))?;
+//! let mut objects = BTreeMap::<String, Bytes>::new();
+//! let mut socket = Vec::new();
+//! let clock = SystemClock::new();
+//!
+//! // Metadata (3) version 1 for the topic "orders", which creates it.
+//! let client = broker.connect([127, 0, 0, 1].into())?;
+//! let frame = b"\0\x03\0\x01\0\0\0\x07\xff\xff\0\0\0\x01\0\x06orders";
+//! broker.receive(client, Bytes::from_static(frame))?;
+//!
+//! while let Some(output) = broker.poll(&clock)? {
+//!     match output {
+//!         Output::Send { connection, response } => {
+//!             socket.extend(response.concat());
+//!             broker.sent(connection)?;
+//!         }
+//!         Output::Storage { id, request } => broker.complete(id, execute(request, &mut objects))?,
+//!         // A real host closes a socket for `Output::Close`.
+//!         _ => {}
+//!     }
+//! }
+//! assert!(socket.windows(6).any(|bytes| bytes == b"orders"));
+//!
+//! fn execute(request: StorageRequest, objects: &mut BTreeMap<String, Bytes>) -> StorageResponse {
+//!     match request {
+//!         StorageRequest::Create { name, .. } if objects.contains_key(&name) => {
+//!             StorageResponse::AlreadyExists
+//!         }
+//!         StorageRequest::Create { name, buffers } => {
+//!             objects.insert(name, buffers.concat().into());
+//!             StorageResponse::Done
+//!         }
+//!         StorageRequest::Read { name, range } => match (objects.get(&name), range) {
+//!             (Some(bytes), Some(range)) => StorageResponse::Bytes(bytes.slice(range)),
+//!             (Some(bytes), None) => StorageResponse::Bytes(bytes.clone()),
+//!             (None, _) => StorageResponse::NotFound,
+//!         },
+//!         StorageRequest::List { prefix, .. } => {
+//!             let names = objects.keys().filter(|name| name.starts_with(&prefix));
+//!             StorageResponse::Names(names.cloned().collect())
+//!         }
+//!         StorageRequest::Delete { name } => {
+//!             objects.remove(&name);
+//!             StorageResponse::Done
+//!         }
+//!     }
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! `examples/exactly_once.rs` is such a host with threads and a file, and `examples/diskless` one that
+//! awaits an object store.
+//!
+//! # What it serves
+//!
+//! The [`APIS`](super::dispatch::APIS) of groups and transactions, `Produce`, `Fetch`, `ListOffsets`,
+//! `ApiVersions`, `Metadata`, `CreateTopics`, `CreatePartitions`, `DeleteTopics`, `DeleteRecords` and
+//! `DescribeConfigs`. Any other request closes its connection. So configs cannot be altered, and there
+//! is no SASL, no quota, and no streams or share group. Without the feature `codecs`, a compressed batch
+//! gets `UNSUPPORTED_COMPRESSION_TYPE`.
+//!
+//! A topic's configs are validated, stored and described. These are applied: `retention.ms`,
+//! `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator). There
+//! is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. Nothing is
+//! compacted: a topic with only the policy `compact` keeps all its records.
+//!
+//! # Objects
+//!
+//! | name | content | deleted |
+//! | --- | --- | --- |
+//! | `journal/N` | a write: the queued batches of all partitions and both coordinators, and changes of topics | when two checkpoints are newer, and none of its batches can be fetched |
+//! | `checkpoints/N` | the topics, producers, transactions and groups, in place of a replay of the writes below N | when two checkpoints are newer |
+//! | `index/N` | the offsets, times and positions of some batches | after their writes |
+//!
+//! Each object has a version and a checksum, and every later release reads it. A store that
+//! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: they
+//! do not expire by time, and a lookup by time reads them. [`import`] converts logs in Kafka's format.
+//!
+//! No response depends on a write that is not stored, whatever `acks` is. A checkpoint is taken once the
+//! journal has grown by three times its size, so it adds at most a third to what is written. One live
+//! batch keeps its whole write. The index takes about 50 bytes of memory for each batch that retention keeps.
+//!
+//! # Takeovers
+//!
+//! A new broker reads the newest checkpoint, or the one before if that is damaged, and replays the
+//! journal up to the first missing write. Only then does it create an object: a *fence* in that write's
+//! place, which is never deleted. An earlier broker on the same store acknowledges nothing from there
+//! on, however long it was paused, and stops with [`BrokerError::Fenced`] at its next write.
+//!
+//! Until then it answers reads from its old state, and a busy one can win each race for the next name. A
+//! host whose brokers may overlap therefore adds a lease, as `examples/diskless` does.
+
+mod admin;
+mod checkpoint;
+mod codec;
+mod config;
+mod connection;
+mod coordinators;
+mod fetch;
+mod format;
+mod import;
+mod index;
+mod journal;
+mod limits;
+mod load;
+mod logs;
+mod objects;
+mod reads;
+mod requests;
+mod retention;
+mod search;
+mod storage;
+mod version_1;
+
+pub use config::BrokerConfig;
+pub use import::import;
+pub use storage::{StorageRequest, StorageResponse};
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use core::net::IpAddr;
+use thiserror::Error;
+
+use super::dispatch::{FetchSessions, Operation, Resource};
+use crate::base64_id;
+use crate::fetch::FetchCache;
+use crate::group::GroupStats;
+use crate::random::Random;
+use crate::request_id::RequestId;
+use crate::time::{Clock, Monotonic, Timestamp};
+use crate::transaction::TransactionStats;
+use admin::PlannedTopics;
+use checkpoint::Checkpoints;
+use connection::{Authorizer, Connections};
+use coordinators::Coordinators;
+use journal::Journal;
+use limits::Limits;
+use load::Load;
+use logs::Logs;
+use retention::Sweep;
+use storage::{Completion, Purpose, Storage};
+
+const NODE_ID: i32 = 1;
+
+/// Identifies a client's connection. A broker never issues one twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ConnectionId(u64);
+
+/// What a [`Broker`] asks of its host. A later release emits a further variant only if a new config
+/// turns it on, so a host may ignore those that it does not know.
+#[derive(Debug)]
+#[must_use = "clients wait until it is executed"]
+#[non_exhaustive]
+pub enum Output {
+    /// The broker has loaded its state and fenced earlier brokers. Requests wait until then.
+    Ready,
+    /// Write the response to the connection, and then call [`sent`](Broker::sent). Each request gets one
+    /// response, in order, unless its connection ends first.
+    Send {
+        /// The connection.
+        connection: ConnectionId,
+        /// The frame with its length prefix. It is empty for a `Produce` with `acks=0`.
+        response: Vec<Bytes>,
+    },
+    /// Close the connection, and drop the responses that it has not sent.
+    Close {
+        /// The connection.
+        connection: ConnectionId,
+    },
+    /// Execute the request, and pass its response to [`complete`](Broker::complete). Requests may run
+    /// concurrently, and end in any order.
+    Storage {
+        /// Identifies the request.
+        id: RequestId,
+        /// The request.
+        request: StorageRequest,
+    },
+}
+
+/// Why a call of a [`Broker`] has failed. An error of [`poll`](Broker::poll) stops the broker. Any other
+/// changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum BrokerError {
+    /// A value of the [`BrokerConfig`] is invalid.
+    #[error("the config {name} is invalid: {reason}")]
+    #[non_exhaustive]
+    Config {
+        /// The field.
+        name: &'static str,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// Another broker has taken over the store. A restart would take it back.
+    #[error("another broker has taken over the store")]
+    Fenced,
+    /// An object that the load needs is damaged or missing, or has a later format version.
+    #[error("the object {name} cannot be used: {reason}")]
+    #[non_exhaustive]
+    Damaged {
+        /// The object, or the log of an [`import`].
+        name: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A request to the storage has failed ten times, in at least five seconds, before the broker was
+    /// [ready](Output::Ready). Afterwards it repeats a write for as long as it fails.
+    #[error("the storage keeps failing")]
+    StorageFailed,
+    /// The broker has [`connections_max`](BrokerConfig::connections_max) connections, and none is idle.
+    #[error("the broker has too many connections")]
+    TooManyConnections,
+    /// The connection has ended, by [`Output::Close`] or [`disconnect`](Broker::disconnect).
+    #[error("the connection is closed")]
+    ConnectionClosed,
+    /// The host has made a call that the docs of that call rule out.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Misuse {
+        /// What it has done.
+        reason: &'static str,
+    },
+}
+
+/// The gauges of a [`Broker`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BrokerStats {
+    /// The leader epoch of all partitions. Each load raises it.
+    pub leader_epoch: i32,
+    /// The open connections.
+    pub connections: usize,
+    /// The partitions of all topics.
+    pub partitions: usize,
+    /// The batches that can be fetched.
+    pub indexed_batches: usize,
+    /// The size of the batches that are not stored yet.
+    pub queued_bytes: usize,
+    /// The size of the reads for fetches, and of the responses that are not [sent](Broker::sent).
+    pub response_bytes: usize,
+    /// The objects that are no longer needed, and not deleted yet.
+    pub obsolete_objects: usize,
+    /// Those of the group coordinator.
+    pub groups: GroupStats,
+    /// Those of the transaction coordinator.
+    pub transactions: TransactionStats,
+}
+
+/// A broker that owns all its partitions, with the node id 1. The [module](self) has an example.
+///
+/// Only [`poll`](Self::poll) does work. So pass in all that has arrived before you poll: one write then
+/// carries it. A broker may be dropped at any time, and loses nothing that it has acknowledged.
+pub struct Broker {
+    config: BrokerConfig,
+    random: Box<dyn Random + Send + Sync>,
+    /// The clocks at the last poll.
+    now: Monotonic,
+    time: Timestamp,
+    outputs: VecDeque<Output>,
+    /// Why the broker has stopped.
+    error: Option<BrokerError>,
+    /// `None` once the broker is ready.
+    load: Option<Load>,
+    storage: Storage,
+    logs: Logs,
+    planned: PlannedTopics,
+    journal: Journal,
+    checkpoints: Checkpoints,
+    sweep: Sweep,
+    coordinators: Coordinators,
+    sessions: FetchSessions,
+    connections: Connections,
+    limits: Limits,
+}
+
+impl Broker {
+    /// Creates a broker, whose first polls load it from the storage. An empty storage gives a new cluster.
+    ///
+    /// `random` generates ids and hash seeds. With untrusted clients it must be cryptographically secure,
+    /// and two brokers on one store must never get the same numbers.
+    ///
+    /// # Errors
+    /// [`BrokerError::Config`].
+    pub fn new(
+        mut config: BrokerConfig,
+        mut random: impl Random + Send + Sync + 'static,
+    ) -> Result<Self, BrokerError> {
+        config.validate()?;
+        config.seed_hashes(|| random_id(&mut random));
+        let mut storage = Storage::default();
+        Ok(Self {
+            random: Box::new(random),
+            now: Monotonic::from_millis(i64::MIN),
+            time: Timestamp::default(),
+            outputs: VecDeque::new(),
+            error: None,
+            load: Some(Load::begin(&mut storage)),
+            storage,
+            logs: Logs::new(&config),
+            planned: PlannedTopics::default(),
+            journal: Journal::new(&config, 0),
+            checkpoints: Checkpoints::default(),
+            sweep: Sweep::default(),
+            coordinators: Coordinators::new(&config, 0),
+            sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
+            connections: Connections::default(),
+            limits: Limits::default(),
+            config,
+        })
+    }
+
+    /// Opens a connection whose client may do everything. O(log connections). At the limit it closes the
+    /// connection that has been idle longest, at O(connections).
+    ///
+    /// # Errors
+    /// [`BrokerError::TooManyConnections`].
+    pub fn connect(&mut self, client_address: IpAddr) -> Result<ConnectionId, BrokerError> {
+        self.open_connection(client_address, None)
+    }
+
+    /// Like [`connect`](Self::connect), for a client that the host has authenticated. `authorizer` is
+    /// called for the same [checks](super::dispatch#authorization) as in Kafka.
+    ///
+    /// # Errors
+    /// [`BrokerError::TooManyConnections`].
+    pub fn connect_with_authorizer(
+        &mut self,
+        client_address: IpAddr,
+        authorizer: impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + 'static,
+    ) -> Result<ConnectionId, BrokerError> {
+        let authorizer: Authorizer = Box::new(authorizer);
+        self.open_connection(client_address, Some(authorizer))
+    }
+
+    /// Takes a request, without its length prefix. A malformed one closes the connection.
+    /// O(log connections).
+    ///
+    /// A host that waits for each response before it reads on is correct. With slow storage, pass up to
+    /// [`pipelined_requests_max`](BrokerConfig::pipelined_requests_max) requests ahead, so that they share
+    /// a write. Requests take effect in order, and a `Produce` passes only the wait of another `Produce`.
+    ///
+    /// The host limits the size of frames, and their memory. A batch keeps its whole frame until it is
+    /// stored, which can be after the response. `Bytes::from_owner` can hold a permit that long.
+    ///
+    /// # Errors
+    /// [`BrokerError::ConnectionClosed`]. [`BrokerError::Misuse`], if that many requests of the connection
+    /// have no response that is [sent](Self::sent).
+    pub fn receive(&mut self, connection: ConnectionId, frame: Bytes) -> Result<(), BrokerError> {
+        self.connections.receive(connection, frame, self.config.pipelined_requests_max)
+    }
+
+    /// Reports that the connection's oldest response is written, or has been dropped. Until then it counts
+    /// against [`response_bytes_max`](BrokerConfig::response_bytes_max), and only a `Produce` starts on
+    /// that connection. Does nothing if the connection has ended. O(log connections).
+    ///
+    /// # Errors
+    /// [`BrokerError::Misuse`], if the connection has no such response.
+    pub fn sent(&mut self, connection: ConnectionId) -> Result<(), BrokerError> {
+        self.connections.sent(connection)
+    }
+
+    /// Ends a connection and its waits. The requests that it has received still start, up to the first
+    /// that would wait, since a producer with `acks=0` does not stay for a response. Does nothing if the
+    /// connection has ended. O(log connections).
+    pub fn disconnect(&mut self, connection: ConnectionId) {
+        self.connections.disconnect(connection);
+    }
+
+    /// Takes the response to an [`Output::Storage`]. Each needs one: if in doubt, or after a timeout, it
+    /// is [`StorageResponse::Failed`]. O(log requests).
+    ///
+    /// # Errors
+    /// [`BrokerError::Misuse`], if no such request is in progress, or the response is of another kind.
+    pub fn complete(
+        &mut self,
+        id: RequestId,
+        response: StorageResponse,
+    ) -> Result<(), BrokerError> {
+        self.storage.complete(id, response)
+    }
+
+    /// Does the work that the other calls have left and that is due, and returns the next output.
+    ///
+    /// It costs what these requests cost. Checkpoints and retention go in steps of 1,024 partitions,
+    /// though one step copies all live records of a coordinator.
+    ///
+    /// # Errors
+    /// [`BrokerError::Fenced`], [`BrokerError::Damaged`], [`BrokerError::StorageFailed`]. The broker has
+    /// stopped, and returns that error from now on. Close all its connections.
+    pub fn poll(&mut self, clock: &(impl Clock + ?Sized)) -> Result<Option<Output>, BrokerError> {
+        if let Some(output) = self.next_output() {
+            return Ok(Some(output));
+        }
+        if self.error.is_none() {
+            self.now = self.now.max(clock.monotonic());
+            self.time = clock.timestamp();
+            self.error = self.advance().err();
+        }
+        self.error.clone().map_or_else(|| Ok(self.next_output()), Err)
+    }
+
+    /// When to poll if nothing else happens. Ask after [`poll`](Self::poll) has returned `None`. The time
+    /// may have passed, if work is left for a further step. O(log timers).
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        if self.error.is_some() {
+            return None;
+        } else if self.load.is_some() {
+            return self.storage.next_deadline();
+        }
+        let deadlines = [
+            self.storage.next_deadline(),
+            self.journal.next_deadline(&self.config),
+            self.checkpoints.has_step().then_some(self.now),
+            self.sweep.next_deadline(),
+            self.coordinators.next_deadline(),
+            self.connections.next_deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns the gauges. O(1).
+    pub fn stats(&self) -> BrokerStats {
+        BrokerStats {
+            leader_epoch: self.logs.epoch,
+            connections: self.connections.len(),
+            partitions: self.logs.partition_count,
+            indexed_batches: self.logs.objects.batch_count(),
+            queued_bytes: self.journal.queue.size_bytes(),
+            response_bytes: self.connections.response_bytes,
+            obsolete_objects: self.logs.objects.obsolete_count(),
+            groups: self.coordinators.groups.stats(),
+            transactions: self.coordinators.transactions.stats(),
+        }
+    }
+
+    fn next_output(&mut self) -> Option<Output> {
+        if self.error.is_some() {
+            return None;
+        }
+        self.outputs.pop_front().or_else(|| self.storage.next_output())
+    }
+
+    fn advance(&mut self) -> Result<(), BrokerError> {
+        while let Some(completion) = self.storage.next_completion(self.now) {
+            self.handle_completion(completion)?;
+        }
+        if self.load.is_some() {
+            return Ok(());
+        }
+        self.handle_coordinator_timeouts();
+        self.handle_connection_timeouts();
+        self.sweep_logs();
+        self.run_requests();
+        self.advance_checkpoint()?;
+        self.start_writes();
+        self.logs.objects.start_deletions(&mut self.storage);
+        Ok(())
+    }
+
+    fn handle_completion(&mut self, completion: Completion) -> Result<(), BrokerError> {
+        let Completion { id, purpose, response } = completion;
+        match (purpose, response) {
+            (Purpose::Load, response) => return self.continue_load(id, response),
+            (Purpose::Batches(read), response) => self.batches_read(read, response),
+            (Purpose::Delete(object), _) => self.logs.objects.deleted(object),
+            (Purpose::Write(number), StorageResponse::Done) => return self.write_stored(number),
+            (Purpose::Checkpoint, StorageResponse::Done) => self.checkpoint_object_stored(),
+            // These are repeated until they are stored, unless another broker has their name.
+            (Purpose::Write(_) | Purpose::Checkpoint, _) => return Err(BrokerError::Fenced),
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Broker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Broker")
+            .field("config", &self.config)
+            .field("stats", &self.stats())
+            .field("error", &self.error)
+            .finish_non_exhaustive()
+    }
+}
+
+fn random_id(random: &mut dyn Random) -> u128 {
+    base64_id::random(random).get()
+}

@@ -1,0 +1,181 @@
+//! The reads of stored batches for one request: few ranges, each byte once.
+
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+use super::connection::Connection;
+use super::format::{Damage, Kind, Object, ensure};
+use super::index::StoredBatch;
+use super::storage::{Purpose, StorageRequest, StorageResponse};
+use super::{Broker, ConnectionId};
+use crate::codec::RecordBatch;
+use crate::error_code::ErrorCode;
+use crate::events::warn;
+
+/// How many ranges one request reads at a time.
+pub(super) const MAX_SPANS: usize = 256;
+/// How many bytes between two batches of an object are read, to save a request.
+const MAX_GAP_BYTES: usize = 1 << 20;
+
+/// A range of a write that is read with one request.
+#[derive(Debug)]
+struct Span {
+    write: u64,
+    range: Range<usize>,
+    /// `None` while it is being read.
+    bytes: Option<Result<Bytes, &'static str>>,
+}
+
+impl Span {
+    const fn has(&self, batch: &StoredBatch) -> bool {
+        let bytes = batch.bytes();
+        self.write == batch.write && self.range.start <= bytes.start && bytes.end <= self.range.end
+    }
+}
+
+/// Identifies the read of a [`Span`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpanRead {
+    connection: ConnectionId,
+    index: usize,
+    write: u64,
+    size: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Reads {
+    /// In the order of the journal.
+    spans: Vec<Span>,
+    unfinished: usize,
+}
+
+impl Reads {
+    /// Chooses the oldest of `batches` that fit into `max_bytes`, and always the first, so that the request
+    /// makes progress.
+    fn plan(mut batches: Vec<StoredBatch>, max_bytes: usize) -> Self {
+        let first = batches.first().copied();
+        batches.sort_unstable_by_key(|batch| (batch.write, batch.position));
+        let mut spans = Vec::<Span>::new();
+        for batch in batches {
+            let range = batch.bytes();
+            let is_near = |last: &&mut Span| {
+                let is_small = range.end.saturating_sub(last.range.start) <= max_bytes;
+                last.write == batch.write
+                    && range.start.saturating_sub(last.range.end) <= MAX_GAP_BYTES
+                    && is_small
+            };
+            match spans.last_mut().filter(is_near) {
+                Some(last) => last.range.end = range.end.max(last.range.end),
+                None => spans.push(Span { write: batch.write, range, bytes: None }),
+            }
+        }
+        let is_required = |span: &Span| first.is_some_and(|batch| span.has(&batch));
+        let required_bytes = spans.iter().find(|it| is_required(it)).map_or(0, |it| it.range.len());
+        let mut room = max_bytes.checked_sub(required_bytes);
+        let mut count = 1;
+        spans.retain(|span| {
+            if is_required(span) {
+                return true;
+            }
+            count += 1;
+            room = room
+                .and_then(|room| room.checked_sub(span.range.len()))
+                .filter(|_| count <= MAX_SPANS);
+            room.is_some()
+        });
+        Self { unfinished: spans.len(), spans }
+    }
+
+    pub(super) const fn is_finished(&self) -> bool {
+        self.unfinished == 0
+    }
+
+    /// The buffer that has a batch, and its place there. `None` if it was not read. O(bytes).
+    ///
+    /// A batch that is damaged, or is another one, is logged and gives `KAFKA_STORAGE_ERROR`.
+    pub(super) fn get(
+        &self,
+        batch: &StoredBatch,
+    ) -> Option<Result<(&Bytes, Range<usize>), ErrorCode>> {
+        let bytes = batch.bytes();
+        let after = self
+            .spans
+            .partition_point(|it| (it.write, it.range.start) <= (batch.write, bytes.start));
+        let span = self.spans.get(after.checked_sub(1)?).filter(|it| it.has(batch))?;
+        let range = bytes.start - span.range.start..bytes.end - span.range.start;
+        let checked = span.bytes.as_ref()?.as_ref().map_err(|reason| Damage::from(*reason));
+        let checked =
+            checked.and_then(|buffer| check(buffer.get(range.clone()), batch).map(|()| buffer));
+        Some(checked.map(|buffer| (buffer, range)).map_err(|damage| {
+            let object = Object(Kind::Write, batch.write);
+            warn!(%object, reason = damage.reason.as_str(), "a stored batch cannot be read");
+            ErrorCode::KafkaStorageError
+        }))
+    }
+}
+
+fn check(bytes: Option<&[u8]>, expected: &StoredBatch) -> Result<(), Damage> {
+    let batch = RecordBatch::read(bytes.ok_or("it is cut short")?)?;
+    batch.check_checksum()?;
+    // No checksum covers the base offset.
+    let offsets = (batch.header().base_offset, batch.header().last_offset().saturating_add(1));
+    ensure(
+        offsets == (expected.base_offset, expected.end_offset()),
+        "a batch has the wrong offsets",
+    )
+}
+
+impl Broker {
+    /// Starts to read some of `batches`, and certainly the first.
+    pub(super) fn start_reads(
+        &mut self,
+        connection: &Connection,
+        batches: Vec<StoredBatch>,
+    ) -> Reads {
+        let reads = Reads::plan(batches, self.response_memory_share());
+        for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {
+            let read =
+                SpanRead { connection: connection.id, index, write: *write, size: range.len() };
+            self.connections.response_bytes += read.size;
+            self.logs.objects.begin_read(read.write);
+            let request =
+                StorageRequest::read(Object(Kind::Write, read.write), Some(range.clone()));
+            self.storage.submit(request, Purpose::Batches(read));
+        }
+        reads
+    }
+
+    /// Returns whether reads may start. Otherwise the connection runs again once they may.
+    pub(super) fn await_response_memory(&mut self, connection: &mut Connection) -> bool {
+        let has_memory = self.has_response_memory();
+        if !has_memory {
+            self.limits.reached("response_bytes_max", self.now);
+            self.connections.wait_for_memory(connection, self.now);
+        }
+        has_memory
+    }
+
+    pub(super) fn batches_read(&mut self, read: SpanRead, response: StorageResponse) {
+        self.logs.objects.end_read(read.write);
+        let Some(connection) = self.connections.wake(read.connection) else {
+            self.connections.response_bytes -= read.size;
+            return;
+        };
+        connection.read_bytes += read.size;
+        let Some(reads) = connection.current.as_mut().and_then(|it| it.reads()) else { return };
+        reads.unfinished -= 1;
+        if let Some(span) = reads.spans.get_mut(read.index) {
+            span.bytes = Some(match response {
+                StorageResponse::Bytes(bytes) => Ok(bytes),
+                StorageResponse::NotFound => Err("it is missing"),
+                _ => Err("the storage has failed"),
+            });
+        }
+    }
+
+    /// Gives back the memory of reads that no response shares.
+    pub(super) fn release_reads(&mut self, connection: &mut Connection) {
+        self.connections.response_bytes -= core::mem::take(&mut connection.read_bytes);
+    }
+}

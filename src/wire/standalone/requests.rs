@@ -1,0 +1,341 @@
+//! A request, from its frame to its response.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use kafka_protocol::messages::{MetadataRequest, RequestHeader, RequestKind, ResponseKind};
+
+use super::connection::{Client, Connection};
+use super::coordinators::Caller;
+use super::fetch::Fetch;
+use super::journal::Position;
+use super::reads::Reads;
+use super::search::Searches;
+use super::{Broker, NODE_ID, admin};
+use crate::error_code::ErrorCode;
+use crate::events::{debug, warn};
+use crate::time::Monotonic;
+use crate::wire::dispatch::{
+    AppendCall, Call, CallId, CommitCall, Context, Exchange, ProduceExchange, ProduceOutcome,
+    Reply, find_coordinator,
+};
+use crate::wire::{Preamble, WireError, decode_request, encode_response};
+
+/// Why a connection is closed.
+#[derive(Debug)]
+pub(super) struct Closed(pub(super) &'static str);
+
+/// A request that has started.
+pub(super) struct Request {
+    header: RequestHeader,
+    state: State,
+}
+
+enum State {
+    /// Its batches are not all appended yet.
+    Produce(Box<Produce>),
+    Coordinator(Exchange),
+    Fetch(Box<Fetch>),
+    ListOffsets(Box<Searches>),
+    /// The response waits for changes of topics.
+    Admin(Position, Box<ResponseKind>),
+    /// The request waits for the topics that it has created.
+    Metadata(Position, Box<MetadataRequest>),
+}
+
+struct Produce {
+    exchange: ProduceExchange,
+    commits: Vec<(CallId, CommitCall)>,
+    is_verifying: bool,
+}
+
+/// A `Produce` whose batches are appended or refused.
+pub(super) struct CommittingProduce {
+    header: RequestHeader,
+    produce: Box<Produce>,
+    /// The position after its batches.
+    pub(super) position: Position,
+    pub(super) deadline: Monotonic,
+}
+
+impl Request {
+    pub(super) fn complete(&mut self, id: CallId, reply: Reply) {
+        match &mut self.state {
+            State::Produce(produce) => {
+                produce.is_verifying = false;
+                produce.exchange.complete(id, reply);
+            }
+            State::Coordinator(exchange) => exchange.complete(id, reply),
+            _ => debug_assert!(false, "a request ends only with its connection, or its last reply"),
+        }
+    }
+
+    pub(super) fn wake_fetch(&mut self) {
+        if let State::Fetch(fetch) = &mut self.state {
+            fetch.is_woken = true;
+        }
+    }
+
+    pub(super) fn reads(&mut self) -> Option<&mut Reads> {
+        match &mut self.state {
+            State::Fetch(fetch) => fetch.reads.as_mut(),
+            State::ListOffsets(searches) => searches.reads.as_mut(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        if let State::Fetch(fetch) = &self.state { fetch.deadline() } else { None }
+    }
+
+    pub(super) const fn awaited(&self) -> Option<Position> {
+        match self.state {
+            State::Admin(position, _) | State::Metadata(position, _) => Some(position),
+            _ => None,
+        }
+    }
+}
+
+impl Broker {
+    pub(super) fn with_context<T>(
+        &self,
+        client: &Client,
+        header: &RequestHeader,
+        call: impl FnOnce(&Context<'_>) -> T,
+    ) -> T {
+        client.with_context(header, &self.logs.image, &self.config, call)
+    }
+
+    pub(super) fn start_request(
+        &mut self,
+        connection: &mut Connection,
+        frame: Bytes,
+    ) -> Result<(), Closed> {
+        let preamble = Preamble::read(&frame).map_err(malformed)?;
+        if let Some(response) = admin::check_version(preamble)? {
+            self.send(connection, encode(preamble, &response)?);
+            return Ok(());
+        }
+        let (header, request) = decode_request(frame).map_err(malformed)?;
+        let client = &connection.client;
+        let state = match request {
+            RequestKind::Produce(request) => {
+                let begin =
+                    |context: &Context<'_>| connection.order.begin(request, context, self.time);
+                let exchange = self.with_context(client, &header, begin);
+                State::Produce(Box::new(Produce {
+                    exchange,
+                    commits: Vec::new(),
+                    is_verifying: false,
+                }))
+            }
+            RequestKind::Fetch(request) => {
+                State::Fetch(self.begin_fetch(client, &header, &request))
+            }
+            RequestKind::ListOffsets(request) => {
+                let exchange =
+                    self.with_context(client, &header, |it| Exchange::list_offsets(request, it));
+                State::ListOffsets(Searches::new(exchange))
+            }
+            RequestKind::Metadata(request) => {
+                let (response, missing) = self.metadata(client, &header, &request);
+                if missing.is_empty() {
+                    State::Admin(Position::default(), Box::new(response.into()))
+                } else {
+                    // The response waits for the topics, so that the client need not ask again.
+                    self.auto_create(&missing);
+                    State::Metadata(self.journal.changes_end, Box::new(request))
+                }
+            }
+            RequestKind::FindCoordinator(request) => {
+                let broker =
+                    (NODE_ID, self.config.advertised_host.as_str(), self.config.advertised_port);
+                let find =
+                    |context: &Context<'_>| find_coordinator(request, context, |_, _| Ok(broker));
+                State::Admin(
+                    Position::default(),
+                    Box::new(self.with_context(client, &header, find).into()),
+                )
+            }
+            request => match self.with_context(client, &header, |it| Exchange::new(request, it)) {
+                Ok(exchange) => State::Coordinator(exchange),
+                Err(request) => {
+                    let (position, response) = self.administer(client, &header, *request)?;
+                    State::Admin(position, Box::new(response))
+                }
+            },
+        };
+        connection.current = Some(Request { header, state });
+        Ok(())
+    }
+
+    /// Takes the current request as far as it can go.
+    pub(super) fn continue_request(&mut self, connection: &mut Connection) -> Result<(), Closed> {
+        let Some(Request { header, mut state }) = connection.current.take() else { return Ok(()) };
+        let is_complete = match &mut state {
+            State::Produce(produce) => self.append_batches(connection, produce),
+            State::Coordinator(exchange) => {
+                while let Some((id, call)) = exchange.next_call() {
+                    self.start_call(call, Caller::Request(connection.id, id));
+                    self.poll_coordinators(Some(&connection.client));
+                }
+                exchange.is_complete()
+            }
+            State::Fetch(fetch) => self.continue_fetch(connection, &header, fetch),
+            State::ListOffsets(searches) => self.continue_searches(connection, searches),
+            State::Admin(position, _) | State::Metadata(position, _) => {
+                self.journal.is_committed(*position)
+            }
+        };
+        if !is_complete {
+            connection.current = Some(Request { header, state });
+            return Ok(());
+        }
+        let client = &connection.client;
+        let response = match state {
+            State::Produce(produce) => {
+                self.end_produce(connection, header, produce);
+                return Ok(());
+            }
+            State::Fetch(fetch) => {
+                let buffers =
+                    self.finish_fetch(connection, &header, *fetch).map_err(unencodable)?;
+                let length = frame_length(buffers.iter().map(Bytes::len).sum())?;
+                let prefix = Bytes::copy_from_slice(&length);
+                self.send(connection, core::iter::once(prefix).chain(buffers).collect());
+                return Ok(());
+            }
+            State::Coordinator(exchange) => {
+                self.with_context(client, &header, |it| exchange.into_response(it))
+            }
+            State::ListOffsets(searches) => {
+                self.with_context(client, &header, |it| searches.exchange.into_response(it)).into()
+            }
+            State::Admin(_, response) => *response,
+            State::Metadata(_, request) => self.metadata(client, &header, &request).0.into(),
+        };
+        self.send(connection, encode(preamble_of(&header), &response)?);
+        Ok(())
+    }
+
+    /// Returns whether all batches are appended or refused.
+    fn append_batches(&mut self, connection: &Connection, produce: &mut Produce) -> bool {
+        while let Some((id, call)) = produce.exchange.next_call() {
+            match call {
+                Call::Append(call) => produce.exchange.complete(id, self.append(call)),
+                Call::Commit(call) => produce.commits.push((id, call)),
+                call => {
+                    produce.is_verifying = true;
+                    self.start_call(call, Caller::Request(connection.id, id));
+                    self.poll_coordinators(Some(&connection.client));
+                }
+            }
+        }
+        !produce.is_verifying
+    }
+
+    fn append(&mut self, call: AppendCall) -> Reply {
+        let topic = self.logs.topics.0.get(&call.topic_id());
+        let validator = topic.map(|it| it.validator).unwrap_or_default();
+        // The topic may have been deleted while the batch was verified.
+        let log = match self.logs.topics.get(call.topic_id(), call.partition().partition) {
+            Ok(partition) => &mut partition.log,
+            Err(code) => return code.into(),
+        };
+        let mut append = call.validate_with(&validator, self.time, &mut super::codec::codec());
+        append.append(log, self.time, |batch| {
+            let pushed = self.journal.queue.push(batch);
+            if pushed == Err(ErrorCode::NotEnoughReplicas) {
+                self.limits.reached("queued_bytes_max", self.now);
+            }
+            pushed
+        });
+        append.finish(log)
+    }
+
+    fn end_produce(
+        &self,
+        connection: &mut Connection,
+        header: RequestHeader,
+        mut produce: Box<Produce>,
+    ) {
+        connection.order.end(&mut produce.exchange, self.time);
+        let timeout_ms = produce.commits.first().map_or(0, |(_, call)| call.timeout_ms());
+        let deadline = self.now.saturating_add(timeout_ms.into());
+        let position = self.journal.end();
+        connection.committing.push_back(CommittingProduce { header, produce, position, deadline });
+    }
+
+    /// Returns the response to the connection's oldest `Produce`, if it is committed or has timed out.
+    pub(super) fn finish_produce(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Result<Option<Vec<Bytes>>, Closed> {
+        let is_due = |it: &CommittingProduce| {
+            self.journal.is_committed(it.position) || it.deadline <= self.now
+        };
+        if !connection.committing.front().is_some_and(is_due) {
+            return Ok(None);
+        }
+        let Some(CommittingProduce { header, produce, .. }) = connection.committing.pop_front()
+        else {
+            return Ok(None);
+        };
+        let Produce { mut exchange, commits, .. } = *produce;
+        for (id, call) in commits {
+            let log = self.logs.key_of(call.partition()).and_then(|key| self.logs.log(key));
+            // The exchange reports a partition without a reply as timed out.
+            if let Some(reply) = log
+                .map_or_else(|| Some(ErrorCode::UnknownTopicOrPartition.into()), |it| call.poll(it))
+            {
+                exchange.complete(id, reply);
+            }
+        }
+        match self.with_context(&connection.client, &header, |it| exchange.into_response(it, 0)) {
+            ProduceOutcome::Respond(response) => {
+                encode(preamble_of(&header), &response.into()).map(Some)
+            }
+            ProduceOutcome::NoResponse => Ok(Some(Vec::new())),
+            ProduceOutcome::Close(_) => {
+                Err(Closed("a Produce has failed, which only this can report"))
+            }
+        }
+    }
+}
+
+const fn preamble_of(header: &RequestHeader) -> Preamble {
+    Preamble {
+        api_key: header.request_api_key,
+        api_version: header.request_api_version,
+        correlation_id: header.correlation_id,
+    }
+}
+
+/// Encodes a response with its length prefix.
+fn encode(request: Preamble, response: &ResponseKind) -> Result<Vec<Bytes>, Closed> {
+    /// Most responses are smaller.
+    const CAPACITY: usize = 128;
+    let mut frame = BytesMut::with_capacity(CAPACITY);
+    frame.put_u32(0);
+    encode_response(request, response, &mut frame).map_err(unencodable)?;
+    if let Some((prefix, rest)) = frame.split_first_chunk_mut() {
+        *prefix = frame_length(rest.len())?;
+    }
+    Ok([frame.freeze()].into())
+}
+
+fn frame_length(length: usize) -> Result<[u8; 4], Closed> {
+    i32::try_from(length).map(i32::to_be_bytes).or(Err(Closed("a response is too large")))
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn malformed(error: WireError) -> Closed {
+    debug!(%error, "a request is malformed");
+    Closed("a request is malformed")
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn unencodable(error: WireError) -> Closed {
+    warn!(%error, "a response cannot be encoded");
+    Closed("a response cannot be encoded")
+}

@@ -1,0 +1,99 @@
+//! Retention, and the expiration of producers.
+
+use core::ops::Bound;
+
+use super::Broker;
+use super::checkpoint::STEP_PARTITIONS;
+use super::journal::Position;
+use super::logs::Partition;
+use crate::time::Monotonic;
+use crate::topic::{TopicId, TopicIdPartition};
+
+/// Kafka's `producer.id.expiration.check.interval.ms`.
+const PRODUCER_EXPIRATION_INTERVAL_MS: i64 = 600_000;
+
+/// The periodic visit of all partitions.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    /// `None` before the first poll.
+    deadline: Option<Monotonic>,
+    /// The next partition of the visit that is in progress.
+    cursor: Option<TopicIdPartition>,
+    /// The position after the start offsets of the last visit.
+    last_changes: Position,
+    next_expiration: Monotonic,
+    expires_producers: bool,
+    /// Whether records were stored since the last visit.
+    pub(super) has_new_records: bool,
+}
+
+impl Sweep {
+    pub(super) const fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadline
+    }
+}
+
+impl Broker {
+    /// Takes one step, if one is due.
+    pub(super) fn sweep_logs(&mut self) {
+        if self.sweep.deadline.is_some_and(|deadline| deadline > self.now) {
+            return;
+        }
+        let cursor = self.sweep.cursor.take().or_else(|| self.begin_sweep());
+        self.sweep.cursor = cursor.and_then(|cursor| self.sweep_from(cursor));
+        let interval_ms =
+            self.config.retention_check_interval_ms.min(PRODUCER_EXPIRATION_INTERVAL_MS);
+        let pause_ms = if self.sweep.cursor.is_some() { 0 } else { interval_ms };
+        self.sweep.deadline = Some(self.now.saturating_add(pause_ms));
+    }
+
+    fn begin_sweep(&mut self) -> Option<TopicIdPartition> {
+        // While the storage fails, each visit would queue the same changes again.
+        if !self.journal.is_committed(self.sweep.last_changes) {
+            return None;
+        }
+        // A broker with new records reaches its next checkpoints anyway.
+        let is_idle =
+            !core::mem::take(&mut self.sweep.has_new_records) && self.sweep.deadline.is_some();
+        self.checkpoints.is_requested |= is_idle && self.logs.objects.needs_checkpoint();
+        self.sweep.expires_producers =
+            self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
+        if self.sweep.expires_producers {
+            self.sweep.next_expiration = self.now.saturating_add(PRODUCER_EXPIRATION_INTERVAL_MS);
+            // Transactional offset commits leave producers in this log too.
+            self.logs.groups.expire_producers(self.time);
+        }
+        Some(TopicIdPartition::new(TopicId::ZERO, 0))
+    }
+
+    /// Returns where the next step begins, if there is one.
+    fn sweep_from(&mut self, mut cursor: TopicIdPartition) -> Option<TopicIdPartition> {
+        let mut from = Bound::Included(cursor.topic_id);
+        for _ in 0..STEP_PARTITIONS {
+            let (&id, topic) = self.logs.topics.0.range_mut((from, Bound::Unbounded)).next()?;
+            if id != cursor.topic_id {
+                cursor = TopicIdPartition::new(id, 0);
+            }
+            let config = topic.log_config;
+            let has_limit = config.retention_ms.is_some() || config.retention_bytes.is_some();
+            let has_retention = config.delete && has_limit;
+            let partition = topic.partitions.get_mut(cursor.partition.unsigned_abs() as usize);
+            let partition = partition.filter(|_| has_retention || self.sweep.expires_producers);
+            let Some(Partition { log, index }) = partition else {
+                from = Bound::Excluded(id);
+                cursor.partition = i32::MAX;
+                continue;
+            };
+            from = Bound::Included(id);
+            if self.sweep.expires_producers {
+                log.expire_producers(self.time);
+            }
+            if has_retention && let Some(offset) = index.expired_offset(&config, self.time) {
+                self.queue_start_offset(cursor, offset);
+                self.sweep.last_changes = self.journal.changes_end;
+            }
+            cursor.partition += 1;
+        }
+        Some(cursor)
+    }
+}

@@ -1,0 +1,267 @@
+//! The requests to the storage: their retries, and creations whose outcome is unknown.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+use super::format::{Kind, Object};
+use super::reads::SpanRead;
+use super::{BrokerError, Output};
+use crate::events::{debug, warn};
+use crate::request_id::RequestId;
+use crate::time::Monotonic;
+
+const FIRST_BACKOFF_MS: i64 = 10;
+const MAX_BACKOFF_MS: i64 = 2_560;
+/// The attempt whose failure is logged as a warning.
+const WARNING_ATTEMPT: u32 = 5;
+
+/// A request to the storage, which holds objects that never change.
+///
+/// A host needs no retries: the broker repeats a request that has [failed](StorageResponse::Failed). The
+/// storage must be *strongly consistent*: once a `Create` is done, each later request sees the object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute each")]
+pub enum StorageRequest {
+    /// Store an object, whole or not at all, unless the name is taken. **Never overwrite one**: that
+    /// fences other brokers. The response is `Done` or `AlreadyExists`. Both promise that the object of
+    /// that name is durable.
+    Create {
+        /// A folder, a slash, and twenty digits.
+        name: String,
+        /// The object's bytes, in order.
+        buffers: Vec<Bytes>,
+    },
+    /// Read an object. The response is `Bytes` or `NotFound`.
+    Read {
+        /// The object.
+        name: String,
+        /// The bytes that a client waits for, or `None` for the whole object. If the host limits concurrent
+        /// requests, let no other request wait behind those with a range. Consumers at the log end read the
+        /// newest objects, so a cache of these saves most reads.
+        range: Option<Range<usize>>,
+    },
+    /// List objects. The response is `Names`. Only a load does this.
+    List {
+        /// How the names begin: a folder and a slash.
+        prefix: String,
+        /// The response may leave out the names up to this one.
+        start_after: String,
+    },
+    /// Delete an object. The response is `Done` or `NotFound`.
+    Delete {
+        /// The object.
+        name: String,
+    },
+}
+
+/// The response to a [`StorageRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StorageResponse {
+    /// The object is created, or deleted.
+    Done,
+    /// The name is taken. An earlier attempt may have done that, so the broker compares the bytes.
+    AlreadyExists,
+    /// The bytes that were read.
+    Bytes(Bytes),
+    /// There is no such object.
+    NotFound,
+    /// The whole names, in any order. Those that the broker does not know are ignored.
+    Names(Vec<String>),
+    /// The request has failed or timed out. It may have taken effect, or may do so later. The host logs
+    /// the cause.
+    Failed,
+}
+
+impl StorageRequest {
+    pub(super) fn create(object: Object, buffers: Vec<Bytes>) -> Self {
+        Self::Create { name: object.to_string(), buffers }
+    }
+
+    pub(super) fn read(object: Object, range: Option<Range<usize>>) -> Self {
+        Self::Read { name: object.to_string(), range }
+    }
+
+    pub(super) fn list(kind: Kind, after: u64) -> Self {
+        Self::List { prefix: kind.prefix().into(), start_after: Object(kind, after).to_string() }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Self::Create { name, .. } | Self::Read { name, .. } | Self::Delete { name } => name,
+            Self::List { prefix, .. } => prefix,
+        }
+    }
+}
+
+/// Who waits for a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Purpose {
+    Load,
+    Write(u64),
+    /// A checkpoint, or a part of its index.
+    Checkpoint,
+    Delete(Object),
+    Batches(SpanRead),
+}
+
+impl Purpose {
+    const fn max_attempts(self) -> Option<u32> {
+        match self {
+            Self::Load => Some(10),
+            // The client retries, and its other partitions must not wait.
+            Self::Batches(_) => Some(3),
+            Self::Write(_) | Self::Checkpoint | Self::Delete(_) => None,
+        }
+    }
+}
+
+/// The final response to a request. `AlreadyExists` means that the object has other bytes.
+#[derive(Debug)]
+pub(super) struct Completion {
+    /// What [`Storage::submit`] has returned.
+    pub(super) id: RequestId,
+    pub(super) purpose: Purpose,
+    pub(super) response: StorageResponse,
+}
+
+#[derive(Debug)]
+struct Pending {
+    /// Each attempt has an id of its own, so that a second response to one is noticed.
+    first_id: RequestId,
+    request: StorageRequest,
+    purpose: Purpose,
+    failures: u32,
+    /// Whether the attempt reads the object that a `Create` has found.
+    is_comparing: bool,
+}
+
+impl Pending {
+    const fn accepts(&self, response: &StorageResponse) -> bool {
+        use StorageResponse as R;
+        match (&self.request, response) {
+            (_, R::Failed) => true,
+            (StorageRequest::Create { .. }, R::Done | R::AlreadyExists) => !self.is_comparing,
+            (StorageRequest::Create { .. }, R::Bytes(_) | R::NotFound) => self.is_comparing,
+            (request, response) => matches!(
+                (request, response),
+                (StorageRequest::Read { .. }, R::Bytes(_) | R::NotFound)
+                    | (StorageRequest::List { .. }, R::Names(_))
+                    | (StorageRequest::Delete { .. }, R::Done | R::NotFound)
+            ),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Storage {
+    last_id: u64,
+    /// The attempts that the host has yet to poll.
+    unsent: VecDeque<(RequestId, Pending)>,
+    in_flight: BTreeMap<RequestId, Pending>,
+    responded: VecDeque<(Pending, StorageResponse)>,
+    retries: BTreeMap<(Monotonic, RequestId), Pending>,
+}
+
+impl Storage {
+    pub(super) fn submit(&mut self, request: StorageRequest, purpose: Purpose) -> RequestId {
+        let first_id = RequestId(self.last_id + 1);
+        self.attempt(Pending { first_id, request, purpose, failures: 0, is_comparing: false });
+        first_id
+    }
+
+    fn attempt(&mut self, pending: Pending) {
+        self.last_id += 1;
+        self.unsent.push_back((RequestId(self.last_id), pending));
+    }
+
+    pub(super) fn next_output(&mut self) -> Option<Output> {
+        let (id, pending) = self.unsent.pop_front()?;
+        let request = if pending.is_comparing {
+            StorageRequest::Read { name: pending.request.name().into(), range: None }
+        } else {
+            pending.request.clone()
+        };
+        self.in_flight.insert(id, pending);
+        Some(Output::Storage { id, request })
+    }
+
+    pub(super) fn complete(
+        &mut self,
+        id: RequestId,
+        response: StorageResponse,
+    ) -> Result<(), BrokerError> {
+        let reason = match self.in_flight.get(&id) {
+            None => "no request to the storage with this id is in progress",
+            Some(pending) if !pending.accepts(&response) => {
+                "the response of the storage does not fit its request"
+            }
+            Some(_) => {
+                self.responded.extend(self.in_flight.remove(&id).map(|it| (it, response)));
+                return Ok(());
+            }
+        };
+        Err(BrokerError::Misuse { reason })
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.retries.first_key_value().map(|((deadline, _), _)| *deadline)
+    }
+
+    /// Also starts the retries that are due.
+    pub(super) fn next_completion(&mut self, now: Monotonic) -> Option<Completion> {
+        while let Some(retry) = self.retries.first_entry().filter(|it| it.key().0 <= now) {
+            let pending = retry.remove();
+            self.attempt(pending);
+        }
+        loop {
+            let (mut pending, response) = self.responded.pop_front()?;
+            let response = match (&pending.request, response) {
+                (_, StorageResponse::AlreadyExists) => {
+                    pending.is_comparing = true;
+                    self.attempt(pending);
+                    continue;
+                }
+                (StorageRequest::Create { buffers, .. }, StorageResponse::Bytes(stored)) => {
+                    let is_own = has_same_bytes(buffers, &stored);
+                    if is_own { StorageResponse::Done } else { StorageResponse::AlreadyExists }
+                }
+                // Some stores report a conflict while another attempt is under way, which may then fail.
+                (StorageRequest::Create { .. }, StorageResponse::NotFound) => {
+                    StorageResponse::Failed
+                }
+                (_, response) => response,
+            };
+            let has_attempts =
+                pending.purpose.max_attempts().is_none_or(|it| pending.failures + 1 < it);
+            if response == StorageResponse::Failed && has_attempts {
+                self.retry(pending, now);
+                continue;
+            }
+            return Some(Completion { id: pending.first_id, purpose: pending.purpose, response });
+        }
+    }
+
+    /// A `Create` keeps its name and bytes, so it is stored once however many attempts arrive.
+    fn retry(&mut self, mut pending: Pending, now: Monotonic) {
+        let factor = 2_i64.saturating_pow(pending.failures);
+        let backoff_ms = FIRST_BACKOFF_MS.saturating_mul(factor).min(MAX_BACKOFF_MS);
+        pending.failures = pending.failures.saturating_add(1);
+        pending.is_comparing = false;
+        let name = pending.request.name();
+        if pending.failures == WARNING_ATTEMPT {
+            warn!(name, "a request to the storage keeps failing");
+        } else {
+            debug!(name, backoff_ms, "a request to the storage has failed");
+        }
+        self.retries.insert((now.saturating_add(backoff_ms), pending.first_id), pending);
+    }
+}
+
+fn has_same_bytes(buffers: &[Bytes], stored: &[u8]) -> bool {
+    let rest = buffers.iter().try_fold(stored, |rest, buffer| rest.strip_prefix(&**buffer));
+    rest.is_some_and(<[u8]>::is_empty)
+}
