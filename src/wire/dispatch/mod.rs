@@ -7,7 +7,8 @@
 //! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
 //! [`ProduceExchange`] and [`Exchange::list_offsets`] serve `Produce` and `ListOffsets` in the same
 //! way. [`FetchExchange`] serves `Fetch`, and has its own example. With the feature `share`,
-//! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`.
+//! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`. [`TopicAdmin`], [`delete_records()`]
+//! and [`describe_configs`] serve the admin APIs of topics.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -79,6 +80,11 @@
 //! | `ShareFetch`, `ShareAcknowledge` | `READ` on the group and on each topic |
 //! | `ListOffsets` | `DESCRIBE` on each topic |
 //! | `Metadata` | `DESCRIBE` on each topic. To auto-create a topic, `CREATE` on it or on the cluster |
+//! | `CreateTopics` | `CREATE` on the cluster or on each topic; `DESCRIBE_CONFIGS` on the topic to get its configs in the response |
+//! | `CreatePartitions` | `ALTER` on each topic |
+//! | `DeleteTopics` | `DELETE` on the cluster, or else on each topic, with `DESCRIBE` if it is given by name |
+//! | `DeleteRecords` | `DELETE` on each topic |
+//! | `DescribeConfigs` | `DESCRIBE_CONFIGS` on each topic or group, and on the cluster for other resources |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
@@ -106,9 +112,13 @@
 mod acls;
 mod admin;
 mod admission;
+mod api_error;
+mod api_versions;
 mod append;
 mod call;
+mod configs;
 mod context;
+mod delete_records;
 mod discovery;
 #[cfg(feature = "cluster")]
 mod epochs;
@@ -128,6 +138,7 @@ mod share_groups;
 #[cfg(feature = "share")]
 mod share_state;
 mod streams;
+mod topics;
 mod transactions;
 
 pub use crate::authorization::{Operation, Resource};
@@ -135,9 +146,14 @@ pub use crate::authorization::{Operation, Resource};
 #[cfg_attr(docsrs, doc(cfg(feature = "access")))]
 pub use acls::describe_acls;
 pub use admission::AdmissionCall;
+pub(super) use api_error::ApiError;
+pub use api_versions::check_api_versions;
 pub use append::{AppendCall, CommitCall, PreparedAppend};
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
+pub use configs::describe_configs;
+pub(super) use configs::{BROKER, STATIC_BROKER_CONFIG, TOPIC, describe_topic_config};
 pub use context::{Context, IdMatcher};
+pub use delete_records::delete_records;
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};
 #[cfg(feature = "cluster")]
 pub(super) use discovery::{add_features, coordinators_response};
@@ -162,6 +178,10 @@ pub use share_fetch::{
 #[cfg(feature = "share")]
 #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
 pub use share_state::SHARE_APIS;
+pub use topics::TopicAdmin;
+pub(super) use topics::{
+    MAX_NEW_PARTITIONS, METADATA_TOPIC, excessive_partitions, prohibited_topic,
+};
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -1,0 +1,202 @@
+//! `ApiVersions`, `Metadata` and the admin APIs.
+
+mod configs;
+mod planned;
+mod planner;
+
+pub(super) use planned::PlannedTopics;
+
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
+    RequestHeader, RequestKind, ResponseKind,
+};
+
+use super::connection::Client;
+use super::format::TopicChange;
+use super::journal::Position;
+use super::requests::Closed;
+use super::{Broker, NODE_ID};
+use crate::error_code::ErrorCode;
+use crate::topic::{TopicName, is_internal};
+use crate::wire::Preamble;
+use crate::wire::dispatch::{
+    APIS, Context, DATA_APIS, FEATURES, METADATA_TOPIC, TopicAdmin as _, api_versions_response,
+    check_api_versions, metadata,
+};
+use planner::{Plan, Planner};
+
+const API_VERSIONS: (ApiKey, RangeInclusive<i16>) = (ApiKey::ApiVersions, 0..=5);
+const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 7] = [
+    (ApiKey::Metadata, 0..=13),
+    API_VERSIONS,
+    (ApiKey::CreateTopics, 2..=7),
+    (ApiKey::DeleteTopics, 1..=6),
+    (ApiKey::DeleteRecords, 0..=2),
+    (ApiKey::DescribeConfigs, 1..=4),
+    (ApiKey::CreatePartitions, 0..=3),
+];
+const NOT_SERVED: Closed = Closed("the API or its version is not served");
+
+/// The APIs that are served and advertised, the most frequent first.
+fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
+    DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS)
+}
+
+/// Fails for an API or version that is not served. Returns the response if that can be reported.
+pub(super) fn check_version(request: Preamble) -> Result<Option<ResponseKind>, Closed> {
+    let (key, versions) =
+        served_apis().find(|(key, _)| *key as i16 == request.api_key).ok_or(NOT_SERVED)?;
+    if versions.contains(&request.api_version) {
+        return Ok(None);
+    } else if key != ApiKey::ApiVersions {
+        return Err(NOT_SERVED);
+    }
+    // The client asks again, in one of these versions (KIP-511).
+    let response = api_versions_response(0, [API_VERSIONS], &[]);
+    Ok(Some(response.with_error_code(ErrorCode::UnsupportedVersion.code()).into()))
+}
+
+impl Broker {
+    /// Also returns the missing topics that the client may create. Those among them that
+    /// [`auto_create`](Self::auto_create) refuses have the reason as their error.
+    pub(super) fn metadata(
+        &self,
+        client: &Client,
+        header: &RequestHeader,
+        request: &MetadataRequest,
+    ) -> (MetadataResponse, Vec<TopicName>) {
+        let mut request = Cow::Borrowed(request);
+        if request.allow_auto_topic_creation && !self.config.auto_create_topics {
+            request.to_mut().allow_auto_topic_creation = false;
+        }
+        let brokers =
+            [(NODE_ID, self.config.advertised_host.as_str(), self.config.advertised_port)];
+        let (mut response, mut missing) = self.with_context(client, header, |context| {
+            let leader = Some((NODE_ID, self.logs.epoch));
+            let topics = self.logs.image.topics();
+            metadata(&request, context, &self.logs.cluster_id, &brokers, topics, |_, _| leader)
+        });
+        missing.retain(|name| !is_internal(name) && name.as_str() != METADATA_TOPIC);
+        // Both lists are in the order of the names.
+        let mut topics = response.topics.iter_mut();
+        for name in &missing {
+            let topic = topics.find(|it| it.name.as_ref().is_some_and(|it| it.as_str() == &**name));
+            if let Some((topic, code)) = topic.zip(self.auto_creation_error(name)) {
+                topic.error_code = code.code();
+            }
+        }
+        (response, missing)
+    }
+
+    /// Why a topic cannot be created, however often the client asks.
+    fn auto_creation_error(&self, name: &str) -> Option<ErrorCode> {
+        let partitions = self.config.default_partitions.unsigned_abs() as usize;
+        if self.planned.find(name).is_some() {
+            None
+        } else if self.planned.colliding(name).is_some() {
+            Some(ErrorCode::InvalidTopicException)
+        } else {
+            let has_room = self.planned.has_room(partitions, &self.config);
+            (!has_room).then_some(ErrorCode::PolicyViolation)
+        }
+    }
+
+    /// Queues the topics that one request may create. The client asks again for the others.
+    pub(super) fn auto_create(&mut self, names: &[TopicName]) {
+        let mut planner = Planner::new(
+            &mut self.planned,
+            &self.logs,
+            &self.config,
+            &self.journal,
+            &mut *self.random,
+        );
+        planner.auto_create(names);
+        let plan = planner.finish();
+        self.queue_plan(plan);
+    }
+
+    /// Returns the response, and the position that must be committed before it is sent.
+    ///
+    /// Deviation: Kafka gives up after the request's `timeout_ms`. Here the response waits for the storage.
+    pub(super) fn administer(
+        &mut self,
+        client: &Client,
+        header: &RequestHeader,
+        request: RequestKind,
+    ) -> Result<(Position, ResponseKind), Closed> {
+        Ok(match request {
+            RequestKind::ApiVersions(request) => {
+                let response = self.api_versions(header.request_api_version, &request);
+                (Position::default(), response.into())
+            }
+            RequestKind::DescribeConfigs(request) => {
+                let describe = |context: &Context<'_>| self.describe_configs(&request, context);
+                (Position::default(), self.with_context(client, header, describe).into())
+            }
+            RequestKind::CreateTopics(request) => self.plan(client, header, |planner, context| {
+                planner.create_topics(&request, context).into()
+            }),
+            RequestKind::CreatePartitions(request) => {
+                self.plan(client, header, |planner, context| {
+                    planner.create_partitions(&request, context).into()
+                })
+            }
+            RequestKind::DeleteTopics(request) => self.plan(client, header, |planner, context| {
+                planner.delete_topics(&request, context).into()
+            }),
+            RequestKind::DeleteRecords(request) => self.plan(client, header, |planner, context| {
+                planner.delete_records(request, context).into()
+            }),
+            _ => return Err(NOT_SERVED),
+        })
+    }
+
+    fn api_versions(&self, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
+        match check_api_versions(request, version, &self.logs.cluster_id, NODE_ID) {
+            Ok(()) => api_versions_response(version, served_apis(), &FEATURES),
+            Err(code) => ApiVersionsResponse::default().with_error_code(code.code()),
+        }
+    }
+
+    /// Serves a request that may change topics, and queues its changes.
+    fn plan(
+        &mut self,
+        client: &Client,
+        header: &RequestHeader,
+        respond: impl FnOnce(&mut Planner<'_>, &Context<'_>) -> ResponseKind,
+    ) -> (Position, ResponseKind) {
+        let mut planner = Planner::new(
+            &mut self.planned,
+            &self.logs,
+            &self.config,
+            &self.journal,
+            &mut *self.random,
+        );
+        let respond = |context: &Context<'_>| respond(&mut planner, context);
+        let response = client.with_context(header, &self.logs.image, &self.config, respond);
+        let plan = planner.finish();
+        (self.queue_plan(plan), response)
+    }
+
+    /// Returns the position that the response waits for.
+    fn queue_plan(&mut self, plan: Plan) -> Position {
+        if let Some(limit) = plan.reached_limit {
+            self.limits.reached(limit, self.now);
+        }
+        let must_wait = plan.has_seen_queued_change || !plan.changes.is_empty();
+        for change in plan.changes {
+            match change {
+                TopicChange::Delete { id } => self.queue_deletion(id),
+                TopicChange::StartOffset { partition, offset } => {
+                    self.queue_start_offset(partition, offset);
+                }
+                change => self.journal.push_change(change),
+            }
+            self.planned.add_queued_change(self.journal.changes_end);
+        }
+        if must_wait { self.journal.changes_end } else { Position::default() }
+    }
+}
