@@ -3,6 +3,8 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use core::fmt;
 use core::ops::RangeInclusive;
 
 use super::BrokerError;
@@ -31,10 +33,7 @@ pub struct BrokerConfig {
     /// The defaults of topic configs, by their names for a topic, such as `retention.ms`. They also apply
     /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
     pub topic_defaults: BTreeMap<String, String>,
-    /// Compiles a regular expression in RE2's syntax to a function that matches whole strings, or returns
-    /// `None` if it is invalid or too large. Without it, subscriptions and `ListTransactions` with a
-    /// pattern get `INVALID_REGULAR_EXPRESSION`. Classic consumers match their patterns themselves.
-    pub compile_regex: Option<fn(&str) -> Option<IdMatcher>>,
+    regex_compiler: Option<RegexCompiler>,
 
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
     pub partitions_max: usize,
@@ -73,25 +72,34 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// The config of the transaction coordinator.
     pub transactions: TransactionConfig,
-    /// The config of each partition's producers. By default a partition has at most 100,000, whose age
-    /// counts from their last append.
+    /// The config of each partition's producers. By default a partition has at most 100,000. Their age
+    /// always counts from their last append.
     pub producers: ProducerConfig,
     /// The config of the fetch sessions. By default they track changes.
     pub fetch_sessions: CacheConfig,
 }
 
+type CompileFn = dyn Fn(&str) -> Option<IdMatcher> + Send + Sync;
+
+#[derive(Clone)]
+struct RegexCompiler(Arc<CompileFn>);
+
+impl fmt::Debug for RegexCompiler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
 impl BrokerConfig {
     /// The defaults, for a broker that clients reach at this address.
     pub fn new(advertised_host: impl Into<String>, advertised_port: u16) -> Self {
-        // With the records' own time, a producer of old records would expire while it still retries.
-        let producers = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
         Self {
             advertised_host: advertised_host.into(),
             advertised_port,
             auto_create_topics: true,
             default_partitions: 1,
             topic_defaults: BTreeMap::new(),
-            compile_regex: None,
+            regex_compiler: None,
             partitions_max: 100_000,
             connections_max: 1_000,
             connection_idle_ms: 600_000,
@@ -105,9 +113,27 @@ impl BrokerConfig {
             retention_check_interval_ms: 300_000,
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),
-            producers: producers.with_producers_max(100_000).unwrap_or_default(),
+            producers: ProducerConfig::default().with_producers_max(100_000).unwrap_or_default(),
             fetch_sessions: CacheConfig::default().with_change_tracking(ChangeTracking::On),
         }
+    }
+
+    /// Serves regular expressions. `compile` turns one in RE2's syntax into a function that matches whole
+    /// strings, or returns `None` if it is invalid or too large.
+    ///
+    /// By default, subscriptions and `ListTransactions` with a pattern get `INVALID_REGULAR_EXPRESSION`.
+    /// Classic consumers match their patterns themselves.
+    #[must_use]
+    pub fn with_regex_compiler(
+        mut self,
+        compile: impl Fn(&str) -> Option<IdMatcher> + Send + Sync + 'static,
+    ) -> Self {
+        self.regex_compiler = Some(RegexCompiler(Arc::new(compile)));
+        self
+    }
+
+    pub(super) fn compile_regex(&self, regex: &str) -> Option<IdMatcher> {
+        self.regex_compiler.as_ref()?.0(regex)
     }
 
     /// Checks all values, as [`Broker::new`](super::Broker::new) does.
@@ -138,10 +164,11 @@ impl BrokerConfig {
         self.fetch_sessions.validate().map_err(invalid("fetch_sessions"))
     }
 
-    /// Clients choose the keys of these hash tables, so each needs a seed that they cannot guess.
-    pub(super) fn seed_hashes(&mut self, mut random_id: impl FnMut() -> u128) {
-        #[allow(clippy::cast_possible_truncation, reason = "any of its bits will do")]
-        let mut seed = || random_id() as u64;
+    /// Sets what a host cannot choose.
+    pub(super) fn complete(&mut self, mut seed: impl FnMut() -> u64) {
+        // With the records' own time, a producer of old records would expire while it still retries.
+        self.producers = self.producers.clone().with_expiry_time(ExpiryTime::Append);
+        // Clients choose the keys of these hash tables, so each needs a seed that they cannot guess.
         self.groups = self.groups.clone().with_hash_seed(seed());
         self.transactions = self.transactions.clone().with_hash_seed(seed());
         self.producers = self.producers.clone().with_hash_seed(seed());
@@ -161,7 +188,7 @@ pub(super) fn as_pairs(configs: &BTreeMap<String, String>) -> impl Iterator<Item
     configs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-fn check<T: Copy + PartialOrd + core::fmt::Display>(
+fn check<T: Copy + PartialOrd + fmt::Display>(
     name: &'static str,
     value: T,
     range: RangeInclusive<T>,

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ApiKey, RequestHeader};
 
 use super::journal::{Journal, Position};
 use super::requests::{Closed, CommittingProduce, Request};
-use super::{Broker, BrokerConfig, BrokerError, ConnectionId, Output};
+use super::{Broker, BrokerConfig, CallError, ConnectionId, Output};
 use crate::events::debug;
 use crate::metadata::ClusterImage;
 use crate::request_id::RequestId;
@@ -44,9 +44,8 @@ impl Client {
         config: &BrokerConfig,
         call: impl FnOnce(&Context<'_>) -> T,
     ) -> T {
-        let compile_regex = config.compile_regex;
-        let compile = move |regex: &str| compile_regex?(regex);
-        let is_valid = move |regex: &str| compile(regex).is_some();
+        let compile = |regex: &str| config.compile_regex(regex);
+        let is_valid = |regex: &str| compile(regex).is_some();
         let context = Context::new(header, self.address, image, 1, 1);
         let context = context.with_topic_regexes(&is_valid).with_id_patterns(&compile);
         call(&self.authorizer.as_deref().map_or(context, |it| context.with_authorizer(it)))
@@ -118,6 +117,10 @@ pub(super) struct Connections {
 }
 
 impl Connections {
+    pub(super) fn new(last_id: u64) -> Self {
+        Self { last_id, ..Self::default() }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
@@ -139,31 +142,25 @@ impl Connections {
         Some(connection)
     }
 
-    pub(super) fn receive(
-        &mut self,
-        id: ConnectionId,
-        frame: Bytes,
-        max: usize,
-    ) -> Result<(), BrokerError> {
+    /// Returns whether the connection has room for the request.
+    fn receive(&mut self, id: ConnectionId, frame: Bytes, max: usize) -> Result<bool, CallError> {
         let connection = self.wake(id).filter(|it| !it.is_disconnected);
-        let connection = connection.ok_or(BrokerError::ConnectionClosed)?;
+        let connection = connection.ok_or(CallError::ConnectionClosed)?;
         if connection.request_count() >= max {
-            let reason =
-                "the connection has pipelined_requests_max requests whose responses are not sent";
-            return Err(BrokerError::Misuse { reason });
+            return Ok(false);
         }
         connection.unstarted.push_back(frame);
         connection.has_requests = true;
         connection.last_activity = None;
-        Ok(())
+        Ok(true)
     }
 
-    pub(super) fn sent(&mut self, id: ConnectionId) -> Result<(), BrokerError> {
+    pub(super) fn sent(&mut self, id: ConnectionId) -> Result<(), CallError> {
         let Some(connection) = self.wake(id).filter(|it| !it.is_disconnected) else {
             return Ok(());
         };
         let reason = "the connection has no response to send";
-        let (bytes, _) = connection.unsent.pop_front().ok_or(BrokerError::Misuse { reason })?;
+        let (bytes, _) = connection.unsent.pop_front().ok_or(CallError::Misuse { reason })?;
         connection.last_activity = None;
         self.response_bytes -= bytes;
         Ok(())
@@ -215,13 +212,13 @@ impl Broker {
         &mut self,
         address: IpAddr,
         authorizer: Option<Authorizer>,
-    ) -> Result<ConnectionId, BrokerError> {
+    ) -> Result<ConnectionId, CallError> {
         if self.connections.len() >= self.config.connections_max {
             self.limits.reached("connections_max", self.now);
             let idle = self.connections.open.values().filter(|it| it.is_replaceable(self.now));
             let idlest = idle.min_by_key(|it| (it.has_requests, it.last_activity)).map(|it| it.id);
             self.close_by_id(
-                idlest.ok_or(BrokerError::TooManyConnections)?,
+                idlest.ok_or(CallError::TooManyConnections)?,
                 "a new one needs its place",
             );
         }
@@ -247,6 +244,21 @@ impl Broker {
         self.connections.open.insert(id, Box::new(connection));
         self.connections.wake(id);
         Ok(id)
+    }
+
+    pub(super) fn receive_frame(
+        &mut self,
+        id: ConnectionId,
+        frame: Bytes,
+    ) -> Result<(), CallError> {
+        if self.connections.receive(id, frame, self.config.pipelined_requests_max)? {
+            return Ok(());
+        }
+        // A later batch must not be stored without this one.
+        let reason =
+            "the connection has over pipelined_requests_max requests whose responses are not sent";
+        self.close_by_id(id, reason);
+        Err(CallError::Misuse { reason })
     }
 
     /// Runs the connections until each waits.

@@ -19,7 +19,7 @@ use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::topic::TopicPartition;
 use crate::transaction::{
-    MarkId, ProducerIdSlot, TransactionEnv, TransactionMarker, TransactionOutput,
+    MarkId, MarkOutcome, ProducerIdSlot, TransactionEnv, TransactionMarker, TransactionOutput,
 };
 use crate::transaction_version::TransactionVersion;
 use crate::wire::dispatch::{AdmissionCall, Call, CallId, Operation, Reply, Resource};
@@ -182,7 +182,10 @@ impl Broker {
                 self.coordinators.replies.push_back((connection, id, call.finish_local(reply)));
             }
             Caller::TransactionCoordinator(mark, TopicPartition { topic, partition }) => {
-                let outcome = (topic.as_str(), partition, reply.into());
+                // No other broker has the partition, so a retry would keep the transaction open for good.
+                let is_deleted = reply.error_code() == ErrorCode::UnknownTopicOrPartition;
+                let outcome = if is_deleted { MarkOutcome::Deleted } else { reply.into() };
+                let outcome = (topic.as_str(), partition, outcome);
                 self.with_transactions(|shard, _, env, _| shard.marked(mark, [outcome], env));
             }
         }
@@ -241,13 +244,12 @@ impl Broker {
     fn resolve_regexes(&mut self, group_id: &str, regexes: &[Box<str>], client: Option<&Client>) {
         let image = self.logs.image.clone();
         let is_affordable = regexes.len().saturating_mul(image.topic_count()) <= MAX_REGEX_MATCHES;
-        let compile_regex = self.config.compile_regex;
-        let Some((client, compile)) = client.zip(compile_regex).filter(|_| is_affordable) else {
+        let Some(client) = client.filter(|_| is_affordable) else {
             warn!(group = group_id, is_affordable, "regular expressions cannot be resolved");
             return self.with_groups(|shard, _, env, _| shard.resolved(group_id, None, env));
         };
         let matching = |regex: &str| {
-            let Some(matches) = compile(regex) else { return Vec::new() };
+            let Some(matches) = self.config.compile_regex(regex) else { return Vec::new() };
             let names = image.topics().map(TopicView::name).filter(|name| matches(name));
             names.filter(|name| client.allows(Operation::Describe, Resource::Topic(name))).collect()
         };

@@ -95,11 +95,14 @@ impl Broker {
             }
             fetch.granted.extend(core::iter::from_fn(|| fetch.exchange.next_read(self.now)));
             if !fetch.granted.is_empty() {
+                // Further reads follow only those that gave no records. A fetch that kept their memory
+                // could wait for it for good.
+                self.release_reads(connection);
                 if !self.await_response_memory(connection) {
                     return false;
                 }
                 let batches = self.granted_batches(&fetch.granted);
-                fetch.reads = Some(self.start_reads(connection, batches));
+                fetch.reads = Some(self.start_reads(Some(connection.id), batches));
             } else if fetch.exchange.is_ready(self.now) {
                 return true;
             } else if !fetch.is_woken {

@@ -33,6 +33,7 @@ use crate::broker::{CheckpointError, LogError};
 use crate::codec::{
     Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
 };
+use crate::log::ConfigError;
 use crate::metadata::ImageError;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
@@ -108,7 +109,7 @@ macro_rules! damage_from {
     )*};
 }
 
-damage_from!(&str, CheckpointError, ImageError, LogError, RecordBatchError);
+damage_from!(&str, CheckpointError, ConfigError, ImageError, LogError, RecordBatchError);
 
 impl From<Malformed> for Damage {
     fn from(error: Malformed) -> Self {

@@ -1,74 +1,114 @@
 //! The conversion of logs in Kafka's format to the objects of a broker.
 
-use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::checkpoint::{Encoder, take_parts};
+use super::config::as_pairs;
 use super::format::{Damage, Kind, LogKey, Object, Run, TopicChange, WriteContent, WriteHeader};
 use super::logs::Logs;
 use super::{BrokerConfig, BrokerError};
 use crate::broker::WriteQueue;
 use crate::codec::{RecordBatch, RecordBatchError};
+use crate::log::TopicConfig;
 use crate::time::Timestamp;
-use crate::topic::{TopicId, TopicIdPartition, TopicName, TopicPartition};
+use crate::topic::{TopicId, TopicPartition};
 
 /// A write ends with the first batch that takes it beyond this size.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Converts the data of another single broker to the objects of a [`Broker`](super::Broker), by their
-/// names. Store all of them in an empty storage before the broker starts. O(bytes), all in memory.
+/// Converts the logs of another single broker to the objects of a [`Broker`](super::Broker).
 ///
-/// `topics` has the name, id and partition count of each topic. No producer id from `next_producer_id` on
-/// may have been issued. `read` returns all record batches of a partition, in order, and is also called for
-/// the partition 0 of `__consumer_offsets` and of `__transaction_state`. Only these two may be compacted,
-/// and the others start at offset 0. A last batch that is incomplete is left out, as a torn write.
+/// Add each topic, and then the batches of its partitions. Add those of the partitions 0 of
+/// `__consumer_offsets` and `__transaction_state` too. Then store the [objects](Self::finish) in an empty
+/// storage, before the broker starts. A broker with several partitions of these two cannot be imported.
 ///
-/// # Errors
-/// The first error of `read`, or [`BrokerError::Damaged`] with the name of a topic or partition.
-pub fn import<E: From<BrokerError>>(
-    cluster_id: &str,
-    topics: &[(TopicName, TopicId, i32)],
-    next_producer_id: i64,
-    now: Timestamp,
-    mut read: impl FnMut(&TopicPartition) -> Result<Vec<u8>, E>,
-) -> Result<Vec<(String, Bytes)>, E> {
-    let mut import =
-        Import { logs: Logs::new(&BrokerConfig::new("", 0)), objects: Vec::new(), now };
-    import.logs.cluster_id = cluster_id.into();
-    // The ids of the next epoch begin at this one times 2^32.
-    import.logs.epoch = i32::try_from(next_producer_id.max(0) >> 32).unwrap_or(0).saturating_add(1);
-    let mut keys = Vec::from([LogKey::Groups, LogKey::Transactions]);
-    for &(ref name, id, partitions) in topics {
-        let change =
-            TopicChange::Create { id, name: name.clone(), partitions, configs: BTreeMap::new() };
-        import.logs.apply(change).map_err(|damage| damage.of(name))?;
-        keys.extend(
-            (0..partitions).map(|index| LogKey::Partition(TopicIdPartition::new(id, index))),
-        );
-    }
-    for key in keys {
-        let Some(partition) = import.logs.log(key).map(|it| it.partition().clone()) else {
-            continue;
-        };
-        import.add_log(key, &read(&partition)?).map_err(|damage| damage.of(&partition))?;
-    }
-    Ok(import.finish()?)
-}
-
-struct Import {
+/// ```
+/// use kafka_coordination::producer::{BatchHeader, encode_records};
+/// use kafka_coordination::wire::standalone::Import;
+/// use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+///
+/// let now = Timestamp::from_millis(1_700_000_000_000);
+/// let file = encode_records(BatchHeader::new(now), [(&b"key"[..], None)])?;
+///
+/// let mut import = Import::new("my-cluster", 1_000, now);
+/// import.add_topic("orders", TopicId::from_u128(7), 1, [("retention.ms", "60000")])?;
+/// let incomplete = import.add_batches(&TopicPartition::new("orders", 0), &file)?;
+/// assert!(incomplete.is_empty());
+/// assert!(import.finish()?.iter().any(|(name, _)| name.starts_with("journal/")));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Import {
     logs: Logs,
     objects: Vec<(Object, Bytes)>,
     now: Timestamp,
+    /// A call that fails may have added a part of its input, so no objects must come of it.
+    error: Option<BrokerError>,
 }
 
 impl Import {
-    fn add_log(&mut self, key: LogKey, mut bytes: &[u8]) -> Result<(), Damage> {
+    /// Begins an import. No producer id from `next_producer_id` on may have been issued.
+    pub fn new(cluster_id: &str, next_producer_id: i64, now: Timestamp) -> Self {
+        let mut logs = Logs::new(&BrokerConfig::new("", 0));
+        logs.cluster_id = cluster_id.into();
+        // The ids of the next epoch begin at this one times 2^32.
+        logs.epoch = i32::try_from(next_producer_id >> 32).unwrap_or(0).max(0).saturating_add(1);
+        Self { logs, objects: Vec::new(), now, error: None }
+    }
+
+    /// Adds a topic, with the names and values of its configs.
+    ///
+    /// # Errors
+    /// [`BrokerError::Damaged`], if any of these is invalid. Then [`finish`](Self::finish) fails too.
+    pub fn add_topic<'a>(
+        &mut self,
+        name: &str,
+        id: TopicId,
+        partitions: i32,
+        configs: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<(), BrokerError> {
+        let configs =
+            configs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        let checked = TopicConfig::new(as_pairs(&configs), |_| None).map_err(Damage::from);
+        let change = TopicChange::Create { id, name: name.into(), partitions, configs };
+        let applied = checked.and_then(|_| self.logs.apply(change));
+        applied.map(drop).map_err(|damage| self.fail(damage.of(&name)))
+    }
+
+    /// Adds the next record batches of a partition, and keeps a copy in memory. Those of a topic begin at
+    /// offset 0 and have no gaps, and those of a coordinator may be compacted. O(bytes).
+    ///
+    /// Returns the bytes after the last whole batch. They are a torn write, or begin with a damaged length.
+    ///
+    /// # Errors
+    /// [`BrokerError::Damaged`], for an unknown partition, or a batch that is damaged or out of order. Then
+    /// [`finish`](Self::finish) fails too.
+    pub fn add_batches<'a>(
+        &mut self,
+        partition: &TopicPartition,
+        bytes: &'a [u8],
+    ) -> Result<&'a [u8], BrokerError> {
+        self.try_add_batches(partition, bytes).map_err(|damage| self.fail(damage.of(partition)))
+    }
+
+    fn fail(&mut self, error: BrokerError) -> BrokerError {
+        self.error.get_or_insert_with(|| error.clone());
+        error
+    }
+
+    fn try_add_batches<'a>(
+        &mut self,
+        partition: &TopicPartition,
+        mut bytes: &'a [u8],
+    ) -> Result<&'a [u8], Damage> {
+        let key = self.logs.key_of(partition).filter(|key| self.logs.log(*key).is_some());
+        let key = key.ok_or("there is no such partition")?;
         loop {
             let batches = take_batches(&mut bytes)?;
             if batches.is_empty() {
-                break;
+                return Ok(bytes);
             }
             for batch in &batches {
                 // A partition's epochs must never fall.
@@ -80,11 +120,6 @@ impl Import {
                 batches.iter().try_for_each(|batch| log.replay(batch, self.now))?;
             }
         }
-        if let Some(log) = self.logs.log(key) {
-            // This accepts the gaps that compaction has left.
-            WriteQueue::new(1).open_compacted(log, 0)?;
-        }
-        Ok(())
     }
 
     fn add_write(&mut self, log: LogKey, batches: &[RecordBatch<'_>]) -> Result<(), Damage> {
@@ -104,7 +139,17 @@ impl Import {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<(String, Bytes)>, BrokerError> {
+    /// Returns the objects with their names. The last is the checkpoint: store it after the others.
+    ///
+    /// # Errors
+    /// The first error of the other calls.
+    pub fn finish(mut self) -> Result<Vec<(String, Bytes)>, BrokerError> {
+        self.error.take().map_or(Ok(()), Err)?;
+        for log in [&mut self.logs.groups, &mut self.logs.transactions] {
+            // This accepts the gaps that compaction has left.
+            let opened = WriteQueue::new(1).open_compacted(log, 0);
+            opened.map_err(|error| Damage::from(error).of(log.partition()))?;
+        }
         // With this gap, a load that cannot use the checkpoint fails, even if there is no write.
         self.logs.next_write += 1;
         let object = Object(Kind::Checkpoint, self.logs.next_write);

@@ -13,6 +13,10 @@ pub(super) const UNKNOWN_TIME: i64 = i64::MAX;
 /// For how many batches a search looks at one time.
 const BLOCK_LEN: usize = 1024;
 
+fn known_time(time: Timestamp) -> i64 {
+    time.as_millis().min(UNKNOWN_TIME - 1)
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredBatch {
     pub(super) base_offset: i64,
@@ -30,7 +34,7 @@ impl StoredBatch {
         Self {
             base_offset: header.base_offset,
             offset_count: header.last_offset_delta.unsigned_abs() + 1,
-            max_timestamp: header.max_timestamp.as_millis().min(UNKNOWN_TIME - 1),
+            max_timestamp: known_time(header.max_timestamp),
             write,
             position: bytes.start.try_into().unwrap_or(u32::MAX),
             size: bytes.len().try_into().unwrap_or(u32::MAX),
@@ -122,11 +126,12 @@ impl BatchIndex {
         self.block(block).find(|batch| batch.max_timestamp >= time)
     }
 
-    /// Sets the time of the batch that has `offset`, once its records are read.
-    pub(super) fn set_time(&mut self, offset: i64, max_timestamp: i64) {
-        let position = self.position(offset);
-        let Some((batch, _)) = self.batches.get_mut(position) else { return };
-        batch.max_timestamp = max_timestamp;
+    /// Sets the time of the batch at `base_offset`, once it is read, unless it is deleted by now.
+    pub(super) fn set_time(&mut self, base_offset: i64, max_timestamp: Timestamp) {
+        let position = self.position(base_offset);
+        let batch = self.batches.get_mut(position).filter(|it| it.0.base_offset == base_offset);
+        let Some((batch, _)) = batch else { return };
+        batch.max_timestamp = known_time(max_timestamp);
         self.update_block((self.removed + position) / BLOCK_LEN);
     }
 

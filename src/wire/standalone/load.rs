@@ -13,10 +13,9 @@ use super::coordinators::Coordinators;
 use super::format::{self, Damage, Kind, Object, Opened, WriteContent, WriteHeader, ensure};
 use super::journal::Journal;
 use super::logs::Logs;
-use super::storage::{Purpose, Storage, StorageRequest, StorageResponse};
+use super::storage::{Purpose, Storage, StorageId, StorageRequest, StorageResponse};
 use super::{Broker, BrokerError, Output, random_id, version_1};
 use crate::events::{info, warn};
-use crate::request_id::RequestId;
 use crate::topic::TopicId;
 
 const CONCURRENT_READS: usize = 16;
@@ -35,19 +34,26 @@ enum Step {
     /// Reads a write that a later one says was stored, though the list lacks it. A list need not have
     /// what is created while it runs.
     ReadUnlisted,
+    /// Lists the checkpoints again, to see that a running broker has deleted nothing under the load. The
+    /// replay could otherwise have another load's stray fence, and put its own beyond the journal's end.
+    VerifyReplay,
     Fence {
         epoch: i32,
         cluster_id: String,
     },
-    /// Lists the checkpoints again, to see that a running broker has deleted nothing under the load.
-    Verify,
+    /// The same, since the fence may have taken the name of a write that was deleted meanwhile.
+    VerifyFence,
+    /// Creates the fence again, and then lists it. A storage that does either wrongly would lose records
+    /// only at a later takeover.
+    ProbeCreate,
+    ProbeList,
     /// Lists the checkpoints after this error, which such a deletion can explain.
     Explain(BrokerError),
 }
 
 #[derive(Debug)]
 struct Request {
-    id: RequestId,
+    id: StorageId,
     /// The number of the object that it reads, or else 0.
     number: u64,
     response: Option<StorageResponse>,
@@ -68,6 +74,8 @@ pub(super) struct Load {
     /// Why a newer checkpoint was passed over, and its number.
     skipped: Option<(BrokerError, u64)>,
     unlisted_parts: Vec<u64>,
+    /// The number and the bytes of the fence.
+    fence: (u64, Bytes),
 }
 
 impl Load {
@@ -81,6 +89,7 @@ impl Load {
             restored: Restored::default(),
             skipped: None,
             unlisted_parts: Vec::new(),
+            fence: (0, Bytes::new()),
         };
         load.request(Step::ListCheckpoints, StorageRequest::list(Kind::Checkpoint, 0), storage);
         load
@@ -88,8 +97,10 @@ impl Load {
 
     /// Begins a step with one request. The responses to earlier steps are ignored from now on.
     fn request(&mut self, step: Step, request: StorageRequest, storage: &mut Storage) {
+        let purpose =
+            if matches!(step, Step::ProbeCreate) { Purpose::Probe } else { Purpose::Load };
         self.begin_reads(step, []);
-        let id = storage.submit(request, Purpose::Load);
+        let id = storage.submit(request, purpose);
         self.requests.push_back(Request { id, number: 0, response: None });
     }
 
@@ -109,11 +120,15 @@ impl Load {
             && let Some(number) = self.unread.pop_front()
         {
             if kind != Kind::Write || number >= next_write {
-                let id =
-                    storage.submit(StorageRequest::read(Object(kind, number), None), Purpose::Load);
+                let id = storage.submit(StorageRequest::read(Object(kind, number)), Purpose::Load);
                 self.requests.push_back(Request { id, number, response: None });
             }
         }
+    }
+
+    fn fence_request(&self) -> StorageRequest {
+        let (number, bytes) = self.fence.clone();
+        StorageRequest::create(Object(Kind::Write, number), [bytes].into())
     }
 
     fn next_response(&mut self) -> Option<(u64, StorageResponse)> {
@@ -125,7 +140,7 @@ impl Load {
 impl Broker {
     pub(super) fn continue_load(
         &mut self,
-        id: RequestId,
+        id: StorageId,
         response: StorageResponse,
     ) -> Result<(), BrokerError> {
         let Some(mut load) = self.load.take() else { return Ok(()) };
@@ -136,13 +151,11 @@ impl Broker {
             load.read_ahead(self.logs.next_write, &mut self.storage);
             let result = match load.next_response() {
                 Some((_, StorageResponse::Failed)) => Err(BrokerError::StorageFailed),
-                Some((_, StorageResponse::Names(names))) if matches!(load.step, Step::Verify) => {
-                    let checkpoints = Kind::Checkpoint.numbers(&names);
-                    if is_complete(load.loaded, &checkpoints) {
-                        return self.open(&load, &checkpoints);
-                    }
-                    self.load_checkpoint(&mut load, checkpoints);
-                    Ok(())
+                Some((_, StorageResponse::Names(names)))
+                    if matches!(load.step, Step::ProbeList)
+                        && Kind::Write.numbers(&names).contains(&load.fence.0) =>
+                {
+                    return self.open(&load);
                 }
                 Some((number, response)) => self.handle_load_response(&mut load, number, response),
                 None if load.requests.is_empty() => self.end_reads(&mut load),
@@ -176,13 +189,12 @@ impl Broker {
         };
         let write = Object(Kind::Write, number);
         match load.step.clone() {
-            Step::ListCheckpoints | Step::Verify => {
-                self.load_checkpoint(load, Kind::Checkpoint.numbers(&names));
-            }
+            Step::ListCheckpoints => self.load_checkpoint(load, Kind::Checkpoint.numbers(&names)),
             Step::ReadCheckpoint => self.restore_checkpoint(load, bytes)?,
             Step::ReadIndex => {
                 let object = Object(Kind::Index, number);
-                self.restore_part(object, bytes).map_err(|damage| damage.of(&object))?;
+                self.restore_part(object, bytes)
+                    .or_else(|damage| self.skip_checkpoint(load, object, damage))?;
             }
             Step::ListIndex => {
                 let mut listed: Vec<_> = self.logs.objects.parts.values().copied().collect();
@@ -212,10 +224,23 @@ impl Broker {
             Step::Fence { epoch, cluster_id } if is_done => {
                 self.logs.add_fence(epoch, cluster_id);
                 let request = StorageRequest::list(Kind::Checkpoint, 0);
-                load.request(Step::Verify, request, &mut self.storage);
+                load.request(Step::VerifyFence, request, &mut self.storage);
             }
             // Another broker has won the race for the name.
             Step::Fence { .. } => load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]),
+            Step::VerifyReplay | Step::VerifyFence => {
+                self.verify(load, Kind::Checkpoint.numbers(&names))?
+            }
+            Step::ProbeCreate if is_done => {
+                return Err(BrokerError::StorageUnfit { reason: "it overwrites objects" });
+            }
+            Step::ProbeCreate => {
+                let request = StorageRequest::list(Kind::Write, load.fence.0 - 1);
+                load.request(Step::ProbeList, request, &mut self.storage);
+            }
+            Step::ProbeList => {
+                return Err(BrokerError::StorageUnfit { reason: "its list lacks an object" });
+            }
             Step::Explain(error) => {
                 let checkpoints = Kind::Checkpoint.numbers(&names);
                 if checkpoints.last() == load.checkpoints.last() {
@@ -230,7 +255,9 @@ impl Broker {
     /// Goes on after the last read of a step.
     fn end_reads(&mut self, load: &mut Load) -> Result<(), BrokerError> {
         if matches!(load.step, Step::ReadJournal) {
-            return self.create_fence(load);
+            let request = StorageRequest::list(Kind::Checkpoint, 0);
+            load.request(Step::VerifyReplay, request, &mut self.storage);
+            return Ok(());
         }
         let object = Object(Kind::Checkpoint, load.loaded);
         for row in core::mem::take(&mut load.restored.tail) {
@@ -241,6 +268,18 @@ impl Broker {
             self.logs.objects.remove_part_if_obsolete(end, self.logs.next_write);
         }
         load.request(Step::ListIndex, StorageRequest::list(Kind::Index, 0), &mut self.storage);
+        Ok(())
+    }
+
+    fn verify(&mut self, load: &mut Load, checkpoints: Vec<u64>) -> Result<(), BrokerError> {
+        if !is_complete(load.loaded, &checkpoints) {
+            self.load_checkpoint(load, checkpoints);
+        } else if matches!(load.step, Step::VerifyReplay) {
+            self.create_fence(load)?;
+        } else {
+            load.checkpoints = checkpoints;
+            load.request(Step::ProbeCreate, load.fence_request(), &mut self.storage);
+        }
         Ok(())
     }
 
@@ -289,18 +328,27 @@ impl Broker {
                 let parts: Vec<_> = self.logs.objects.parts.values().copied().collect();
                 load.begin_reads(Step::ReadIndex, parts);
             }
-            // The writes before the second newest checkpoint may be deleted.
-            Err(damage) if damage.is_newer || load.skipped.is_some() => {
-                return Err(damage.of(&object));
-            }
-            Err(damage) => {
-                warn!(%object, reason = damage.reason.as_str(), "the load passes over a checkpoint");
-                load.skipped = Some((damage.of(&object), load.loaded));
-                let older = load.checkpoints.iter().rev().nth(1).copied();
-                self.start_from(load, older);
-                self.checkpoints.is_requested = true;
-            }
+            Err(damage) => return self.skip_checkpoint(load, object, damage),
         }
+        Ok(())
+    }
+
+    /// Starts from the second newest checkpoint, since the newest needs an object that is damaged.
+    fn skip_checkpoint(
+        &mut self,
+        load: &mut Load,
+        object: Object,
+        damage: Damage,
+    ) -> Result<(), BrokerError> {
+        // The writes before the second newest may be deleted.
+        if damage.is_newer || load.skipped.is_some() {
+            return Err(damage.of(&object));
+        }
+        warn!(%object, reason = damage.reason.as_str(), "the load passes over a checkpoint");
+        load.skipped = Some((damage.of(&object), load.loaded));
+        let older = load.checkpoints.iter().rev().nth(1).copied();
+        self.start_from(load, older);
+        self.checkpoints.is_requested = true;
         Ok(())
     }
 
@@ -347,8 +395,8 @@ impl Broker {
         let nonce = random_id(&mut *self.random);
         let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
         let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number);
-        let request = StorageRequest::create(object, [fence.into()].into());
-        load.request(Step::Fence { epoch, cluster_id }, request, &mut self.storage);
+        load.fence = (number, fence.into());
+        load.request(Step::Fence { epoch, cluster_id }, load.fence_request(), &mut self.storage);
         Ok(())
     }
 
@@ -364,8 +412,8 @@ impl Broker {
     }
 
     /// Makes the logs lead in the new epoch, and loads the coordinators.
-    fn open(&mut self, load: &Load, checkpoints: &[u64]) -> Result<(), BrokerError> {
-        for &checkpoint in checkpoints {
+    fn open(&mut self, load: &Load) -> Result<(), BrokerError> {
+        for &checkpoint in &load.checkpoints {
             self.logs.objects.add_obsolete_checkpoint(checkpoint);
         }
         for &part in &load.unlisted_parts {

@@ -30,12 +30,14 @@
 //!
 //! while let Some(output) = broker.poll(&clock)? {
 //!     match output {
-//!         Output::Send { connection, response } => {
+//!         Output::Send { connection, response, .. } => {
 //!             socket.extend(response.concat());
 //!             broker.sent(connection)?;
 //!         }
-//!         Output::Storage { id, request } => broker.complete(id, execute(request, &mut objects))?,
-//!         // A real host closes a socket for `Output::Close`.
+//!         Output::Close { .. } => socket.clear(),
+//!         Output::Storage { id, request, .. } => {
+//!             broker.complete(id, execute(request, &mut objects))?;
+//!         }
 //!         _ => {}
 //!     }
 //! }
@@ -46,20 +48,23 @@
 //!         StorageRequest::Create { name, .. } if objects.contains_key(&name) => {
 //!             StorageResponse::AlreadyExists
 //!         }
-//!         StorageRequest::Create { name, buffers } => {
+//!         StorageRequest::Create { name, buffers, .. } => {
 //!             objects.insert(name, buffers.concat().into());
 //!             StorageResponse::Done
 //!         }
-//!         StorageRequest::Read { name, range } => match (objects.get(&name), range) {
-//!             (Some(bytes), Some(range)) => StorageResponse::Bytes(bytes.slice(range)),
-//!             (Some(bytes), None) => StorageResponse::Bytes(bytes.clone()),
-//!             (None, _) => StorageResponse::NotFound,
-//!         },
+//!         StorageRequest::Read { name, .. } => {
+//!             let bytes = objects.get(&name).cloned();
+//!             bytes.map_or(StorageResponse::NotFound, StorageResponse::Bytes)
+//!         }
+//!         StorageRequest::ReadRange { name, range, .. } => {
+//!             let bytes = objects.get(&name).and_then(|it| Some(it.slice_ref(it.get(range)?)));
+//!             bytes.map_or(StorageResponse::NotFound, StorageResponse::Bytes)
+//!         }
 //!         StorageRequest::List { prefix, .. } => {
 //!             let names = objects.keys().filter(|name| name.starts_with(&prefix));
 //!             StorageResponse::Names(names.cloned().collect())
 //!         }
-//!         StorageRequest::Delete { name } => {
+//!         StorageRequest::Delete { name, .. } => {
 //!             objects.remove(&name);
 //!             StorageResponse::Done
 //!         }
@@ -93,12 +98,13 @@
 //! | `index/N` | the offsets, times and positions of some batches | after their writes |
 //!
 //! Each object has a version and a checksum, and every later release reads it. A store that
-//! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: they
-//! do not expire by time, and a lookup by time reads them. [`import`] converts logs in Kafka's format.
+//! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: retention
+//! by time and lookups by time read them first. [`Import`] converts logs in Kafka's format.
 //!
 //! No response depends on a write that is not stored, whatever `acks` is. A checkpoint is taken once the
 //! journal has grown by three times its size, so it adds at most a third to what is written. One live
-//! batch keeps its whole write. The index takes about 50 bytes of memory for each batch that retention keeps.
+//! batch keeps its whole write, and a `Create` that arrives after its object's deletion leaves it behind.
+//! The index takes about 50 bytes of memory for each batch that retention keeps.
 //!
 //! # Takeovers
 //!
@@ -133,8 +139,8 @@ mod storage;
 mod version_1;
 
 pub use config::BrokerConfig;
-pub use import::import;
-pub use storage::{StorageRequest, StorageResponse};
+pub use import::Import;
+pub use storage::{StorageId, StorageRequest, StorageResponse};
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -150,7 +156,6 @@ use crate::base64_id;
 use crate::fetch::FetchCache;
 use crate::group::GroupStats;
 use crate::random::Random;
-use crate::request_id::RequestId;
 use crate::time::{Clock, Monotonic, Timestamp};
 use crate::transaction::TransactionStats;
 use admin::PlannedTopics;
@@ -166,7 +171,7 @@ use storage::{Completion, Purpose, Storage};
 
 const NODE_ID: i32 = 1;
 
-/// Identifies a client's connection. A broker never issues one twice.
+/// Identifies a client's connection. A broker never issues one twice, and does not know another's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(u64);
 
@@ -180,29 +185,32 @@ pub enum Output {
     Ready,
     /// Write the response to the connection, and then call [`sent`](Broker::sent). Each request gets one
     /// response, in order, unless its connection ends first.
+    #[non_exhaustive]
     Send {
         /// The connection.
         connection: ConnectionId,
-        /// The frame with its length prefix. It is empty for a `Produce` with `acks=0`.
+        /// The bytes for the socket, which begin with the length prefix. For a `Produce` with `acks=0`
+        /// there are none, so add no framing.
         response: Vec<Bytes>,
     },
     /// Close the connection, and drop the responses that it has not sent.
+    #[non_exhaustive]
     Close {
         /// The connection.
         connection: ConnectionId,
     },
     /// Execute the request, and pass its response to [`complete`](Broker::complete). Requests may run
     /// concurrently, and end in any order.
+    #[non_exhaustive]
     Storage {
         /// Identifies the request.
-        id: RequestId,
+        id: StorageId,
         /// The request.
         request: StorageRequest,
     },
 }
 
-/// Why a call of a [`Broker`] has failed. An error of [`poll`](Broker::poll) stops the broker. Any other
-/// changes nothing.
+/// Why a [`Broker`] cannot start, or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BrokerError {
@@ -222,7 +230,7 @@ pub enum BrokerError {
     #[error("the object {name} cannot be used: {reason}")]
     #[non_exhaustive]
     Damaged {
-        /// The object, or the log of an [`import`].
+        /// The object, or the log of an [`Import`].
         name: String,
         /// What is wrong with it.
         reason: String,
@@ -231,6 +239,19 @@ pub enum BrokerError {
     /// [ready](Output::Ready). Afterwards it repeats a write for as long as it fails.
     #[error("the storage keeps failing")]
     StorageFailed,
+    /// The storage does not do what a [`StorageRequest`] says, and would lose records at a takeover.
+    #[error("the storage cannot be used: {reason}")]
+    #[non_exhaustive]
+    StorageUnfit {
+        /// What the load has seen.
+        reason: &'static str,
+    },
+}
+
+/// Why a [`Broker`] has refused a call. It goes on serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CallError {
     /// The broker has [`connections_max`](BrokerConfig::connections_max) connections, and none is idle.
     #[error("the broker has too many connections")]
     TooManyConnections,
@@ -310,8 +331,10 @@ impl Broker {
         mut random: impl Random + Send + Sync + 'static,
     ) -> Result<Self, BrokerError> {
         config.validate()?;
-        config.seed_hashes(|| random_id(&mut random));
-        let mut storage = Storage::default();
+        config.complete(|| random_bits(&mut random));
+        // A host that replaces its broker may still have ids of the former one.
+        let last_id = random_bits(&mut random);
+        let mut storage = Storage::new(last_id);
         Ok(Self {
             random: Box::new(random),
             now: Monotonic::from_millis(i64::MIN),
@@ -327,7 +350,7 @@ impl Broker {
             sweep: Sweep::default(),
             coordinators: Coordinators::new(&config, 0),
             sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
-            connections: Connections::default(),
+            connections: Connections::new(last_id),
             limits: Limits::default(),
             config,
         })
@@ -337,8 +360,8 @@ impl Broker {
     /// connection that has been idle longest, at O(connections).
     ///
     /// # Errors
-    /// [`BrokerError::TooManyConnections`].
-    pub fn connect(&mut self, client_address: IpAddr) -> Result<ConnectionId, BrokerError> {
+    /// [`CallError::TooManyConnections`].
+    pub fn connect(&mut self, client_address: IpAddr) -> Result<ConnectionId, CallError> {
         self.open_connection(client_address, None)
     }
 
@@ -346,12 +369,12 @@ impl Broker {
     /// called for the same [checks](super::dispatch#authorization) as in Kafka.
     ///
     /// # Errors
-    /// [`BrokerError::TooManyConnections`].
+    /// [`CallError::TooManyConnections`].
     pub fn connect_with_authorizer(
         &mut self,
         client_address: IpAddr,
         authorizer: impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + 'static,
-    ) -> Result<ConnectionId, BrokerError> {
+    ) -> Result<ConnectionId, CallError> {
         let authorizer: Authorizer = Box::new(authorizer);
         self.open_connection(client_address, Some(authorizer))
     }
@@ -367,10 +390,10 @@ impl Broker {
     /// stored, which can be after the response. `Bytes::from_owner` can hold a permit that long.
     ///
     /// # Errors
-    /// [`BrokerError::ConnectionClosed`]. [`BrokerError::Misuse`], if that many requests of the connection
-    /// have no response that is [sent](Self::sent).
-    pub fn receive(&mut self, connection: ConnectionId, frame: Bytes) -> Result<(), BrokerError> {
-        self.connections.receive(connection, frame, self.config.pipelined_requests_max)
+    /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if that many requests of the connection
+    /// have no response that is [sent](Self::sent). That also [closes](Output::Close) it.
+    pub fn receive(&mut self, connection: ConnectionId, frame: Bytes) -> Result<(), CallError> {
+        self.receive_frame(connection, frame)
     }
 
     /// Reports that the connection's oldest response is written, or has been dropped. Until then it counts
@@ -378,8 +401,8 @@ impl Broker {
     /// that connection. Does nothing if the connection has ended. O(log connections).
     ///
     /// # Errors
-    /// [`BrokerError::Misuse`], if the connection has no such response.
-    pub fn sent(&mut self, connection: ConnectionId) -> Result<(), BrokerError> {
+    /// [`CallError::Misuse`], if the connection has no such response.
+    pub fn sent(&mut self, connection: ConnectionId) -> Result<(), CallError> {
         self.connections.sent(connection)
     }
 
@@ -394,23 +417,27 @@ impl Broker {
     /// is [`StorageResponse::Failed`]. O(log requests).
     ///
     /// # Errors
-    /// [`BrokerError::Misuse`], if no such request is in progress, or the response is of another kind.
+    /// [`CallError::Misuse`], if no such request is in progress, the response is of another kind,
+    /// or a name lacks the prefix. The request then stays in progress.
     pub fn complete(
         &mut self,
-        id: RequestId,
+        id: StorageId,
         response: StorageResponse,
-    ) -> Result<(), BrokerError> {
+    ) -> Result<(), CallError> {
         self.storage.complete(id, response)
     }
 
     /// Does the work that the other calls have left and that is due, and returns the next output.
     ///
-    /// It costs what these requests cost. Checkpoints and retention go in steps of 1,024 partitions,
+    /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
+    ///
+    /// It costs what these requests cost, which for a compressed batch includes its decompression, up to
+    /// 32 MiB. Checkpoints and retention go in steps of 1,024 partitions,
     /// though one step copies all live records of a coordinator.
     ///
     /// # Errors
-    /// [`BrokerError::Fenced`], [`BrokerError::Damaged`], [`BrokerError::StorageFailed`]. The broker has
-    /// stopped, and returns that error from now on. Close all its connections.
+    /// [`BrokerError`]. The broker has stopped,
+    /// and returns that error from now on. Close all its connections.
     pub fn poll(&mut self, clock: &(impl Clock + ?Sized)) -> Result<Option<Output>, BrokerError> {
         if let Some(output) = self.next_output() {
             return Ok(Some(output));
@@ -438,6 +465,8 @@ impl Broker {
             self.sweep.next_deadline(),
             self.coordinators.next_deadline(),
             self.connections.next_deadline(),
+            // `connect` judges by the time of the last poll which connections are idle.
+            (self.connections.len() >= self.config.connections_max).then(|| self.now.saturating_add(1_000)),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -484,7 +513,7 @@ impl Broker {
     fn handle_completion(&mut self, completion: Completion) -> Result<(), BrokerError> {
         let Completion { id, purpose, response } = completion;
         match (purpose, response) {
-            (Purpose::Load, response) => return self.continue_load(id, response),
+            (Purpose::Load | Purpose::Probe, response) => return self.continue_load(id, response),
             (Purpose::Batches(read), response) => self.batches_read(read, response),
             (Purpose::Delete(object), _) => self.logs.objects.deleted(object),
             (Purpose::Write(number), StorageResponse::Done) => return self.write_stored(number),
@@ -504,6 +533,12 @@ impl fmt::Debug for Broker {
             .field("error", &self.error)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns 62 random bits, so that a counter can start there.
+#[allow(clippy::cast_possible_truncation, reason = "these bits of an id are all random")]
+fn random_bits(random: &mut dyn Random) -> u64 {
+    random_id(random) as u64 & (u64::MAX >> 2)
 }
 
 fn random_id(random: &mut dyn Random) -> u128 {

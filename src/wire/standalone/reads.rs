@@ -7,6 +7,7 @@ use core::ops::Range;
 use super::connection::Connection;
 use super::format::{Damage, Kind, Object, ensure};
 use super::index::StoredBatch;
+use super::requests::Request;
 use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, ConnectionId};
 use crate::codec::RecordBatch;
@@ -37,7 +38,8 @@ impl Span {
 /// Identifies the read of a [`Span`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpanRead {
-    connection: ConnectionId,
+    /// `None` for the reads of retention.
+    connection: Option<ConnectionId>,
     index: usize,
     write: u64,
     size: usize,
@@ -87,6 +89,17 @@ impl Reads {
         Self { unfinished: spans.len(), spans }
     }
 
+    fn complete(&mut self, index: usize, response: StorageResponse) {
+        self.unfinished -= 1;
+        if let Some(span) = self.spans.get_mut(index) {
+            span.bytes = Some(match response {
+                StorageResponse::Bytes(bytes) => Ok(bytes),
+                StorageResponse::NotFound => Err("it is missing"),
+                _ => Err("the storage has failed"),
+            });
+        }
+    }
+
     pub(super) const fn is_finished(&self) -> bool {
         self.unfinished == 0
     }
@@ -130,17 +143,16 @@ impl Broker {
     /// Starts to read some of `batches`, and certainly the first.
     pub(super) fn start_reads(
         &mut self,
-        connection: &Connection,
+        connection: Option<ConnectionId>,
         batches: Vec<StoredBatch>,
     ) -> Reads {
         let reads = Reads::plan(batches, self.response_memory_share());
         for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {
-            let read =
-                SpanRead { connection: connection.id, index, write: *write, size: range.len() };
+            let read = SpanRead { connection, index, write: *write, size: range.len() };
             self.connections.response_bytes += read.size;
             self.logs.objects.begin_read(read.write);
             let request =
-                StorageRequest::read(Object(Kind::Write, read.write), Some(range.clone()));
+                StorageRequest::read_range(Object(Kind::Write, read.write), range.clone());
             self.storage.submit(request, Purpose::Batches(read));
         }
         reads
@@ -158,19 +170,16 @@ impl Broker {
 
     pub(super) fn batches_read(&mut self, read: SpanRead, response: StorageResponse) {
         self.logs.objects.end_read(read.write);
-        let Some(connection) = self.connections.wake(read.connection) else {
-            self.connections.response_bytes -= read.size;
-            return;
-        };
-        connection.read_bytes += read.size;
-        let Some(reads) = connection.current.as_mut().and_then(|it| it.reads()) else { return };
-        reads.unfinished -= 1;
-        if let Some(span) = reads.spans.get_mut(read.index) {
-            span.bytes = Some(match response {
-                StorageResponse::Bytes(bytes) => Ok(bytes),
-                StorageResponse::NotFound => Err("it is missing"),
-                _ => Err("the storage has failed"),
-            });
+        let reads =
+            if let Some(connection) = read.connection.and_then(|id| self.connections.wake(id)) {
+                connection.read_bytes += read.size;
+                connection.current.as_mut().and_then(Request::reads)
+            } else {
+                self.connections.response_bytes -= read.size;
+                self.sweep.reads().filter(|_| read.connection.is_none())
+            };
+        if let Some(reads) = reads {
+            reads.complete(read.index, response);
         }
     }
 

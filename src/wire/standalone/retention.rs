@@ -1,11 +1,16 @@
 //! Retention, and the expiration of producers.
 
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::Broker;
 use super::checkpoint::STEP_PARTITIONS;
+use super::index::{StoredBatch, UNKNOWN_TIME};
 use super::journal::Position;
 use super::logs::Partition;
+use super::reads::{MAX_SPANS, Reads};
+use crate::codec::RecordBatch;
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicIdPartition};
 
@@ -25,20 +30,32 @@ pub(super) struct Sweep {
     expires_producers: bool,
     /// Whether records were stored since the last visit.
     pub(super) has_new_records: bool,
+    /// The partitions whose retention stops at a batch of unknown time.
+    undated: BTreeSet<TopicIdPartition>,
+    /// The batches of one of them that are being read for their times.
+    dating: Option<(TopicIdPartition, Vec<StoredBatch>, Reads)>,
 }
 
 impl Sweep {
     pub(super) const fn next_deadline(&self) -> Option<Monotonic> {
         self.deadline
     }
+
+    pub(super) fn reads(&mut self) -> Option<&mut Reads> {
+        self.dating.as_mut().map(|(_, _, reads)| reads)
+    }
 }
 
 impl Broker {
     /// Takes one step, if one is due.
     pub(super) fn sweep_logs(&mut self) {
-        if self.sweep.deadline.is_some_and(|deadline| deadline > self.now) {
-            return;
+        if self.sweep.deadline.is_none_or(|deadline| deadline <= self.now) {
+            self.step_sweep();
         }
+        self.date_batches();
+    }
+
+    fn step_sweep(&mut self) {
         let cursor = self.sweep.cursor.take().or_else(|| self.begin_sweep());
         self.sweep.cursor = cursor.and_then(|cursor| self.sweep_from(cursor));
         let interval_ms =
@@ -88,12 +105,72 @@ impl Broker {
             if self.sweep.expires_producers {
                 log.expire_producers(self.time);
             }
-            if has_retention && let Some(offset) = index.expired_offset(&config, self.time) {
+            let expired = has_retention.then(|| index.expired_offset(&config, self.time)).flatten();
+            let oldest = index.batches_from(expired.unwrap_or(0)).next();
+            if config.delete
+                && config.retention_ms.is_some()
+                && oldest.is_some_and(|it| it.max_timestamp == UNKNOWN_TIME)
+            {
+                self.sweep.undated.insert(cursor);
+            }
+            if let Some(offset) = expired {
                 self.queue_start_offset(cursor, offset);
                 self.sweep.last_changes = self.journal.changes_end;
             }
             cursor.partition += 1;
         }
         Some(cursor)
+    }
+
+    /// Reads batches of unknown time. Such a batch is not old, and would keep all later ones for good.
+    fn date_batches(&mut self) {
+        if let Some((partition, batches, reads)) =
+            self.sweep.dating.take_if(|it| it.2.is_finished())
+            && let Some(offset) = self.set_times(partition, &batches, &reads)
+        {
+            self.read_times(partition, offset);
+        }
+        while self.sweep.dating.is_none()
+            && let Some(partition) = self.sweep.undated.pop_first()
+        {
+            self.read_times(partition, 0);
+        }
+    }
+
+    /// Returns where to go on, if all the batches that were read have expired.
+    fn set_times(
+        &mut self,
+        partition: TopicIdPartition,
+        batches: &[StoredBatch],
+        reads: &Reads,
+    ) -> Option<i64> {
+        let retention_ms = self.logs.topics.0.get(&partition.topic_id)?.log_config.retention_ms?;
+        let index = &mut self.logs.topics.get(partition.topic_id, partition.partition).ok()?.index;
+        let mut has_expired = true;
+        let mut end_offset = None;
+        for (stored, read) in batches.iter().map_while(|it| Some((it, reads.get(it)?))) {
+            // A batch that cannot be read is logged, and stays.
+            let (buffer, range) = read.ok()?;
+            let header = *RecordBatch::read(buffer.get(range)?).ok()?.header();
+            index.set_time(stored.base_offset, header.max_timestamp);
+            has_expired &= self.time.millis_since(header.max_timestamp) > retention_ms;
+            end_offset = Some(stored.end_offset());
+        }
+        end_offset.filter(|_| has_expired)
+    }
+
+    fn read_times(&mut self, partition: TopicIdPartition, offset: i64) {
+        let Ok(Partition { index, .. }) =
+            self.logs.topics.get(partition.topic_id, partition.partition)
+        else {
+            return;
+        };
+        let later = index.batches_from(offset).skip_while(|it| it.max_timestamp != UNKNOWN_TIME);
+        let batches: Vec<_> =
+            later.take(MAX_SPANS).take_while(|it| it.max_timestamp == UNKNOWN_TIME).collect();
+        if !batches.is_empty() {
+            let reads = self.start_reads(None, batches.clone());
+            self.sweep.dating = Some((partition, batches, reads));
+        }
     }
 }

@@ -82,7 +82,7 @@ impl Broker {
         }
         self.release_reads(connection);
         if !batches.is_empty() && self.await_response_memory(connection) {
-            searches.reads = Some(self.start_reads(connection, batches));
+            searches.reads = Some(self.start_reads(Some(connection.id), batches));
         }
         searches.calls.is_empty()
     }
@@ -104,7 +104,7 @@ fn search(
             RecordBatch::read(buffer.get(range).unwrap_or_default()).map_err(|it| it.code())?;
         let (first_match, latest) = scan(&batch, search, partition.log.start_offset())?;
         // The time may have been unknown, or that of a deleted record.
-        let time = latest.map_or(-1, |(time, _)| time.as_millis().min(UNKNOWN_TIME - 1));
+        let time = latest.map_or(Timestamp::from_millis(-1), |(time, _)| time);
         partition.index.set_time(stored.base_offset, time);
         if partition.index.candidate(search).is_some_and(|it| it.base_offset == stored.base_offset)
         {

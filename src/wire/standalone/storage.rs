@@ -8,15 +8,19 @@ use core::ops::Range;
 
 use super::format::{Kind, Object};
 use super::reads::SpanRead;
-use super::{BrokerError, Output};
+use super::{CallError, Output};
 use crate::events::{debug, warn};
-use crate::request_id::RequestId;
 use crate::time::Monotonic;
 
 const FIRST_BACKOFF_MS: i64 = 10;
 const MAX_BACKOFF_MS: i64 = 2_560;
 /// The attempt whose failure is logged as a warning.
 const WARNING_ATTEMPT: u32 = 5;
+
+/// Identifies an [`Output::Storage`]. Another broker rejects it, so a late response cannot be taken for
+/// that to a new request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct StorageId(u64);
 
 /// A request to the storage, which holds objects that never change.
 ///
@@ -25,25 +29,37 @@ const WARNING_ATTEMPT: u32 = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host must execute each")]
 pub enum StorageRequest {
-    /// Store an object, whole or not at all, unless the name is taken. **Never overwrite one**: that
-    /// fences other brokers. The response is `Done` or `AlreadyExists`. Both promise that the object of
-    /// that name is durable.
+    /// Store an object, whole or not at all, unless the name is taken. That condition is what fences other
+    /// brokers, so it must be atomic. The response is `Done` or `AlreadyExists`. Both promise that the
+    /// object of that name is durable.
+    #[non_exhaustive]
     Create {
         /// A folder, a slash, and twenty digits.
         name: String,
-        /// The object's bytes, in order.
+        /// The object's bytes, in order. There is at least one byte.
         buffers: Vec<Bytes>,
     },
-    /// Read an object. The response is `Bytes` or `NotFound`.
+    /// Read a whole object from the storage itself, never from a cache. The response is `Bytes` or
+    /// `NotFound`.
+    #[non_exhaustive]
     Read {
         /// The object.
         name: String,
-        /// The bytes that a client waits for, or `None` for the whole object. If the host limits concurrent
-        /// requests, let no other request wait behind those with a range. Consumers at the log end read the
-        /// newest objects, so a cache of these saves most reads.
-        range: Option<Range<usize>>,
     },
-    /// List objects. The response is `Names`. Only a load does this.
+    /// Read batches for a client. The response is `Bytes` or `NotFound`. If the object is too short, it is
+    /// `NotFound`, `Failed`, or the bytes that there are: the broker checks them.
+    ///
+    /// If the host limits concurrent requests, let no other kind wait behind these. Consumers at the log
+    /// end read the newest objects, so a cache of those whose `Create` is done saves most reads.
+    #[non_exhaustive]
+    ReadRange {
+        /// The object.
+        name: String,
+        /// The bytes.
+        range: Range<usize>,
+    },
+    /// List objects, with all pages. The response is `Names`. Only a load does this.
+    #[non_exhaustive]
     List {
         /// How the names begin: a folder and a slash.
         prefix: String,
@@ -51,6 +67,7 @@ pub enum StorageRequest {
         start_after: String,
     },
     /// Delete an object. The response is `Done` or `NotFound`.
+    #[non_exhaustive]
     Delete {
         /// The object.
         name: String,
@@ -69,7 +86,7 @@ pub enum StorageResponse {
     Bytes(Bytes),
     /// There is no such object.
     NotFound,
-    /// The whole names, in any order. Those that the broker does not know are ignored.
+    /// The names in any order, each with the prefix. Those that the broker does not know are ignored.
     Names(Vec<String>),
     /// The request has failed or timed out. It may have taken effect, or may do so later. The host logs
     /// the cause.
@@ -81,8 +98,12 @@ impl StorageRequest {
         Self::Create { name: object.to_string(), buffers }
     }
 
-    pub(super) fn read(object: Object, range: Option<Range<usize>>) -> Self {
-        Self::Read { name: object.to_string(), range }
+    pub(super) fn read(object: Object) -> Self {
+        Self::Read { name: object.to_string() }
+    }
+
+    pub(super) fn read_range(object: Object, range: Range<usize>) -> Self {
+        Self::ReadRange { name: object.to_string(), range }
     }
 
     pub(super) fn list(kind: Kind, after: u64) -> Self {
@@ -91,7 +112,10 @@ impl StorageRequest {
 
     fn name(&self) -> &str {
         match self {
-            Self::Create { name, .. } | Self::Read { name, .. } | Self::Delete { name } => name,
+            Self::Create { name, .. }
+            | Self::Read { name }
+            | Self::ReadRange { name, .. }
+            | Self::Delete { name } => name,
             Self::List { prefix, .. } => prefix,
         }
     }
@@ -101,6 +125,8 @@ impl StorageRequest {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Load,
+    /// The load creates an object again, to see that the storage refuses that.
+    Probe,
     Write(u64),
     /// A checkpoint, or a part of its index.
     Checkpoint,
@@ -111,7 +137,7 @@ pub(super) enum Purpose {
 impl Purpose {
     const fn max_attempts(self) -> Option<u32> {
         match self {
-            Self::Load => Some(10),
+            Self::Load | Self::Probe => Some(10),
             // The client retries, and its other partitions must not wait.
             Self::Batches(_) => Some(3),
             Self::Write(_) | Self::Checkpoint | Self::Delete(_) => None,
@@ -123,7 +149,7 @@ impl Purpose {
 #[derive(Debug)]
 pub(super) struct Completion {
     /// What [`Storage::submit`] has returned.
-    pub(super) id: RequestId,
+    pub(super) id: StorageId,
     pub(super) purpose: Purpose,
     pub(super) response: StorageResponse,
 }
@@ -131,7 +157,7 @@ pub(super) struct Completion {
 #[derive(Debug)]
 struct Pending {
     /// Each attempt has an id of its own, so that a second response to one is noticed.
-    first_id: RequestId,
+    first_id: StorageId,
     request: StorageRequest,
     purpose: Purpose,
     failures: u32,
@@ -140,17 +166,22 @@ struct Pending {
 }
 
 impl Pending {
-    const fn accepts(&self, response: &StorageResponse) -> bool {
+    fn accepts(&self, response: &StorageResponse) -> bool {
         use StorageResponse as R;
         match (&self.request, response) {
             (_, R::Failed) => true,
             (StorageRequest::Create { .. }, R::Done | R::AlreadyExists) => !self.is_comparing,
             (StorageRequest::Create { .. }, R::Bytes(_) | R::NotFound) => self.is_comparing,
+            // The load would take the store for empty.
+            (StorageRequest::List { prefix, .. }, R::Names(names)) => {
+                names.iter().all(|name| name.starts_with(prefix))
+            }
             (request, response) => matches!(
                 (request, response),
-                (StorageRequest::Read { .. }, R::Bytes(_) | R::NotFound)
-                    | (StorageRequest::List { .. }, R::Names(_))
-                    | (StorageRequest::Delete { .. }, R::Done | R::NotFound)
+                (
+                    StorageRequest::Read { .. } | StorageRequest::ReadRange { .. },
+                    R::Bytes(_) | R::NotFound
+                ) | (StorageRequest::Delete { .. }, R::Done | R::NotFound)
             ),
         }
     }
@@ -160,28 +191,32 @@ impl Pending {
 pub(super) struct Storage {
     last_id: u64,
     /// The attempts that the host has yet to poll.
-    unsent: VecDeque<(RequestId, Pending)>,
-    in_flight: BTreeMap<RequestId, Pending>,
+    unsent: VecDeque<(StorageId, Pending)>,
+    in_flight: BTreeMap<StorageId, Pending>,
     responded: VecDeque<(Pending, StorageResponse)>,
-    retries: BTreeMap<(Monotonic, RequestId), Pending>,
+    retries: BTreeMap<(Monotonic, StorageId), Pending>,
 }
 
 impl Storage {
-    pub(super) fn submit(&mut self, request: StorageRequest, purpose: Purpose) -> RequestId {
-        let first_id = RequestId(self.last_id + 1);
+    pub(super) fn new(last_id: u64) -> Self {
+        Self { last_id, ..Self::default() }
+    }
+
+    pub(super) fn submit(&mut self, request: StorageRequest, purpose: Purpose) -> StorageId {
+        let first_id = StorageId(self.last_id + 1);
         self.attempt(Pending { first_id, request, purpose, failures: 0, is_comparing: false });
         first_id
     }
 
     fn attempt(&mut self, pending: Pending) {
         self.last_id += 1;
-        self.unsent.push_back((RequestId(self.last_id), pending));
+        self.unsent.push_back((StorageId(self.last_id), pending));
     }
 
     pub(super) fn next_output(&mut self) -> Option<Output> {
         let (id, pending) = self.unsent.pop_front()?;
         let request = if pending.is_comparing {
-            StorageRequest::Read { name: pending.request.name().into(), range: None }
+            StorageRequest::Read { name: pending.request.name().into() }
         } else {
             pending.request.clone()
         };
@@ -191,9 +226,9 @@ impl Storage {
 
     pub(super) fn complete(
         &mut self,
-        id: RequestId,
+        id: StorageId,
         response: StorageResponse,
-    ) -> Result<(), BrokerError> {
+    ) -> Result<(), CallError> {
         let reason = match self.in_flight.get(&id) {
             None => "no request to the storage with this id is in progress",
             Some(pending) if !pending.accepts(&response) => {
@@ -204,7 +239,7 @@ impl Storage {
                 return Ok(());
             }
         };
-        Err(BrokerError::Misuse { reason })
+        Err(CallError::Misuse { reason })
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
@@ -220,7 +255,9 @@ impl Storage {
         loop {
             let (mut pending, response) = self.responded.pop_front()?;
             let response = match (&pending.request, response) {
-                (_, StorageResponse::AlreadyExists) => {
+                (_, StorageResponse::AlreadyExists)
+                    if !matches!(pending.purpose, Purpose::Probe) =>
+                {
                     pending.is_comparing = true;
                     self.attempt(pending);
                     continue;
