@@ -18,10 +18,12 @@
 //! - [`topology`]: which topology description of a streams group is stored, despite crashes
 //!   (KIP-1331).
 //!
-//! **A whole broker.** Copy `examples/exactly_once.rs`, a complete broker in one file. [`broker`]
-//! joins partition logs and the coordinators of groups and transactions. [`wire::dispatch`], with
-//! the feature `wire`, serves their requests, `Produce` and `Fetch` included, from raw frames,
-//! beside any codec.
+//! **A whole broker.** [`wire::standalone`], with the feature `wire`, has a broker that owns all its
+//! partitions as one type. Its host only moves bytes: copy `examples/exactly_once.rs`.
+//!
+//! **The parts of a broker**, for replicas, or locks and logs of your own. [`broker`] joins partition
+//! logs and the coordinators of groups and transactions. [`wire::dispatch`] serves their requests,
+//! `Produce` and `Fetch` included, from raw frames, beside any codec.
 //!
 //! The crate is not in a registry. Give the URL of its repository, and pin a commit:
 //!
@@ -31,6 +33,7 @@
 //! ```
 //!
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: #features")]
+#![cfg_attr(not(feature = "wire"), doc = "[`wire::standalone`]: #features")]
 //!
 //! # The state machines
 //!
@@ -127,7 +130,7 @@
 //! - `share`: share groups (KIP-932), with `group::share`, `broker::ShareShard` and
 //!   `broker::Persister`. These work without `std`. With `wire` also
 //!   `wire::dispatch::SharePartitionManager`, which serves their records.
-//! - `wire`: `wire::dispatch`, and conversions to and from the crate `kafka-protocol` 0.18. A host
+//! - `wire`: `wire::standalone`, `wire::dispatch`, and conversions to and from the crate `kafka-protocol` 0.18. A host
 //!   with another codec passes raw frames to `wire::decode_request`, and sends the bytes of
 //!   `wire::encode_response`. Without the feature it constructs the request types itself.
 #![no_std]
@@ -211,3 +214,8 @@ pub use transaction_version::TransactionVersion;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The loop in the guide to embedding compiles.
+#[cfg(all(doctest, feature = "wire"))]
+#[doc = include_str!("../docs/embedding.md")]
+struct Embedding;

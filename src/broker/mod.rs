@@ -18,8 +18,7 @@
 //! types implement [`Shard`], so one event loop can drive both. With the feature `wire`,
 //! [`wire::dispatch`] turns requests into calls to the logs and the shards.
 //!
-//! `examples/exactly_once.rs` is a complete broker on this layer, in one file. It restarts from its
-//! stored batches, and compacts the logs of its shards with [`log`](crate::log).
+//! A broker that owns all its partitions needs none of these calls: `wire::standalone` makes them.
 //!
 #![cfg_attr(feature = "wire", doc = "[`wire::dispatch`]: ../wire/dispatch/index.html")]
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: crate#features")]

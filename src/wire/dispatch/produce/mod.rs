@@ -84,8 +84,9 @@ const ADMISSION_INDEX: usize = usize::MAX;
 ///             let reply = run(call.local_call().into(), log, stored, now);
 ///             call.finish_local(reply)
 ///         }
-///         // This broker has no time index and no coordinators.
-///         Call::ListOffsets(_) => ErrorCode::UnsupportedForMessageFormat.into(),
+///         // This broker has no time index and no coordinators. Clients would take
+///         // `UNSUPPORTED_FOR_MESSAGE_FORMAT` for "no such record".
+///         Call::ListOffsets(_) => ErrorCode::InvalidRequest.into(),
 ///         _ => ErrorCode::NotCoordinator.into(),
 ///     }
 /// }
