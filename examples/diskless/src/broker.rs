@@ -1,287 +1,257 @@
-//! The broker's I/O: it writes the queue, reads batches, and takes checkpoints. No lock is held
-//! across an `await`.
+//! The crate's broker behind a lock, and the loop that executes its outputs. No lock is held across an
+//! `await`, and no task is spawned.
 
-use crate::format::{self, Entry};
-use crate::logs::Location;
-use crate::state::State;
-use crate::store::{Error, Kind, Name, Store};
-use crate::takeover::{damaged, take_over};
+use crate::lease::{Claim, Lease};
+use crate::memory::RequestMemory;
+use crate::store::{Error, Store};
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use kafka_coordination::broker::{OwnedBatch, QueuedWrite};
-use kafka_coordination::producer::RecordBatch;
-use kafka_coordination::{Clock, ErrorCode};
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use kafka_coordination::wire::standalone::{
+    self, BrokerConfig, BrokerError, BrokerStats, CallError, ConnectionId, Output, StorageId,
+    StorageRequest, StorageResponse,
+};
+use kafka_coordination::{Clock, Monotonic};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::future::pending;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
-
-const MAX_ENTRY_BYTES: usize = 16 << 20;
-/// Of all requests together, for as long as the queue shares their buffers.
-const REQUEST_BYTES: usize = 256 << 20;
-const TICK: Duration = Duration::from_millis(50);
-const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long the broker takes requests after it has found no successor. A successor waits as long.
-const LEASE: Duration = Duration::from_secs(2);
-const PRODUCER_EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::yield_now;
+use tokio::time::sleep;
+use tracing::error;
 
 pub(crate) struct Config {
-    pub(crate) advertised: (String, u16),
+    pub(crate) broker: BrokerConfig,
     pub(crate) clock: Arc<dyn Clock + Send + Sync>,
     pub(crate) seed: [u8; 32],
-    /// The limit of the write queue.
-    pub(crate) queue_bytes: usize,
-    /// How much of the newest entries stays in memory, for the consumers at the log end.
+    /// How much of the newest writes stays in memory, for the consumers at the log end.
     pub(crate) cache_bytes: usize,
-    /// After how many entries a checkpoint is taken.
-    pub(crate) checkpoint_entries: u64,
+    /// The memory that the requests of all connections share. One may have half of it, up to 16 MiB.
+    pub(crate) request_bytes: usize,
+}
+
+/// The outputs for one connection.
+pub(crate) struct Inbox {
+    pub(crate) responses: mpsc::UnboundedReceiver<Vec<Bytes>>,
+    /// Ready once the broker has closed the connection.
+    pub(crate) closed: oneshot::Receiver<Infallible>,
+}
+
+/// Dropping it closes the connection.
+struct Outbox {
+    responses: mpsc::UnboundedSender<Vec<Bytes>>,
+    _closed: oneshot::Sender<Infallible>,
+}
+
+struct State {
+    core: standalone::Broker,
+    outboxes: BTreeMap<ConnectionId, Outbox>,
 }
 
 pub(crate) struct Broker {
-    pub(crate) config: Config,
-    pub(crate) request_bytes: Arc<Semaphore>,
+    pub(crate) memory: RequestMemory,
+    pub(crate) pipelined_requests_max: usize,
+    clock: Arc<dyn Clock + Send + Sync>,
     store: Store,
+    lease: Lease,
     state: Mutex<State>,
-    /// The newest entries by number, and their size.
-    cache: Mutex<(BTreeMap<u64, Bytes>, usize)>,
-    lease_end: Mutex<Instant>,
-    lease_renewed: Notify,
-    /// Wakes the writer.
-    queued: Notify,
-    /// Wakes all that waits for an entry to be stored.
-    pub(crate) stored: Notify,
+    /// Wakes the loop after a call of a connection.
+    changed: Notify,
 }
 
 impl Broker {
+    /// Loads the state, and fences the previous owner. Returns once this one may serve.
     pub(crate) async fn take_over(store: Store, config: Config) -> Result<Self, Error> {
+        let store = store.with_cache(config.cache_bytes);
+        let pipelined_requests_max = config.broker.pipelined_requests_max;
         let mut random = StdRng::from_seed(config.seed);
-        let logs = take_over(&store, &*config.clock, random.random(), random.random()).await?;
-        if logs.epoch > 1 {
-            sleep(LEASE).await;
-        }
-        let last_entry = Name(Kind::Entry, logs.next_entry - 1);
-        let state = Mutex::new(State::new(logs, &config, random).map_err(damaged(last_entry))?);
-        let (queued, stored) = (Notify::new(), Notify::new());
-        let (lease_end, lease_renewed) = (Mutex::new(Instant::now()), Notify::new());
-        let request_bytes = Arc::new(Semaphore::new(REQUEST_BYTES));
+        let mut claim = Claim::new(random.random());
+        let mut core = standalone::Broker::new(config.broker, random)?;
+        load(&mut core, &store, &mut claim, &*config.clock).await?;
+        store.remove_unfinished_puts().await;
         Ok(Self {
-            config,
-            request_bytes,
+            memory: RequestMemory::new(config.request_bytes),
+            pipelined_requests_max,
+            lease: claim.into_lease(Arc::clone(&config.clock)).await,
+            clock: config.clock,
             store,
-            state,
-            cache: Mutex::default(),
-            lease_end,
-            lease_renewed,
-            queued,
-            stored,
+            state: Mutex::new(State { core, outboxes: BTreeMap::new() }),
+            changed: Notify::new(),
         })
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Changes the state, polls the coordinators, and wakes the writer if there is work for it.
-    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let mut state = self.lock();
-        let result = change(&mut state);
-        state.poll();
-        if state.queue.has_write() || !state.new_topics.is_empty() {
-            self.queued.notify_one();
-        }
-        result
-    }
-
-    /// Polls now and after each stored entry, until there is a result.
-    pub(crate) async fn wait<T>(&self, mut poll: impl FnMut(&mut State) -> Option<T>) -> T {
-        loop {
-            let stored = self.stored.notified();
-            if let Some(result) = poll(&mut self.lock()) {
-                return result;
-            }
-            stored.await;
-        }
-    }
-
-    /// Waits until no successor can have served a client yet. The conditional puts keep the data
-    /// safe without this, but a client that returns from a successor would get errors from an old
-    /// state: an offset out of range, a sequence out of order, an unknown transactional id.
-    pub(crate) async fn await_lease(&self) {
-        loop {
-            let renewed = self.lease_renewed.notified();
-            if Instant::now() < *self.lease_end.lock().unwrap_or_else(PoisonError::into_inner) {
-                return;
-            }
-            renewed.await;
-        }
-    }
-
-    /// Does the work that no request waits for. Returns why the broker must stop: a new takeover
-    /// then finds out what was stored.
+    /// Does all the broker's work. Returns why it must stop, which a store that fails is no reason for.
     pub(crate) async fn run(&self) -> Error {
-        let Err(error) = tokio::select! {
+        let error = tokio::select! {
             biased;
-            result = self.write_entries() => result,
-            result = self.watch_owner() => result,
-            never = self.take_checkpoints() => Ok(never),
-            never = self.handle_timeouts() => Ok(never),
-            never = self.expire_producers() => Ok(never),
+            error = self.lease.renew(&self.store) => error,
+            Err(error) = self.execute_outputs() => error.into(),
         };
+        self.lock().outboxes.clear();
         error
     }
 
-    /// One put is in flight, and the next carries all that was queued meanwhile.
-    async fn write_entries(&self) -> Result<Infallible, Error> {
-        loop {
-            let (name, mut entry, write) = {
-                let State { logs, queue, new_topics, .. } = &mut *self.lock();
-                let new_topics = new_topics.values().cloned().collect();
-                let entry = Entry { epoch: logs.epoch, new_topics, batches: Vec::new() };
-                (Name(Kind::Entry, logs.next_entry), entry, queue.next_write(MAX_ENTRY_BYTES))
-            };
-            let batches = write.as_ref().map_or(&[][..], QueuedWrite::batches);
-            if batches.is_empty() && entry.new_topics.is_empty() {
-                self.queued.notified().await;
-                continue;
-            }
-            let partitions = batches.iter().map(OwnedBatch::partition);
-            entry.batches.extend(partitions.map(|it| (it.topic.to_string(), it.partition)));
-            let body: Vec<_> = batches.iter().flat_map(OwnedBatch::parts).collect();
-            let object = format::encode(&entry, &body)?;
-
-            let is_stored = self.store.create(name, &object).await;
-            let result = self.update(|state| {
-                let added = match is_stored {
-                    Ok(true) => self.add_entry(state, name, &entry, object),
-                    Ok(false) => Err(Error::Fenced),
-                    Err(error) => Err(error),
-                };
-                let updates = match write {
-                    Some(write) if added.is_ok() => state.queue.stored(write),
-                    Some(write) => state.queue.failed(write),
-                    None => Vec::new(),
-                };
-                state.apply(updates);
-                added
-            });
-            self.stored.notify_waiters();
-            result?;
-        }
+    pub(crate) fn stats(&self) -> BrokerStats {
+        self.lock().core.stats()
     }
 
-    /// Makes the batches and the topics of a stored entry readable.
-    fn add_entry(
-        &self,
-        state: &mut State,
-        name: Name,
-        entry: &Entry,
-        object: Bytes,
-    ) -> Result<(), Error> {
-        let now = self.config.clock.timestamp();
-        if let Some(changes) = state.logs.add_entry(&object, now).map_err(damaged(name))? {
-            state.open_topics(&entry.new_topics, &changes).map_err(damaged(name))?;
-        }
-        let (entries, bytes) = &mut *self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        *bytes += object.len();
-        entries.insert(name.1, object);
-        while *bytes > self.config.cache_bytes
-            && let Some((_, oldest)) = entries.pop_first()
-        {
-            *bytes -= oldest.len();
-        }
-        Ok(())
-    }
-
-    /// Reads batches, with one get for each entry that is not cached.
-    pub(crate) async fn read(&self, locations: Vec<Location>) -> Result<Vec<Bytes>, ErrorCode> {
-        try_join_all(locations.into_iter().map(|it| self.read_one(it))).await.map_err(|error| {
-            warn!(error = error.to_string(), "a fetch cannot read its batches");
-            ErrorCode::KafkaStorageError
+    pub(crate) fn connect(&self, peer: IpAddr) -> Result<(ConnectionId, Inbox), CallError> {
+        self.update(|state| {
+            let id = state.core.connect(peer)?;
+            let (sender, responses) = mpsc::unbounded_channel();
+            let (guard, closed) = oneshot::channel();
+            state.outboxes.insert(id, Outbox { responses: sender, _closed: guard });
+            Ok((id, Inbox { responses, closed }))
         })
     }
 
-    async fn read_one(&self, location: Location) -> Result<Bytes, Error> {
-        let Location { entry, position, len, mut base_offset } = location;
-        let (name, end) = (Name(Kind::Entry, entry), position.saturating_add(len));
-        if let Some(object) =
-            self.cache.lock().unwrap_or_else(PoisonError::into_inner).0.get(&entry)
-        {
-            return Ok(object.slice(position..end));
-        }
-        let bytes = self.store.get(name, Some(position as u64..end as u64)).await?;
-        let bytes = bytes.ok_or("it is missing").map_err(damaged(name))?;
-        let mut rest = &bytes[..];
-        while !rest.is_empty() {
-            let (batch, after) = RecordBatch::read_first(rest).map_err(damaged(name))?;
-            batch.check_checksum().map_err(damaged(name))?;
-            if batch.header().base_offset != base_offset {
-                return Err(damaged(name)("a batch has the wrong offset"));
+    pub(crate) async fn receive(&self, id: ConnectionId, frame: Bytes) -> Result<(), CallError> {
+        self.lease.wait().await;
+        self.update(|state| state.core.receive(id, frame))
+    }
+
+    pub(crate) fn sent(&self, id: ConnectionId) -> Result<(), CallError> {
+        self.update(|state| state.core.sent(id))
+    }
+
+    pub(crate) fn disconnect(&self, id: ConnectionId) {
+        self.update(|state| {
+            state.core.disconnect(id);
+            state.outboxes.remove(&id);
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.lock());
+        self.changed.notify_one();
+        result
+    }
+
+    async fn execute_outputs(&self) -> Result<Infallible, BrokerError> {
+        let mut requests = FuturesUnordered::new();
+        loop {
+            let deadline =
+                self.poll(|id, request| requests.push(execute(&self.store, id, request)))?;
+            let mut finished = tokio::select! {
+                biased;
+                Some(finished) = requests.next() => Some(finished),
+                () = self.changed.notified() => None,
+                () = sleep_until(deadline, &*self.clock) => None,
+            };
+            while let Some((id, result)) = finished {
+                let response = result.unwrap_or_else(|error| {
+                    self.store.report(&error);
+                    StorageResponse::Failed
+                });
+                complete(&mut self.lock().core, id, response);
+                finished = requests.next().now_or_never().flatten();
             }
-            (rest, base_offset) = (after, batch.header().last_offset().saturating_add(1));
-        }
-        Ok(bytes)
-    }
-
-    /// Renews the lease until there is a successor. A conditional put fences this broker only at
-    /// its next write, and a busy one could win each race for the next entry.
-    async fn watch_owner(&self) -> Result<Infallible, Error> {
-        let successor = Name(Kind::Owner, u64::from(self.lock().logs.epoch.unsigned_abs()) + 1);
-        loop {
-            let start = Instant::now();
-            if self.store.get(successor, None).await?.is_some() {
-                return Err(Error::Fenced);
-            }
-            *self.lease_end.lock().unwrap_or_else(PoisonError::into_inner) = start + LEASE;
-            self.lease_renewed.notify_waiters();
-            sleep(OWNER_CHECK_INTERVAL.saturating_sub(start.elapsed())).await;
+            // The lease is renewed in the same task, however busy the broker is.
+            yield_now().await;
         }
     }
 
-    /// A checkpoint that fails only makes the next takeover slower.
-    async fn take_checkpoints(&self) -> Infallible {
-        // The first comes soon, so that a series of short runs does not leave a long replay.
-        let mut due = self.lock().logs.next_entry + 1;
-        loop {
-            self.wait(|state| (state.logs.next_entry >= due).then_some(())).await;
-            due = self.lock().logs.next_entry + self.config.checkpoint_entries;
-            if let Err(error) = self.take_checkpoint().await {
-                warn!(error = error.to_string(), "a checkpoint has failed");
-            }
-        }
-    }
-
-    async fn take_checkpoint(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let mut next = self.lock().logs.begin_checkpoint()?;
-        self.wait(|state| state.logs.poll_checkpoint(&mut next))
-            .await
-            .map_err(|code| code.to_string())?;
-        let (name, object) =
-            (Name(Kind::Checkpoint, next.number), format::encode(&next.header, &[])?);
-        // Whichever owner has stored it, a checkpoint has only entries that are in the journal.
-        self.store.create(name, &object).await?;
-        self.lock().logs.checkpoint_stored(&next);
-        info!(%name, bytes = object.len(), "stored a checkpoint");
-        Ok(self.store.delete_checkpoints_before(next.number).await?)
-    }
-
-    async fn handle_timeouts(&self) -> Infallible {
-        loop {
-            sleep(TICK).await;
-            self.update(State::handle_timeouts);
-        }
-    }
-
-    async fn expire_producers(&self) -> Infallible {
-        loop {
-            sleep(PRODUCER_EXPIRATION_INTERVAL).await;
-            for log in self.lock().logs.partitions.values_mut() {
-                log.state.expire_producers(self.config.clock.timestamp());
+    /// Takes all outputs. Returns when to poll again.
+    fn poll(
+        &self,
+        mut start: impl FnMut(StorageId, StorageRequest),
+    ) -> Result<Option<Monotonic>, BrokerError> {
+        let State { core, outboxes } = &mut *self.lock();
+        while let Some(output) = core.poll(&*self.clock)? {
+            match output {
+                Output::Storage { id, request, .. } => start(id, request),
+                Output::Send { connection, response, .. } => {
+                    // A connection that is ending takes no more responses.
+                    let _ = outboxes.get(&connection).map(|it| it.responses.send(response));
+                }
+                Output::Close { connection, .. } => drop(outboxes.remove(&connection)),
+                _ => {}
             }
         }
+        Ok(core.next_deadline())
+    }
+}
+
+/// Executes the requests of a new broker until it is ready.
+async fn load(
+    core: &mut standalone::Broker,
+    store: &Store,
+    claim: &mut Claim,
+    clock: &(dyn Clock + Sync),
+) -> Result<(), Error> {
+    let mut requests = FuturesUnordered::new();
+    let mut last_failure = None;
+    let mut is_ready = false;
+    // The load may have left reads behind, and each needs its response.
+    while !is_ready || !requests.is_empty() {
+        let (id, result) = match if is_ready { Ok(None) } else { core.poll(clock) } {
+            // The claim stops a running broker, so it waits until all objects have proved intact.
+            Ok(Some(Output::Storage {
+                id,
+                request: request @ StorageRequest::Create { .. },
+                ..
+            })) => {
+                match claim.confirm(store, core.stats().leader_epoch.unsigned_abs().into()).await {
+                    Ok(()) => execute(store, id, request).await,
+                    Err(error) => (id, Err(error)),
+                }
+            }
+            Ok(Some(Output::Storage { id, request, .. })) => {
+                requests.push(execute(store, id, request));
+                continue;
+            }
+            Ok(Some(output)) => {
+                is_ready = matches!(output, Output::Ready);
+                continue;
+            }
+            Ok(None) => tokio::select! {
+                biased;
+                Some(finished) = requests.next() => finished,
+                () = sleep_until(core.next_deadline(), clock), if !is_ready => continue,
+            },
+            Err(error @ BrokerError::StorageFailed) => {
+                return Err(last_failure.unwrap_or(Error::Broker(error)));
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let response = match result {
+            Err(error) if error.is_transient() => {
+                store.report(last_failure.insert(error));
+                StorageResponse::Failed
+            }
+            result => result?,
+        };
+        complete(core, id, response);
+    }
+    Ok(())
+}
+
+async fn execute(
+    store: &Store,
+    id: StorageId,
+    request: StorageRequest,
+) -> (StorageId, Result<StorageResponse, Error>) {
+    (id, store.execute(request).await)
+}
+
+fn complete(core: &mut standalone::Broker, id: StorageId, response: StorageResponse) {
+    if let Err(error) = core.complete(id, response) {
+        error!(error = error.to_string(), "a response of the store is refused");
+    }
+}
+
+async fn sleep_until(deadline: Option<Monotonic>, clock: &(dyn Clock + Sync)) {
+    let Some(deadline) = deadline else { return pending().await };
+    if let Ok(wait_ms @ 1..) = deadline.millis_since(clock.monotonic()).try_into() {
+        sleep(Duration::from_millis(wait_ms)).await;
     }
 }

@@ -1,30 +1,36 @@
 //! A broker without a disk: all its state is in an object store. It is the example to copy for a
 //! host that awaits its storage. `docs/diskless.md` has its commands, its objects and its limits.
 //!
+//! All of Kafka is in [`kafka_coordination::wire::standalone::Broker`]. This program moves its bytes.
+//!
 //! | file | job |
 //! | --- | --- |
-//! | `connection.rs` | turns frames into calls of `wire::dispatch` |
-//! | `state.rs` | runs calls on the logs and the coordinators, which push their batches into one `WriteQueue` |
-//! | `broker.rs` | writes all that is queued with one put, reads for fetches, and takes checkpoints |
-//! | `takeover.rs` | recovers the logs, and fences their previous owner |
-//! | `logs.rs` | the topics, their logs, and where each batch is stored |
-//! | `format.rs`, `store.rs` | the bytes of the objects; retries, and puts whose outcome is unknown |
+//! | `broker.rs` | polls that type, and executes its outputs |
+//! | `connection.rs`, `memory.rs` | a client's frames, and their memory |
+//! | `lease.rs` | keeps a former owner of the store from answering |
+//! | `store.rs`, `cache.rs` | the requests to the storage |
+//! | `bucket.rs`, `directory.rs` | the two kinds of storage |
+//! | `pattern.rs`, `throttle.rs` | regular expressions; the rate of log events |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
 mod broker;
+mod bucket;
+mod cache;
 mod connection;
-mod format;
-mod logs;
-mod state;
+mod directory;
+mod lease;
+mod memory;
+mod pattern;
 mod store;
-mod takeover;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 use broker::{Broker, Config};
 use clap::Parser;
 use kafka_coordination::SystemClock;
+use kafka_coordination::wire::standalone::BrokerConfig;
 use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
@@ -32,14 +38,21 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use store::Store;
+use throttle::Throttle;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
+/// The exit status after a takeover by another broker. A supervisor must not restart this one.
+const FENCED: u8 = 3;
 const MAX_CONNECTIONS: usize = 1000;
+/// How many sockets beyond the limit are accepted, each to replace an idle connection or be closed.
+const SPARE_SOCKETS: usize = 8;
+/// For the spare sockets, the process itself, and all requests to the store but the reads of fetches.
+const RESERVED_DESCRIPTORS: usize = 64;
 
 /// A Kafka-compatible broker whose state is in an object store. A second one on the same store
-/// takes over, and the first exits.
+/// takes over, and the first exits with status 3.
 #[derive(Parser)]
 #[command(version)]
 struct Args {
@@ -53,6 +66,23 @@ struct Args {
     /// Address that clients are sent to [default: the listen address]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     advertised: Option<(String, u16)>,
+    /// Delete older records, in all topics that do not set retention.ms; -1 keeps them
+    #[arg(long, value_name = "MS", default_value_t = -1, allow_negative_numbers = true)]
+    #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
+    retention_ms: i64,
+    /// Delete a partition's oldest records beyond this size, in all topics that do not set
+    /// retention.bytes; -1 keeps them
+    #[arg(long, value_name = "BYTES", default_value_t = -1, allow_negative_numbers = true)]
+    #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
+    retention_bytes: i64,
+    /// The least time between two puts of records, unless the second is full
+    #[arg(long, value_name = "MS", default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u16).range(..=60_000))]
+    put_interval_ms: u16,
+    /// Memory for requests, responses and the cache; the index and the groups come on top
+    #[arg(long, value_name = "MIB", default_value_t = 1024)]
+    #[arg(value_parser = clap::value_parser!(u32).range(256..=1 << 20))]
+    memory_mib: u32,
 }
 
 fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
@@ -61,10 +91,43 @@ fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
     parsed.ok_or("expected HOST:PORT")
 }
 
-async fn accept(listener: TcpListener, broker: &Arc<Broker>) -> Infallible {
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+/// Returns the limits on connections and on the reads of fetches, which leave the store its descriptors.
+fn share_descriptors(descriptors: usize) -> (usize, usize) {
+    let reads = (descriptors / 8).clamp(1, store::MAX_READS);
+    let reserved = RESERVED_DESCRIPTORS.min(descriptors / 2);
+    (descriptors.saturating_sub(reserved + reads).clamp(1, MAX_CONNECTIONS), reads)
+}
+
+fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
+    let advertised = args.advertised.clone();
+    let (host, port) = advertised.unwrap_or_else(|| (address.ip().to_string(), address.port()));
+    let memory_bytes = usize::try_from(u64::from(args.memory_mib) << 20).unwrap_or(usize::MAX);
+    let mut broker = BrokerConfig::new(host, port).with_regex_compiler(pattern::compile);
+    broker.default_partitions = 3;
+    broker.topic_defaults.insert("retention.ms".into(), args.retention_ms.to_string());
+    broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
+    broker.retention_check_interval_ms = 10_000;
+    broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
+    broker.writes_in_flight_max = 8;
+    broker.write_interval_ms = args.put_interval_ms.into();
+    broker.connections_max = connections_max;
+    // Responses can reach twice their limit, and a put in flight has a copy of its queued batches.
+    broker.response_bytes_max = memory_bytes / 4;
+    broker.queued_bytes_max = memory_bytes / 16;
+    Config {
+        broker,
+        clock: Arc::new(SystemClock::new()),
+        seed: rand::random(),
+        cache_bytes: memory_bytes / 16,
+        request_bytes: memory_bytes / 4,
+    }
+}
+
+async fn accept(listener: TcpListener, broker: &Arc<Broker>, connections_max: usize) -> Infallible {
+    let sockets = Arc::new(Semaphore::new(connections_max + SPARE_SOCKETS));
+    let failures = Throttle::default();
     loop {
-        let permit = Arc::clone(&connections).acquire_owned().await;
+        let permit = Arc::clone(&sockets).acquire_owned().await;
         match listener.accept().await.and_then(|it| it.0.set_nodelay(true).map(|()| it)) {
             Ok((stream, peer)) => {
                 let broker = Arc::clone(broker);
@@ -76,7 +139,9 @@ async fn accept(listener: TcpListener, broker: &Arc<Broker>) -> Infallible {
                 });
             }
             Err(error) => {
-                warn!(error = error.to_string(), "cannot accept a connection");
+                if failures.is_due() {
+                    warn!(error = error.to_string(), "cannot accept a connection");
+                }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -92,19 +157,21 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     let listener =
         listener.map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     let address = listener.local_addr()?;
-    let config = Config {
-        advertised: args.advertised.unwrap_or_else(|| (address.ip().to_string(), address.port())),
-        clock: Arc::new(SystemClock::new()),
-        seed: rand::random(),
-        queue_bytes: 64 << 20,
-        cache_bytes: 64 << 20,
-        checkpoint_entries: 200,
-    };
-    let broker = Arc::new(Broker::take_over(Store::open(&args.store)?, config).await?);
+    let descriptors = rlimit::increase_nofile_limit(2 * MAX_CONNECTIONS as u64)?;
+    let (connections_max, reads_max) =
+        share_descriptors(descriptors.try_into().unwrap_or(usize::MAX));
+    if connections_max < MAX_CONNECTIONS {
+        info!(descriptors, connections_max, "the limit on open files lowers that on connections");
+    }
+    let config = config(&args, address, connections_max);
+    config.broker.validate()?;
+    let store = Store::open(&args.store)?.with_reads_max(reads_max);
+    let broker = Arc::new(Broker::take_over(store, config).await?);
+    info!(leader_epoch = broker.stats().leader_epoch, "took over the store");
     println!("listening on {address}");
     tokio::select! {
         error = broker.run() => Err(error.into()),
-        never = accept(listener, &broker) => Ok(never),
+        never = accept(listener, &broker, connections_max) => Ok(never),
     }
 }
 
@@ -114,5 +181,8 @@ async fn main() -> ExitCode {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let Err(error) = run(args).await;
     eprintln!("error: {error}");
-    ExitCode::FAILURE
+    match error.downcast_ref() {
+        Some(store::Error::Fenced) => FENCED.into(),
+        _ => ExitCode::FAILURE,
+    }
 }
