@@ -1,8 +1,12 @@
 //! The requests to the store, counted, and latencies on the virtual clock.
 
-use super::client::{BY_NAME, Client, produce_request};
-use super::world::{Limits, run};
-use futures_util::future::join_all;
+use super::client::{BY_NAME, Client, TOPIC, fetch_request, name, plain_batch, produce_request};
+use super::world::{START, World, run};
+use crate::store::MAX_READS;
+use futures_util::future::{Either, join_all, select};
+use kafka_coordination::wire::kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
+use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -12,7 +16,7 @@ const LATENCY: Duration = Duration::from_millis(50);
 fn write_for_a_second(partitions: i32) -> (usize, Duration) {
     run(0, async |world| {
         world.store.behaviour().latency = LATENCY;
-        world.limits.set(Limits { checkpoint_entries: 200, ..world.limits.get() });
+        world.config.borrow_mut().checkpoint_writes = 200;
         world.start().await;
         Client::new(&world).create_topic(partitions).await;
         sleep(Duration::from_secs(1)).await;
@@ -65,9 +69,8 @@ fn a_waiting_fetch_gets_each_batch_once() {
                 producer.produce([0], &value).await;
             }
         });
-        assert_eq!(fetched.unwrap().0.len(), 12);
+        assert_eq!(fetched.unwrap().records.len(), 12);
         let behaviour = world.store.behaviour();
-        // One get is the check for conditional puts.
         assert!(behaviour.gets <= 13 && behaviour.read_bytes <= 13_200, "{behaviour:?}");
     });
 }
@@ -90,4 +93,93 @@ fn ten_times_the_history_costs_a_takeover_no_more_gets() {
         })
     });
     assert!(2 * gets[1] <= 3 * gets[0], "{gets:?}");
+}
+
+/// Runs `reads`, while a member of a group sends heartbeats and a producer writes. Returns the longest time
+/// that a heartbeat and a produce have taken together.
+async fn delay_beside(world: &Rc<World>, reads: impl Future<Output = ()>) -> Duration {
+    let mut client = Client::new(world);
+    let heartbeat = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(name("group"))
+        .with_member_id(name("member"));
+    let join = heartbeat
+        .clone()
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![name("other")]))
+        .with_topic_partitions(Some(Vec::new()));
+    let epoch = client.try_call(1, &join).await.unwrap().member_epoch;
+    let heartbeat = heartbeat.with_member_epoch(epoch);
+    let mut longest = Duration::ZERO;
+    let mut reads = pin!(reads);
+    let mut is_reading = true;
+    while is_reading {
+        let round = async {
+            let sent = Instant::now();
+            assert_eq!(client.try_call(1, &heartbeat).await.unwrap().error_code, 0);
+            client.produce([0], "beside").await;
+            longest = longest.max(sent.elapsed());
+            sleep(Duration::from_millis(200)).await;
+        };
+        if let Either::Left(((), round)) = select(reads.as_mut(), pin!(round)).await {
+            is_reading = false;
+            round.await;
+        }
+    }
+    longest
+}
+
+#[test]
+fn a_fetch_of_many_partitions_gets_each_entry_a_few_times_and_delays_nobody() {
+    const PARTITIONS: i32 = 1_000;
+    const ENTRIES: usize = 32;
+    run(0, async |world| {
+        world.config.borrow_mut().checkpoint_writes = 200;
+        world.store.behaviour().latency = LATENCY;
+        world.start().await;
+        let mut client = Client::new(&world);
+        client.create_topic(PARTITIONS).await;
+        for _ in 0..ENTRIES {
+            client.produce(0..PARTITIONS, "record").await;
+        }
+        let batch_bytes = plain_batch(START, "record").len();
+        let delay = delay_beside(&world, async {
+            let request = fetch_request(TOPIC, 0..PARTITIONS, 0).with_max_bytes(50 << 20);
+            let response = client.try_call(BY_NAME, &request).await.unwrap();
+            let partitions = &response.responses[0].partitions;
+            let sizes = partitions.iter().map(|it| it.records.as_ref().unwrap().len());
+            assert_eq!(sizes.filter(|it| *it >= ENTRIES * batch_bytes).count(), 1_000);
+        })
+        .await;
+        let gets = world.store.behaviour().range_gets;
+        println!("{gets} gets for {ENTRIES} entries; a heartbeat and a produce took {delay:?}");
+        assert!(gets <= 10 * ENTRIES, "{gets}");
+        assert!(delay <= 2 * LATENCY, "{delay:?}");
+    });
+}
+
+#[test]
+fn slow_gets_of_fetches_delay_neither_the_lease_nor_writes_nor_heartbeats() {
+    // Together these need three times the gets that may run at once.
+    const CONSUMERS: usize = 6;
+    const ENTRIES: usize = MAX_READS / 2;
+    run(0, async |world| {
+        world.store.behaviour().latency = LATENCY;
+        world.start().await;
+        let mut client = Client::new(&world);
+        client.create_topic(2).await;
+        for _ in 0..ENTRIES {
+            client.produce([1], "record").await;
+        }
+        // Each takes longer than a lease.
+        world.store.behaviour().range_latency = Duration::from_secs(3);
+        let start = Instant::now();
+        let delay = delay_beside(&world, async {
+            let read = async || Client::new(&world).read_all(1).await.len();
+            assert_eq!(join_all((0..CONSUMERS).map(|_| read())).await, [ENTRIES; CONSUMERS]);
+        })
+        .await;
+        println!("the reads took {:?}; a heartbeat and a produce {delay:?}", start.elapsed());
+        assert!(start.elapsed() >= Duration::from_secs(9), "the gets have not waited");
+        assert!(delay <= 2 * LATENCY, "{delay:?}");
+    });
 }

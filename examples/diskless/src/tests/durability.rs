@@ -1,28 +1,22 @@
 //! In a directory, an object that is visible may not be durable yet.
 
-use super::world::run;
-use crate::store::{Error, Kind, Name, Store};
-use bytes::Bytes;
-use object_store::ObjectStoreExt;
-use std::sync::Arc;
+use crate::directory::Directory;
+use std::io;
 
-/// The objects are in memory, and the folder that is synced for them cannot be opened at first.
 #[test]
-#[cfg(unix)]
 fn an_object_that_exists_counts_as_created_only_once_its_folder_is_synced() {
-    run(0, async |world| {
-        let directory = std::env::temp_dir().join(format!("diskless-{}", rand::random::<u64>()));
-        let mut store = Store::new(Arc::new(world.store.clone()));
-        store.directory = Some(directory.clone());
-        let name = Name(Kind::Entry, 1);
-        let bytes = Bytes::from_static(b"entry");
-        world.store.objects.put(&name.path(), bytes.clone().into()).await.unwrap();
-        let unsynced = store.create(name, &bytes).await;
-        assert!(matches!(unsynced, Err(Error::Store(_))), "{unsynced:?}");
-
-        std::fs::create_dir_all(directory.join("journal")).unwrap();
-        let synced = store.create(name, &bytes).await;
-        std::fs::remove_dir_all(directory).unwrap();
-        assert!(synced.unwrap());
-    });
+    const NAME: &str = "journal/00000000000000000001";
+    let path = std::env::temp_dir().join(format!("diskless-{}", rand::random::<u64>()));
+    let mut directory = Directory::open(&path).unwrap();
+    let sync = directory.sync;
+    directory.sync =
+        |path| if path.ends_with("journal") { Err(io::Error::other("EIO")) } else { Ok(()) };
+    let unsynced = [(); 2].map(|()| directory.create(NAME, b"entry"));
+    let visible = directory.read(NAME, None);
+    directory.sync = sync;
+    let synced = directory.create(NAME, b"entry");
+    std::fs::remove_dir_all(path).unwrap();
+    assert!(unsynced.iter().all(Result::is_err), "{unsynced:?}");
+    assert_eq!(visible.unwrap().unwrap(), b"entry"[..]);
+    assert!(!synced.unwrap(), "the first attempt has taken the name");
 }

@@ -2,14 +2,20 @@
 
 #![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "tests")]
 
+mod admin;
 mod client;
 mod costs;
+mod damage;
 mod durability;
 mod faulty_store;
+mod growth;
 #[path = "../../../../tests/support/idempotent_producer.rs"]
 mod idempotent_producer;
+mod objects;
+mod process;
 mod producer;
 mod released;
 mod simulation;
+mod slow_store;
 mod takeovers;
 mod world;

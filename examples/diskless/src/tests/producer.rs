@@ -11,11 +11,15 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const BROKER: i32 = 1;
 const PARTITIONS: usize = 2;
 const REQUEST_TIMEOUT_MS: i64 = 30_000;
+/// A producer that can only wait looks at its timers after this time, which then doubles.
+const FIRST_WAIT: Duration = Duration::from_millis(50);
+const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
 /// When a batch is given up.
 #[derive(Clone, Copy)]
@@ -104,13 +108,19 @@ impl Producer {
             DeliveryTimeout::Short => (300, true),
             DeliveryTimeout::Seconds(seconds) => (1_000 * seconds, false),
         };
+        let mut wait = FIRST_WAIT;
         while batches > 0 || !self.reports.model.is_flushed() {
             for _ in 0..world.below(3).min(batches) {
                 let (partition, count) = (world.below(PARTITIONS), 1 + world.below(3));
                 self.reports.model.send(partition, count, world.now_ms() + timeout_ms, may_expire);
                 batches -= 1;
             }
-            self.send().await;
+            if !self.send().await && batches == 0 {
+                let is_woken = self.await_response(wait).await;
+                wait = if is_woken { FIRST_WAIT } else { LONGEST_WAIT.min(2 * wait) };
+                self.receive();
+                continue;
+            }
             // Responses take their time, in which more requests follow.
             if world.chance(0.3) {
                 self.receive();
@@ -119,7 +129,14 @@ impl Producer {
         }
     }
 
-    async fn send(&mut self) {
+    /// Returns whether bytes, or the end of the connection, have arrived in time.
+    async fn await_response(&mut self, wait: Duration) -> bool {
+        let Some(Connection { stream, unread, .. }) = &mut self.connection else { return true };
+        tokio::time::timeout(wait, stream.read_buf(unread)).await.is_ok()
+    }
+
+    /// Returns whether there was a request to send.
+    async fn send(&mut self) -> bool {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             none => {
@@ -129,7 +146,7 @@ impl Producer {
         };
         let (reports, now) = (&mut self.reports, self.world.now_ms());
         let leaders = [Some(BROKER); PARTITIONS];
-        let Some((_, attempts)) = reports.model.next_request(&leaders, now) else { return };
+        let Some((_, attempts)) = reports.model.next_request(&leaders, now) else { return false };
         let batches =
             attempts.into_iter().map(|Attempt { partition, records, epoch, sequence }| {
                 let values: Vec<_> = records.map(|it| reports.value(it)).collect();
@@ -143,6 +160,7 @@ impl Producer {
         if connection.stream.write_all(&encode_request(BY_NAME, &request)).await.is_err() {
             self.disconnect();
         }
+        true
     }
 
     fn receive(&mut self) {

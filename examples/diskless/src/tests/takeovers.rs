@@ -1,20 +1,22 @@
-//! Fencing, and the starts that are refused.
+//! Fencing, the lease, and the stores that are refused.
 
 use super::client::{BY_NAME, Client, TOPIC, name, produce_request};
+use super::objects::{is_fence, number};
 use super::world::{World, run};
-use crate::format::{self, Entry};
-use crate::store::{Error, Kind, Name, Store};
+use crate::store::{Error, Store};
+use kafka_coordination::wire::kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_coordination::wire::kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
-use kafka_coordination::wire::kafka_protocol::messages::{MetadataRequest, WriteTxnMarkersRequest};
-use object_store::ObjectStoreExt;
+use kafka_coordination::wire::kafka_protocol::messages::{
+    MetadataRequest, OffsetFetchRequest, WriteTxnMarkersRequest,
+};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Starts a broker, and writes `count` entries with one record each.
-async fn with_records(world: &Rc<World>, count: usize) -> Client {
+pub(super) async fn with_records(world: &Rc<World>, count: usize) -> Client {
     world.start().await;
     let mut client = Client::new(world);
     client.create_topic(1).await;
@@ -32,14 +34,14 @@ fn a_fenced_broker_acknowledges_nothing() {
         stale.create_topic(1).await;
         world.spawn(usize::MAX);
         sleep(Duration::from_millis(300)).await;
-        let objects = world.store.contents().await;
+        let objects = world.store.contents();
         assert!(exit.try_recv().is_err(), "the first broker has not looked for a successor yet");
 
         let request = produce_request(((-1, -1), -1), None, [0], "stale").with_acks(1);
-        let response = stale.try_call(BY_NAME, &request).await.unwrap();
-        assert_ne!(response.responses[0].partition_responses[0].error_code, 0);
+        // It stops at once, which closes the connection. A client retries that like an error.
+        assert_eq!(stale.try_call(BY_NAME, &request).await, None);
         assert!(matches!(exit.await, Ok(Some(Error::Fenced))));
-        assert_eq!(world.store.contents().await, objects);
+        assert_eq!(world.store.contents(), objects);
         assert_eq!(Client::new(&world).read_all(0).await, []);
     });
 }
@@ -62,19 +64,58 @@ fn a_marker_is_confirmed_only_if_its_put_succeeds() {
 }
 
 #[test]
-fn old_checkpoints_are_deleted_but_no_name_that_fences() {
+fn old_checkpoints_are_deleted_but_no_name_that_fences_or_has_records() {
     run(0, async |world| {
         with_records(&world, 35).await;
-        let (checkpoints, others): (Vec<_>, Vec<_>) = world
-            .store
-            .contents()
-            .await
-            .into_iter()
-            .map(|it| it.0)
-            .partition(|it| it.starts_with("checkpoints"));
-        assert_eq!(checkpoints.len(), 1);
-        let names = (1..=37).map(|it| Name(Kind::Entry, it)).chain([Name(Kind::Owner, 1)]);
-        assert_eq!(others, names.map(|it| it.to_string()).collect::<Vec<_>>());
+        let mut client = with_records(&world, 35).await;
+        // With writes deleted, a replay of the whole journal cannot stand in for a damaged checkpoint. So
+        // two stay.
+        assert_eq!(world.store.names("checkpoints").len(), 2);
+        let owners: Vec<_> = world.store.names("owners").iter().map(|it| number(it)).collect();
+        assert_eq!(owners, [1, 2]);
+        let journal = world.store.names("journal");
+        let fences = journal.iter().filter(|it| is_fence(&world.store.read(it))).count();
+        // The write that created the topic is deleted.
+        assert_eq!((fences, journal.len()), (2, 2 + 70));
+        assert_eq!(client.read_all(0).await.len(), 70);
+    });
+}
+
+#[test]
+fn each_store_has_a_cluster_id_of_its_own_and_keeps_it() {
+    let ids = [0, 1].map(|seed| {
+        run(seed, async |world| {
+            // The second start replays the fence, and the third reads a checkpoint.
+            let id = with_records(&world, 0).await.describe_cluster().await.0;
+            for _ in 0..2 {
+                assert_eq!(with_records(&world, 30).await.describe_cluster().await.0, id);
+            }
+            id
+        })
+    });
+    assert_ne!(ids[0], ids[1]);
+}
+
+#[test]
+fn a_lease_does_not_outlast_a_suspended_machine() {
+    run(0, async |world| {
+        let mut stale = with_records(&world, 1).await;
+        stale.commit_offset("group", 1, "").await;
+        let owner = world.owner().await;
+        owner.pause_after(1, false);
+        world.until(|| owner.is_paused().then_some(())).await;
+        let paused_ms = world.now_ms();
+        world.start().await;
+        Client::new(&world).commit_offset("group", 6, "").await;
+
+        owner.clock.set_suspended_ms(world.now_ms() - paused_ms);
+        owner.resume(&world);
+        let topic = OffsetFetchRequestTopic::default().with_name(name(TOPIC));
+        let request = OffsetFetchRequest::default()
+            .with_group_id(name("group"))
+            .with_topics(Some(vec![topic.with_partition_indexes(vec![0])]));
+        assert_eq!(stale.try_call(7, &request).await, None);
+        assert!(owner.has_ended());
     });
 }
 
@@ -100,64 +141,13 @@ fn a_broker_that_cannot_look_for_a_successor_answers_no_request() {
 #[test]
 fn a_store_that_is_down_or_ignores_conditions_is_refused() {
     run(0, async |world| {
+        world.expects_refusals.set(true);
         world.store.behaviour().is_down = true;
         assert!(matches!(world.spawn(usize::MAX).await, Ok(Some(Error::Store(_)))));
-        assert_eq!(world.store.contents().await, []);
+        assert!(world.store.contents().is_empty());
         world.store.behaviour().is_down = false;
         world.store.behaviour().ignores_conditions = true;
         assert!(matches!(world.spawn(usize::MAX).await, Ok(Some(Error::NoConditionalPuts))));
-    });
-}
-
-#[test]
-fn a_damaged_or_missing_object_is_named_and_nothing_changes() {
-    run(0, async |world| {
-        // The checkpoint replaces the entries 1 and 2: the takeover and the topic.
-        let mut client = with_records(&world, 3).await;
-        let objects = &world.store.objects;
-        for name in [Name(Kind::Checkpoint, 3), Name(Kind::Entry, 4)] {
-            let intact = objects.get(&name.path()).await.unwrap().bytes().await.unwrap();
-            let flipped = (0..intact.len())
-                .map(|at| [&intact[..at], &[intact[at] ^ 4], &intact[at + 1..]].concat());
-            let cut = (0..intact.len()).map(|len| intact[..len].to_vec());
-            let missing = (name.0 == Kind::Entry).then_some(None);
-            for damaged in flipped.chain(cut).map(Some).chain(missing) {
-                match damaged {
-                    Some(bytes) => drop(objects.put(&name.path(), bytes.into()).await.unwrap()),
-                    None => objects.delete(&name.path()).await.unwrap(),
-                }
-                let before = world.store.contents().await;
-                let error = world.spawn(usize::MAX).await.unwrap();
-                assert!(matches!(error, Some(Error::Damaged(it, _)) if it == name), "{error:?}");
-                assert_eq!(world.store.contents().await, before);
-            }
-            objects.put(&name.path(), intact.into()).await.unwrap();
-        }
-        let owner = Name(Kind::Owner, 1);
-        objects.delete(&owner.path()).await.unwrap();
-        let error = world.spawn(usize::MAX).await.unwrap();
-        assert!(matches!(error, Some(Error::Damaged(it, _)) if it == owner), "{error:?}");
-        client.produce([0], "the first broker still runs").await;
-    });
-}
-
-#[test]
-fn a_fetch_gets_an_error_for_a_damaged_or_missing_batch() {
-    run(0, async |world| {
-        let mut client = with_records(&world, 3).await;
-        let (objects, path) = (&world.store.objects, Name(Kind::Entry, 4).path());
-        let mut bytes = objects.get(&path).await.unwrap().bytes().await.unwrap().to_vec();
-        // The last byte of the batch, and that of its base offset.
-        let (_, batch) = format::decode::<Entry>(&bytes).unwrap();
-        for at in [bytes.len() - 1, bytes.len() - batch.len() + 7] {
-            bytes[at] ^= 1;
-            objects.put(&path, bytes.clone().into()).await.unwrap();
-            assert_eq!(client.fetch(0, &mut 1, 0, 0).await, None);
-            bytes[at] ^= 1;
-        }
-        objects.delete(&path).await.unwrap();
-        assert_eq!(client.fetch(0, &mut 1, 0, 0).await, None);
-        assert_eq!(client.fetch(0, &mut 2, 0, 0).await.unwrap().0.len(), 1);
     });
 }
 

@@ -1,49 +1,71 @@
 //! Processes of the broker on one store, and the connections to them.
 
 use super::faulty_store::FaultyStore;
-use crate::broker::{Broker, Config};
-use crate::connection::serve;
-use crate::store::{Error, Store};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use super::process::{Exit, Process};
+use kafka_coordination::wire::standalone::BrokerConfig;
 use kafka_coordination::{Clock, Monotonic, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, Once};
-use std::task::Poll;
+use std::sync::Once;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_local};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-struct VirtualClock(Instant);
+pub(super) struct VirtualClock {
+    start: Instant,
+    /// For how long the machine was suspended, which only the wall clock counts.
+    suspended_ms: AtomicI64,
+}
+
+impl VirtualClock {
+    /// The clock of another machine.
+    pub(super) fn fork(&self) -> Self {
+        Self { start: self.start, suspended_ms: 0.into() }
+    }
+
+    pub(super) fn set_suspended_ms(&self, suspended_ms: i64) {
+        self.suspended_ms.store(suspended_ms, Ordering::Relaxed);
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.start.elapsed().as_millis().try_into().unwrap()
+    }
+}
 
 impl Clock for VirtualClock {
     fn monotonic(&self) -> Monotonic {
-        Monotonic::from_millis(self.0.elapsed().as_millis().try_into().unwrap())
+        Monotonic::from_millis(self.elapsed_ms() - self.suspended_ms.load(Ordering::Relaxed))
     }
 
     fn timestamp(&self) -> Timestamp {
-        START.saturating_add(self.monotonic().as_millis())
+        START.saturating_add(self.elapsed_ms())
     }
 }
 
 thread_local! {
-    static ERROR_EVENTS: RefCell<Vec<u8>> = RefCell::default();
+    static FAILURES: RefCell<String> = RefCell::default();
+    static FAILED: Rc<Notify> = Rc::default();
+}
+
+/// Ends the test from any of its tasks.
+pub(super) fn fail(message: &str) {
+    FAILURES.with_borrow_mut(|failures| failures.push_str(message));
+    FAILED.with(|failed| failed.notify_one());
 }
 
 struct ErrorEvents;
 
 impl io::Write for ErrorEvents {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        ERROR_EVENTS.with_borrow_mut(|events| events.write(bytes))
+        fail(&String::from_utf8_lossy(bytes));
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -63,78 +85,56 @@ pub(super) fn run<T>(seed: u64, test: impl AsyncFnOnce(Rc<World>) -> T) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
-        let world = Rc::new(World {
-            store: FaultyStore::new(seed),
-            random: RefCell::new(StdRng::seed_from_u64(!seed)),
-            clock: Arc::new(VirtualClock(Instant::now())),
-            listener: RefCell::default(),
-            processes: RefCell::default(),
-            limits: Cell::new(Limits {
-                queue_bytes: 64 << 20,
-                cache_bytes: 0,
-                checkpoint_entries: 10,
-            }),
-            cancel_rate: Cell::new(0.0),
-        });
-        let error_event = async {
-            while ERROR_EVENTS.with_borrow(Vec::is_empty) {
-                sleep(Duration::from_secs(1)).await;
-            }
-        };
+        let world = Rc::new(World::new(seed));
+        let failed = FAILED.with(Rc::clone);
         let result = tokio::select! {
             biased;
+            () = failed.notified() => None,
             result = timeout(Duration::from_secs(3600), test(Rc::clone(&world))) => result.ok(),
-            () = error_event => None,
         };
-        for process in world.processes.take() {
-            process.abort();
-            assert!(
-                process.await.err().is_none_or(|it| it.is_cancelled()),
-                "a broker has panicked"
-            );
-        }
-        assert_eq!(String::from_utf8(ERROR_EVENTS.take()).unwrap(), "");
+        world.kill_all().await;
+        assert_eq!(FAILURES.take(), "");
         result.unwrap_or_else(|| panic!("the test makes no progress"))
     })
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) queue_bytes: usize,
-    pub(super) cache_bytes: usize,
-    pub(super) checkpoint_entries: u64,
 }
 
 pub(super) struct World {
     pub(super) store: FaultyStore,
     pub(super) random: RefCell<StdRng>,
-    clock: Arc<VirtualClock>,
-    /// Of the broker that has last completed its takeover.
-    listener: RefCell<Option<mpsc::UnboundedSender<DuplexStream>>>,
-    processes: RefCell<Vec<JoinHandle<()>>>,
-    pub(super) limits: Cell<Limits>,
+    pub(super) clock: VirtualClock,
+    /// The processes that have not ended. One moves to the end when it completes its takeover.
+    pub(super) processes: RefCell<Vec<Rc<Process>>>,
+    /// Notified when a process completes its takeover, is paused or resumed, or ends.
+    pub(super) changed: Notify,
+    /// The config of the next processes, with the next two fields.
+    pub(super) config: RefCell<BrokerConfig>,
+    pub(super) cache_bytes: Cell<usize>,
+    pub(super) request_bytes: Cell<usize>,
     /// The share of the connections whose handlers are cancelled at a random `await`.
     pub(super) cancel_rate: Cell<f64>,
-}
-
-/// How a process has ended. `None` if it was killed.
-pub(super) type Exit = tokio::sync::oneshot::Receiver<Option<Error>>;
-
-/// Drops a future at the point where it waits for the `count`th time.
-async fn cancel_after<T>(mut count: usize, future: impl Future<Output = T>) -> Option<T> {
-    let mut future = pin!(future);
-    poll_fn(|context| match future.as_mut().poll(context) {
-        Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending if count <= 1 => Poll::Ready(None),
-        Poll::Pending => {
-            count -= 1;
-            Poll::Pending
-        }
-    })
-    .await
+    /// Whether a start may be refused. Otherwise a process ends only for a successor, or for a store
+    /// that keeps failing.
+    pub(super) expects_refusals: Cell<bool>,
 }
 
 impl World {
+    fn new(seed: u64) -> Self {
+        let mut config = BrokerConfig::new("localhost", 9092);
+        config.checkpoint_writes = 10;
+        Self {
+            store: FaultyStore::new(seed),
+            random: RefCell::new(StdRng::seed_from_u64(!seed)),
+            clock: VirtualClock { start: Instant::now(), suspended_ms: 0.into() },
+            processes: RefCell::default(),
+            changed: Notify::new(),
+            config: RefCell::new(config),
+            cache_bytes: Cell::new(0),
+            request_bytes: Cell::new(256 << 20),
+            cancel_rate: Cell::new(0.0),
+            expects_refusals: Cell::new(false),
+        }
+    }
+
     pub(super) fn chance(&self, probability: f64) -> bool {
         self.random.borrow_mut().random_bool(probability)
     }
@@ -143,81 +143,55 @@ impl World {
         self.random.borrow_mut().random_range(0..limit)
     }
 
+    pub(super) fn choose<T: Copy>(&self, values: &[T]) -> T {
+        values[self.below(values.len())]
+    }
+
     pub(super) fn now_ms(&self) -> i64 {
-        self.clock.monotonic().as_millis()
+        self.clock.elapsed_ms()
     }
 
     pub(super) async fn pause(&self, longest_ms: usize) {
         sleep(Duration::from_millis(1 + self.below(longest_ms) as u64)).await;
     }
 
+    /// Polls now and after each change of a process, until there is a result.
+    pub(super) async fn until<T>(&self, mut poll: impl FnMut() -> Option<T>) -> T {
+        loop {
+            if let Some(result) = poll() {
+                return result;
+            }
+            self.changed.notified().await;
+        }
+    }
+
     /// Starts a process, which is killed when it waits for the `lifetime`th time.
     pub(super) fn spawn(self: &Rc<Self>, lifetime: usize) -> Exit {
-        let (world, (sender, exit)) = (Rc::clone(self), tokio::sync::oneshot::channel());
-        let process = async move {
-            drop(sender.send(cancel_after(lifetime, Box::pin(world.process())).await));
-        };
-        self.processes.borrow_mut().push(spawn_local(process));
-        exit
+        Process::spawn(self, lifetime).1
     }
 
     /// Starts a process, and waits until it gets the new connections.
     pub(super) async fn start(self: &Rc<Self>) -> Exit {
-        self.listener.take();
-        let exit = self.spawn(usize::MAX);
-        self.connect().await;
+        let (process, mut exit) = Process::spawn(self, usize::MAX);
+        self.until(|| (process.is_serving() || process.has_ended()).then_some(())).await;
+        assert!(process.is_serving(), "the start has failed: {:?}", exit.try_recv());
         exit
     }
 
-    async fn process(&self) -> Error {
-        let Limits { queue_bytes, cache_bytes, checkpoint_entries } = self.limits.get();
-        let (advertised, seed) =
-            (("localhost".to_owned(), 9092), self.random.borrow_mut().random());
-        let clock = self.clock.clone();
-        let config =
-            Config { advertised, clock, seed, queue_bytes, cache_bytes, checkpoint_entries };
-        let broker =
-            &match Broker::take_over(Store::new(Arc::new(self.store.clone())), config).await {
-                Ok(broker) => broker,
-                Err(error) => return error,
-            };
-        let (listener, mut accepted) = mpsc::unbounded_channel();
-        self.listener.replace(Some(listener.clone()));
-        let (mut running, mut connections) = (pin!(broker.run()), FuturesUnordered::new());
-        loop {
-            tokio::select! {
-                biased;
-                // A real process takes a moment to exit, in which its handlers can still respond.
-                Some(result) = connections.next() => check_closed(result),
-                error = &mut running => {
-                    let _ = timeout(Duration::from_millis(50), connections.map(check_closed).count()).await;
-                    return error;
-                }
-                Some(stream) = accepted.recv() => {
-                    let is_cancelled = self.chance(self.cancel_rate.get());
-                    let lifetime = if is_cancelled { self.below(30) } else { usize::MAX };
-                    connections.push(cancel_after(lifetime, serve(broker, stream, [127, 0, 0, 1].into())));
-                }
-            }
+    pub(super) async fn kill_all(&self) {
+        for process in self.processes.borrow().iter() {
+            process.kill();
         }
+        self.until(|| self.processes.borrow().is_empty().then_some(())).await;
+    }
+
+    /// Waits for a process that serves. Of several, it is the last to have completed its takeover.
+    pub(super) async fn owner(&self) -> Rc<Process> {
+        self.until(|| self.processes.borrow().iter().rfind(|it| it.is_serving()).cloned()).await
     }
 
     /// Waits until a broker accepts a connection.
     pub(super) async fn connect(&self) -> DuplexStream {
-        loop {
-            let (client, server) = tokio::io::duplex(1 << 20);
-            if self.listener.borrow().as_ref().is_some_and(|it| it.send(server).is_ok()) {
-                return client;
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
-}
-
-/// The clients send only valid requests, but may disconnect before a response. The broker closes
-/// a connection after a write whose outcome is unknown.
-fn check_closed(result: Option<Result<(), Box<dyn std::error::Error + Send + Sync>>>) {
-    if let Some(Err(error)) = result {
-        assert!(error.is::<io::Error>() || error.to_string() == "a write has failed", "{error}");
+        self.owner().await.connect()
     }
 }
