@@ -418,7 +418,7 @@ impl Broker {
         }
         for &part in &load.unlisted_parts {
             // A checkpoint of an earlier broker may still list it.
-            self.logs.objects.add_obsolete(Object(Kind::Index, part), self.logs.next_write);
+            self.logs.objects.add_obsolete_part(part, self.logs.next_write);
         }
         self.planned = PlannedTopics::new(&self.logs);
         self.journal = Journal::new(&self.config, self.logs.next_write);

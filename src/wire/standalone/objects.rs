@@ -30,7 +30,7 @@ pub(super) struct Objects {
     /// The two newest checkpoints that are known to be whole, or 0.
     older_checkpoint: u64,
     pub(super) newest_checkpoint: u64,
-    /// The least checkpoint that does without all obsolete writes that had records.
+    /// The least checkpoint that does without all obsolete writes that had records, and their index.
     records_checkpoint: u64,
 }
 
@@ -66,7 +66,7 @@ impl Objects {
             && let Some(part) = self.parts.remove(&end)
         {
             // The checkpoints that have begun before this write list the part.
-            self.add_obsolete(Object(Kind::Index, part), next_write + 1);
+            self.add_obsolete_part(part, next_write + 1);
         }
     }
 
@@ -85,6 +85,12 @@ impl Objects {
     pub(super) fn add_obsolete_records(&mut self, write: u64) {
         self.add_obsolete(Object(Kind::Write, write), write + 1);
         self.records_checkpoint = self.records_checkpoint.max(write + 1);
+    }
+
+    /// Notes an obsolete object of the index, for which an idle broker takes checkpoints too.
+    pub(super) fn add_obsolete_part(&mut self, part: u64, least_checkpoint: u64) {
+        self.add_obsolete(Object(Kind::Index, part), least_checkpoint);
+        self.records_checkpoint = self.records_checkpoint.max(least_checkpoint);
     }
 
     /// Whether deleted records wait for further checkpoints.
