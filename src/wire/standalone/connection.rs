@@ -86,7 +86,9 @@ impl Connection {
     fn next_frame(&mut self) -> Option<Bytes> {
         let preamble = Preamble::read(self.unstarted.front()?);
         let is_produce = preamble.is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
-        let is_first = self.committing.is_empty() && self.unsent.is_empty();
+        // After a disconnect nothing is sent, and a batch with `acks=0` may follow.
+        let is_first =
+            self.committing.is_empty() && (self.unsent.is_empty() || self.is_disconnected);
         if self.current.is_none() && (is_produce || is_first) {
             self.unstarted.pop_front()
         } else {
