@@ -4,6 +4,7 @@
 use crate::lease::{Claim, Lease};
 use crate::memory::RequestMemory;
 use crate::store::{Error, Store};
+use crate::throttle::Throttle;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -56,6 +57,8 @@ struct State {
 pub(crate) struct Broker {
     pub(crate) memory: RequestMemory,
     pub(crate) pipelined_requests_max: usize,
+    /// For the connections that are closed for a limit.
+    pub(crate) refusals: Throttle,
     clock: Arc<dyn Clock + Send + Sync>,
     store: Store,
     lease: Lease,
@@ -77,6 +80,7 @@ impl Broker {
         Ok(Self {
             memory: RequestMemory::new(config.request_bytes),
             pipelined_requests_max,
+            refusals: Throttle::default(),
             lease: claim.into_lease(Arc::clone(&config.clock)).await,
             clock: config.clock,
             store,

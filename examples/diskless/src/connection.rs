@@ -13,7 +13,8 @@ use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -51,8 +52,12 @@ pub(crate) async fn serve(
     stream: impl AsyncRead + AsyncWrite,
     peer: IpAddr,
 ) -> Result<()> {
-    let (id, Inbox { responses, closed }) = broker.connect(peer)?;
-    let connection = Connection { broker, id, unanswered: watch::Sender::default() };
+    let (id, Inbox { responses, closed }) = match broker.connect(peer) {
+        // The broker has logged it.
+        Err(CallError::TooManyConnections) => return Ok(()),
+        result => result?,
+    };
+    let connection = Connection { broker, id, peer, unanswered: watch::Sender::default() };
     let (reader, writer) = tokio::io::split(stream);
     tokio::select! {
         biased;
@@ -66,6 +71,7 @@ pub(crate) async fn serve(
 struct Connection<'a> {
     broker: &'a Broker,
     id: ConnectionId,
+    peer: IpAddr,
     /// The requests whose responses are not written yet.
     unanswered: watch::Sender<VecDeque<Head>>,
 }
@@ -77,15 +83,24 @@ impl Drop for Connection<'_> {
 }
 
 impl Connection<'_> {
+    /// Ends the connection for a limit.
+    fn refuse<T>(&self, reason: &'static str) -> Result<T> {
+        if self.broker.refusals.is_due() {
+            warn!(peer = %self.peer, reason, "a connection is closed");
+        }
+        Err(io::Error::other(reason).into())
+    }
+
     /// Reads ahead, so that one put carries all that a producer has in flight, and so that the end of
     /// the stream is noticed while a fetch waits.
     async fn read_requests(&self, mut reader: impl AsyncBufRead + Unpin) -> Result<()> {
         let mut unanswered = self.unanswered.subscribe();
         while !reader.fill_buf().await?.is_empty() {
             let length = reader.read_u32().await?.try_into()?;
-            self.broker.memory.check_length(length)?;
-            if length < size_of::<i16>() {
-                return Err("a request is too short".into());
+            if length > self.broker.memory.frame_bytes_max {
+                return self.refuse("a request is too large");
+            } else if length < size_of::<i16>() {
+                return self.refuse("a request is too short");
             }
             let head = Head { length, api_key: reader.read_i16().await? };
             unanswered.wait_for(|it| self.has_room(it, head)).await?;
@@ -122,9 +137,12 @@ impl Connection<'_> {
             let start = Instant::now();
             let arrived = tokio::select! {
                 biased;
-                arrived = timeout(FRAME_TIMEOUT.saturating_sub(stalled), reader.fill_buf()) => arrived??,
+                arrived = reader.fill_buf() => arrived?,
+                () = sleep(FRAME_TIMEOUT.saturating_sub(stalled)) => {
+                    return self.refuse("a request has stalled");
+                }
                 () = memory.shortage_after(PATIENCE.saturating_sub(stalled)), if is_shared => {
-                    return Err(HOARDING.into());
+                    return self.refuse(HOARDING);
                 }
             };
             stalled += start.elapsed();
@@ -150,7 +168,7 @@ impl Connection<'_> {
                 biased;
                 // It is the only request, so the next change is its response.
                 changed = unanswered.changed() => changed?,
-                () = self.broker.memory.shortage_after(PATIENCE) => return Err(HOARDING.into()),
+                () = self.broker.memory.shortage_after(PATIENCE) => return self.refuse(HOARDING),
             }
         }
     }

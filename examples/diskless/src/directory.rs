@@ -170,3 +170,53 @@ fn tolerate<T>(kinds: &[ErrorKind], result: io::Result<T>) -> io::Result<Option<
         result => result.map(Some),
     }
 }
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    const NAME: &str = "journal/00000000000000000001";
+
+    /// Runs a test with a store `store` in an empty folder.
+    fn with_store(test: impl FnOnce(&Path, &Directory)) {
+        let folder = std::env::temp_dir().join(format!("diskless-{}", rand::random::<u64>()));
+        test(&folder, &Directory::open(&folder.join("store")).unwrap());
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_was_moved_away_fails_until_it_is_back() {
+        with_store(|folder, directory| {
+            let (path, moved) = (folder.join("store"), folder.join("moved"));
+            fs::rename(&path, &moved).unwrap();
+            assert!(directory.create(NAME, b"object").is_err());
+            assert!(!path.exists());
+
+            fs::create_dir(&path).unwrap();
+            assert!(directory.create(NAME, b"object").is_err());
+            assert!(directory.read(NAME, None).is_err());
+            assert!(directory.list("journal/", "").is_err());
+            assert!(directory.delete(NAME).is_err());
+            fs::remove_dir(&path).unwrap();
+
+            fs::rename(&moved, &path).unwrap();
+            assert!(directory.list("journal/", "").unwrap().is_empty());
+            assert!(directory.create(NAME, b"object").unwrap());
+            assert_eq!(directory.read(NAME, Some(3..9)).unwrap().unwrap(), "ect");
+        });
+    }
+
+    #[test]
+    fn only_staging_files_are_removed() {
+        with_store(|folder, directory| {
+            directory.create(NAME, b"object").unwrap();
+            for name in [&format!("{NAME}#1"), "journal/notes#1", "notes"] {
+                fs::write(folder.join("store").join(name), "").unwrap();
+            }
+            directory.remove_staging_files().unwrap();
+            let mut names = directory.list("journal/", "").unwrap();
+            names.sort();
+            assert_eq!(names, [NAME, "journal/notes#1"]);
+        });
+    }
+}

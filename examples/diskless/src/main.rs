@@ -10,6 +10,7 @@
 //! | `lease.rs` | keeps a former owner of the store from answering |
 //! | `store.rs`, `cache.rs` | the requests to the storage |
 //! | `bucket.rs`, `directory.rs` | the two kinds of storage |
+//! | `resources.rs` | the process's descriptors and address space |
 //! | `pattern.rs`, `throttle.rs` | regular expressions; the rate of log events |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
@@ -22,6 +23,7 @@ mod directory;
 mod lease;
 mod memory;
 mod pattern;
+mod resources;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -45,11 +47,6 @@ use tracing::{debug, info, warn};
 
 /// The exit status after a takeover by another broker. A supervisor must not restart this one.
 const FENCED: u8 = 3;
-const MAX_CONNECTIONS: usize = 1000;
-/// How many sockets beyond the limit are accepted, each to replace an idle connection or be closed.
-const SPARE_SOCKETS: usize = 8;
-/// For the spare sockets, the process itself, and all requests to the store but the reads of fetches.
-const RESERVED_DESCRIPTORS: usize = 64;
 
 /// A Kafka-compatible broker whose state is in an object store. A second one on the same store
 /// takes over, and the first exits with status 3.
@@ -80,9 +77,9 @@ struct Args {
     #[arg(value_parser = clap::value_parser!(u16).range(..=60_000))]
     put_interval_ms: u16,
     /// Memory for requests, responses and the cache; the index and the groups come on top
-    #[arg(long, value_name = "MIB", default_value_t = 1024)]
-    #[arg(value_parser = clap::value_parser!(u32).range(256..=1 << 20))]
-    memory_mib: u32,
+    #[arg(long, value_name = "MIB", default_value_t = resources::default_memory_mib())]
+    #[arg(value_parser = clap::value_parser!(u64).range(resources::MIN_MEMORY_MIB..=1 << 20))]
+    memory_mib: u64,
 }
 
 fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
@@ -91,17 +88,10 @@ fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
     parsed.ok_or("expected HOST:PORT")
 }
 
-/// Returns the limits on connections and on the reads of fetches, which leave the store its descriptors.
-fn share_descriptors(descriptors: usize) -> (usize, usize) {
-    let reads = (descriptors / 8).clamp(1, store::MAX_READS);
-    let reserved = RESERVED_DESCRIPTORS.min(descriptors / 2);
-    (descriptors.saturating_sub(reserved + reads).clamp(1, MAX_CONNECTIONS), reads)
-}
-
 fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     let advertised = args.advertised.clone();
     let (host, port) = advertised.unwrap_or_else(|| (address.ip().to_string(), address.port()));
-    let memory_bytes = usize::try_from(u64::from(args.memory_mib) << 20).unwrap_or(usize::MAX);
+    let memory_bytes = usize::try_from(args.memory_mib << 20).unwrap_or(usize::MAX);
     let mut broker = BrokerConfig::new(host, port).with_regex_compiler(pattern::compile);
     broker.default_partitions = 3;
     broker.topic_defaults.insert("retention.ms".into(), args.retention_ms.to_string());
@@ -124,7 +114,7 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
 }
 
 async fn accept(listener: TcpListener, broker: &Arc<Broker>, connections_max: usize) -> Infallible {
-    let sockets = Arc::new(Semaphore::new(connections_max + SPARE_SOCKETS));
+    let sockets = Arc::new(Semaphore::new(connections_max + resources::SPARE_SOCKETS));
     let failures = Throttle::default();
     loop {
         let permit = Arc::clone(&sockets).acquire_owned().await;
@@ -157,12 +147,7 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     let listener =
         listener.map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     let address = listener.local_addr()?;
-    let descriptors = rlimit::increase_nofile_limit(2 * MAX_CONNECTIONS as u64)?;
-    let (connections_max, reads_max) =
-        share_descriptors(descriptors.try_into().unwrap_or(usize::MAX));
-    if connections_max < MAX_CONNECTIONS {
-        info!(descriptors, connections_max, "the limit on open files lowers that on connections");
-    }
+    let (connections_max, reads_max) = resources::share_descriptors()?;
     let config = config(&args, address, connections_max);
     config.broker.validate()?;
     let store = Store::open(&args.store)?.with_reads_max(reads_max);
@@ -175,11 +160,20 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     }
 }
 
-#[tokio::main]
-async fn main() -> ExitCode {
+fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    resources::limit_malloc_arenas();
     let args = Args::parse();
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    let Err(error) = run(args).await;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime =
+        runtime.enable_all().max_blocking_threads(resources::MAX_BLOCKING_THREADS).build();
+    let Err(error) = runtime.map_err(Into::into).and_then(|runtime| {
+        let result = runtime.block_on(run(args));
+        // A call of a file may hang.
+        runtime.shutdown_background();
+        result
+    });
     eprintln!("error: {error}");
     match error.downcast_ref() {
         Some(store::Error::Fenced) => FENCED.into(),

@@ -16,11 +16,10 @@ const MAX_FRAME_BYTES: usize = 16 << 20;
 const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct RequestMemory {
-    frame_bytes_max: usize,
+    pub(crate) frame_bytes_max: usize,
     common: Arc<Semaphore>,
     reserve: Arc<Semaphore>,
     shortages: Throttle,
-    large_frames: Throttle,
 }
 
 impl RequestMemory {
@@ -31,18 +30,7 @@ impl RequestMemory {
             common: Arc::new(Semaphore::new((bytes - frame_bytes_max).min(Semaphore::MAX_PERMITS))),
             reserve: Arc::new(Semaphore::new(frame_bytes_max)),
             shortages: Throttle::default(),
-            large_frames: Throttle::default(),
         }
-    }
-
-    pub(crate) fn check_length(&self, length: usize) -> Result<(), &'static str> {
-        if length <= self.frame_bytes_max {
-            return Ok(());
-        }
-        if self.large_frames.is_due() {
-            warn!(length, limit = self.frame_bytes_max, "a request is too large");
-        }
-        Err("a request is too large")
     }
 
     /// Waits until a frame has the memory for `count` more bytes.

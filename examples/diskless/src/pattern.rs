@@ -20,3 +20,29 @@ pub(crate) fn compile(pattern: &str) -> Option<IdMatcher> {
     let regex = Regex::builder().configure(config).build_from_hir(&anchored).ok()?;
     Some(Box::new(move |name| regex.is_match(name)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::compile;
+
+    #[test]
+    fn a_pattern_matches_whole_names() {
+        for (pattern, name, matches) in [
+            ("orders", "orders-eu", false),
+            ("a|b", "ab", false),
+            ("a|ab", "ab", true),
+            (r"(?i)ORDERS-\w+\.\d", "orders-eu.1", true),
+            ("größe.*", "größe-ä", true),
+        ] {
+            assert_eq!(compile(pattern).unwrap()(name), matches, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_or_large_pattern_is_refused() {
+        for pattern in ["a)|(b", r"\Qa\E", r"\pL", r"[\w-.]", "(a{1000}){1000}", &"a".repeat(5000)]
+        {
+            assert!(compile(pattern).is_none(), "{pattern}");
+        }
+    }
+}
