@@ -6,15 +6,13 @@ use crate::net::server::ConnectionState;
 use crate::stats::Stats;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
-use kafka_coordination::wire::fields::IntendedNodeFields;
+use kafka_coordination::wire::dispatch::check_api_versions;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
 use std::ops::RangeInclusive;
 
 /// The first version with the client software name and version (KIP-511).
 const FIRST_VERSION_WITH_SOFTWARE: i16 = 3;
-/// The first version with the cluster id and node id that the client expects (KIP-1242).
-const FIRST_VERSION_WITH_INTENDED_NODE: i16 = 5;
 /// The length to which a client software name or version is truncated in the statistics.
 const MAX_SOFTWARE_NAME_LEN: usize = 64;
 
@@ -26,21 +24,13 @@ pub(super) fn handle(
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let cache = handler.metadata_source.cache();
-    let reject = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
+    if let Err(error) = check_api_versions(request, version, &cache.node.cluster_id, cache.node.id)
+    {
+        return ApiVersionsResponse::default().with_error_code(error.code());
+    }
     if version >= FIRST_VERSION_WITH_SOFTWARE {
         let (name, software_version) =
             (&request.client_software_name, &request.client_software_version);
-        if !is_valid_software_name(name) || !is_valid_software_name(software_version) {
-            return reject(ErrorCode::InvalidRequest);
-        }
-        if version >= FIRST_VERSION_WITH_INTENDED_NODE {
-            match (request.cluster_id().as_deref(), request.node_id()) {
-                (None, -1) => {}
-                (None, _) | (Some(_), -1) => return reject(ErrorCode::InvalidRequest),
-                (Some(cluster), id) if cluster == cache.node.cluster_id && id == cache.node.id => {}
-                _ => return reject(ErrorCode::RebootstrapRequired),
-            }
-        }
         peer.client = stats.client(truncate_name(name), truncate_name(software_version));
         peer.client.connections.add(1);
     }
@@ -78,14 +68,4 @@ fn entry(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
 
 fn truncate_name(name: &str) -> &str {
     name.get(..MAX_SOFTWARE_NAME_LEN).unwrap_or(name)
-}
-
-/// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, with a
-/// letter or digit first and last.
-fn is_valid_software_name(name: &str) -> bool {
-    let is_legal_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
-    let bytes = name.as_bytes();
-    bytes.iter().copied().all(is_legal_byte)
-        && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
-        && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
 }

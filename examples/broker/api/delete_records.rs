@@ -1,17 +1,12 @@
 //! `DeleteRecords`: advances the log start offsets of partitions, and waits until the followers
 //! have advanced theirs.
 
-use super::dedup::dedup_partitions;
 use crate::access::Requester;
-use crate::internal::is_internal;
 use crate::tasks::block;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::access::{Operation, Resource};
-use kafka_protocol::messages::delete_records_response::{
-    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
-};
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use kafka_coordination::wire::dispatch::delete_records;
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, RequestHeader};
 use std::io;
 use std::sync::Arc;
 use tracing::warn;
@@ -20,46 +15,38 @@ pub(super) async fn handle(
     topics: Arc<Topics>,
     store_checkpoints: impl FnOnce() -> io::Result<()>,
     requester: Requester<'_>,
+    header: &RequestHeader,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
-    let by_topic = request.topics.into_iter().map(|topic| (topic.name, topic.partitions));
-    let deleted = dedup_partitions(by_topic, |it| it.partition_index).map(|(name, partitions)| {
-        let allowed = requester.authorize(Operation::Delete, Resource::Topic(&name));
-        let partitions = partitions.map(|(partition, _)| {
-            let deleted =
-                allowed.and_then(|()| match topics.partition(&name, partition.partition_index) {
-                    Err(error @ ErrorCode::UnknownTopicOrPartition) => Err(error),
-                    _ if is_internal(&name) => Err(ErrorCode::InvalidTopicException),
-                    found => {
-                        found.and_then(|it| it.delete_records(partition.offset, request.timeout_ms))
-                    }
-                });
-            (partition.partition_index, deleted)
-        });
-        (partitions.collect::<Vec<_>>(), name)
-    });
+    let timeout_ms = request.timeout_ms;
+    let mut waits = Vec::new();
+    let delete = |name: &str, index, offset| {
+        waits.push(topics.partition(name, index)?.delete_records(offset, timeout_ms)?);
+        // The wait has the low watermark.
+        Ok(-1)
+    };
+    let mut response = delete_records(request, &requester.context(&topics, header), delete);
     // All partitions wait concurrently. The waits must not keep a deleted topic in memory.
-    let deleted: Vec<_> = deleted.collect();
     drop(topics);
-    let is_stored = deleted.iter().flat_map(|it| &it.0).all(|it| it.1.is_err())
+    let is_stored = waits.is_empty()
         || block(store_checkpoints)
             .inspect_err(|error| warn!("log start offsets are not stored: {error}"))
             .is_ok();
-    let mut response = DeleteRecordsResponse::default();
-    for (partitions, name) in deleted {
-        let mut topic = DeleteRecordsTopicResult::default().with_name(name);
-        for (index, deleted) in partitions {
-            let (error, low_watermark) = match deleted {
-                Ok(_) if !is_stored => (ErrorCode::KafkaStorageError, -1),
-                Ok(pending) => pending.outcome().await,
-                Err(error) => (error, -1),
-            };
-            let result = DeleteRecordsPartitionResult::default().with_partition_index(index);
-            topic
-                .partitions
-                .push(result.with_low_watermark(low_watermark).with_error_code(error.code()));
+    let mut waits = waits.into_iter();
+    for topic in &mut response.topics {
+        for result in &mut topic.partitions {
+            if result.error_code == 0
+                && let Some(wait) = waits.next()
+            {
+                let (error, low_watermark) = if is_stored {
+                    wait.outcome().await
+                } else {
+                    (ErrorCode::KafkaStorageError, -1)
+                };
+                result.error_code = error.code();
+                result.low_watermark = low_watermark;
+            }
         }
-        response.topics.push(topic);
     }
     response
 }

@@ -1,6 +1,5 @@
 //! The creation of the changelog and repartition topics of streams groups, in the background.
 
-use super::topics;
 use crate::metadata::MetadataSource;
 use crate::peers::ForwardedClient;
 use crate::sync::lock;
@@ -8,9 +7,10 @@ use crate::tasks::Spawner;
 use kafka_coordination::broker::InternalTopics;
 use kafka_coordination::group::streams::StreamsHeartbeatResponse;
 use kafka_coordination::group_record::InternalTopic;
+use kafka_coordination::wire::dispatch::{Context, TopicAdmin as _};
 use kafka_coordination::{Clock, ErrorCode, SystemClock};
-use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::{CreateTopicsRequest, RequestHeader};
 use kafka_protocol::protocol::StrBytes;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
@@ -71,7 +71,12 @@ impl InternalTopicCreator {
             MetadataSource::Quorum(quorum) => {
                 quorum.controller.create_topics(&request, Some(client)).await
             }
-            MetadataSource::Local(local) => Ok(topics::create(local, &request)),
+            MetadataSource::Local(local) => {
+                // A single node has no authorizer.
+                let (header, topics) = (RequestHeader::default(), local.topics());
+                let context = Context::new(&header, client.address, topics.image(), 0, 0);
+                Ok((&**local).create_topics(&request, &context))
+            }
         };
         let failed = |name: &str, message: &str| {
             lock(&self.attempts).failed(name, message, self.clock.monotonic());

@@ -18,13 +18,11 @@ mod forward;
 mod internal_topics;
 mod list_offsets;
 mod memory;
-mod partitions;
 mod produce;
 mod scram;
 pub(crate) mod served;
 mod share;
 mod streams;
-mod topics;
 
 use crate::access::{Hook, Meter, Requester};
 use crate::broker::Broker;
@@ -37,7 +35,7 @@ use cluster::ClusterHandler;
 pub(crate) use faults::{Probability, ResponseFaults};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::access::{Operation, Permissions, Resource};
-use kafka_coordination::wire::dispatch::ProduceOutcome;
+use kafka_coordination::wire::dispatch::{ProduceOutcome, TopicAdmin as _};
 use kafka_coordination::wire::fetch::replica_id;
 use kafka_coordination::wire::streams::StreamsApi;
 use kafka_coordination::wire::{Preamble, decode_request, dispatch};
@@ -284,7 +282,7 @@ async fn respond(
         }
         RequestKind::DeleteRecords(request) => {
             let store = || broker.logs.checkpoint(&broker.replicas);
-            delete_records::handle(cache.topics(), store, requester, request).await.into()
+            delete_records::handle(cache.topics(), store, requester, header, request).await.into()
         }
         RequestKind::OffsetForLeaderEpoch(request) => {
             list_offsets::for_leader_epoch(&cache.topics(), requester, header, &request).into()
@@ -319,18 +317,22 @@ async fn respond(
         }
         RequestKind::DescribeConfigs(request) => {
             let (defaults, is_clustered) = (&publisher.defaults, args.is_clustered());
-            configs::describe::handle(cache, defaults, is_clustered, requester, request).into()
+            configs::describe::handle(cache, defaults, is_clustered, requester, header, &request)
+                .into()
         }
         // Single node only: a broker in a cluster has already forwarded these requests to the
         // controller.
         RequestKind::CreateTopics(request) => {
-            topics::create(metadata_source.local()?, &request).into()
+            let mut local = metadata_source.local()?;
+            local.create_topics(&request, &requester.context(&cache.topics(), header)).into()
         }
         RequestKind::DeleteTopics(request) => {
-            topics::delete(metadata_source.local()?, version, request).into()
+            let mut local = metadata_source.local()?;
+            local.delete_topics(&request, &requester.context(&cache.topics(), header)).into()
         }
         RequestKind::CreatePartitions(request) => {
-            partitions::handle(metadata_source.local()?, request).into()
+            let mut local = metadata_source.local()?;
+            local.create_partitions(&request, &requester.context(&cache.topics(), header)).into()
         }
         RequestKind::AlterConfigs(request) => {
             configs::alter::legacy(metadata_source.local()?, request).into()

@@ -260,13 +260,4 @@ impl TopicConfig {
         });
         ignored.map(|(name, _)| name.as_str())
     }
-
-    /// The effective value, and its source.
-    pub(crate) fn value(
-        &self,
-        defaults: &BrokerDefaults,
-        definition: &ConfigDefinition,
-    ) -> (String, ConfigSource) {
-        defaults.resolve(&self.overrides, ConfigSource::Topic, definition)
-    }
 }

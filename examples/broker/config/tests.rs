@@ -61,7 +61,9 @@ fn each_topic_config_has_its_source() {
     let args = Args { retention_bytes: Some(5_000), ..Args::default() };
     let defaults = BrokerDefaults::of(&args);
     let config = TopicConfig::new(&defaults, overrides(&[("retention.ms", "7")])).unwrap();
-    let value = |name| config.value(&defaults, find(DEFINITIONS, name).unwrap());
+    let value = |name| {
+        defaults.resolve(config.overrides(), ConfigSource::Topic, find(DEFINITIONS, name).unwrap())
+    };
     assert_eq!(value("retention.ms"), ("7".to_owned(), ConfigSource::Topic));
     assert_eq!(value("retention.bytes"), ("5000".to_owned(), ConfigSource::StaticBroker));
     assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), ConfigSource::Default));

@@ -6,8 +6,8 @@
 
 use super::{LocalLog, Log};
 use crate::storage::Priority;
-use kafka_coordination::Timestamp;
 use kafka_coordination::log::{LogConfig, expired_segments};
+use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 
 impl LocalLog {
@@ -44,7 +44,13 @@ impl Log {
         Some(expired.start_offset).filter(|start| *start > self.state.start_offset())
     }
 
+    /// The offset below which a `DeleteRecords` request may delete the records.
+    pub(crate) fn deletion_offset(&self, requested: i64) -> Result<i64, ErrorCode> {
+        self.local.config.topic.deletion_offset(requested, self.state.high_watermark())
+    }
+
     /// Whether `cleanup.policy` allows `DeleteRecords`.
+    #[cfg(test)]
     pub(crate) const fn may_delete_records(&self) -> bool {
         self.local.config.topic.delete || !self.local.config.topic.compact
     }

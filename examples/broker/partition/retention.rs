@@ -7,9 +7,6 @@ use kafka_coordination::ErrorCode;
 use std::io;
 use std::sync::MutexGuard;
 
-/// The `DeleteRecords` offset that selects the high watermark.
-const HIGH_WATERMARK: i64 = -1;
-
 impl Partition {
     /// Serves one partition of `DeleteRecords`. Store the checkpoints before the response.
     pub(crate) fn delete_records(
@@ -30,12 +27,7 @@ impl Partition {
     fn check_deletion(&self, offset: i64) -> Result<i64, ErrorCode> {
         let log = self.log_with_current_hwm();
         log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        if !log.may_delete_records() {
-            return Err(ErrorCode::PolicyViolation);
-        }
-        let high_watermark = log.state.high_watermark();
-        let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
-        (0..=high_watermark).contains(&offset).then_some(offset).ok_or(ErrorCode::OffsetOutOfRange)
+        log.deletion_offset(offset)
     }
 
     /// Deletes the records that exceed the retention size or time. The log start offset may have
