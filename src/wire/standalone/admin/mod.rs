@@ -92,6 +92,8 @@ impl Broker {
     }
 
     /// Why a topic cannot be created, however often the client asks.
+    ///
+    /// Deviation: Kafka only logs the reason, and the client retries until its timeout.
     fn auto_creation_error(&self, name: &str) -> Option<ErrorCode> {
         let partitions = self.config.default_partitions.unsigned_abs() as usize;
         if self.planned.find(name).is_some() {

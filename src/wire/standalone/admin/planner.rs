@@ -136,10 +136,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Counts new partitions against the limits.
-    fn reserve(&mut self, partitions: usize) -> Result<(), ApiError> {
+    fn reserve(&mut self, partitions: usize, validate_only: bool) -> Result<(), ApiError> {
         self.check_queue()?;
         self.note_lookup(self.planned.partition_count() == self.logs.partition_count);
-        if !self.planned.has_room(partitions, self.config) {
+        // The partitions that this request has only validated are not among the planned ones.
+        let validated = if validate_only { self.added_partitions } else { 0 };
+        if !self.planned.has_room(validated + partitions, self.config) {
             self.reached_limit = Some("partitions_max");
             let max = self.config.partitions_max;
             let message = format!("The broker may not have more than {max} partitions.");
@@ -214,7 +216,7 @@ impl TopicAdmin for Planner<'_> {
             return Err(prohibited_topic(name));
         }
         self.check_configs(configs)?;
-        self.reserve(partitions.unsigned_abs() as usize)?;
+        self.reserve(partitions.unsigned_abs() as usize, validate_only)?;
         if validate_only {
             return Ok(TopicId::ZERO);
         }
@@ -236,7 +238,7 @@ impl TopicAdmin for Planner<'_> {
         if self.added_partitions + added > MAX_NEW_PARTITIONS {
             return Err(excessive_partitions());
         }
-        self.reserve(added)?;
+        self.reserve(added, validate_only)?;
         if !validate_only {
             self.planned.remove(id);
             self.planned.insert(id, name, count);
