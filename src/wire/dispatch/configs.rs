@@ -54,8 +54,9 @@ const DEFAULT_CONFIG: i8 = 5;
 ///     .with_configuration_keys(Some(vec!["cleanup.policy".into()]));
 /// let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
 ///
+/// let definitions = TopicConfig::DEFINITIONS;
 /// let response = describe_configs(&request, &context, 1, |kind, name| match (kind, name) {
-///     (2, "orders") => Ok(TopicConfig::DEFINITIONS.iter().map(|it| it.describe(None, [])).collect()),
+///     (2, "orders") => Ok(definitions.iter().map(|it| it.describe(None, [])).collect()),
 ///     (2, _) => Err((ErrorCode::UnknownTopicOrPartition, String::new())),
 ///     _ => Err((ErrorCode::InvalidRequest, format!("Unsupported resource type: {kind}"))),
 /// });
