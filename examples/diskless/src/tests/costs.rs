@@ -75,26 +75,6 @@ fn a_waiting_fetch_gets_each_batch_once() {
     });
 }
 
-#[test]
-fn ten_times_the_history_costs_a_takeover_no_more_gets() {
-    let gets = [25, 255].map(|entries| {
-        run(0, async |world| {
-            world.start().await;
-            let mut client = Client::new(&world);
-            client.create_topic(1).await;
-            for _ in 0..entries {
-                client.produce([0], "record").await;
-            }
-            let before = world.store.behaviour().gets;
-            world.start().await;
-            let gets = world.store.behaviour().gets - before;
-            assert_eq!(Client::new(&world).read_all(0).await.len(), entries);
-            gets
-        })
-    });
-    assert!(2 * gets[1] <= 3 * gets[0], "{gets:?}");
-}
-
 /// Runs `reads`, while a member of a group sends heartbeats and a producer writes. Returns the longest time
 /// that a heartbeat and a produce have taken together.
 async fn delay_beside(world: &Rc<World>, reads: impl Future<Output = ()>) -> Duration {

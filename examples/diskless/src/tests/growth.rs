@@ -116,6 +116,34 @@ fn start_requests(objects: &Objects) -> usize {
     })
 }
 
+/// The index is in objects that are written once, so that checkpoints do not grow with it. A start reads each.
+#[test]
+fn ten_times_the_history_costs_a_start_no_more_requests_than_its_index() {
+    const PARTITIONS: i32 = 4;
+    let [few, many] = [30, 300].map(|entries| {
+        // The length of a replay depends on the time since the last checkpoint.
+        let samples = run(0, async |world| {
+            world.start().await;
+            let mut client = Client::new(&world);
+            client.create_topic(PARTITIONS).await;
+            let mut samples = Vec::new();
+            for entry in 0..entries + 30 {
+                client.produce(0..PARTITIONS, "record").await;
+                if entry >= entries && entry % 3 == 0 {
+                    samples.push((world.store.contents(), world.store.names("index").len()));
+                }
+            }
+            world.start().await;
+            assert_eq!(Client::new(&world).read_all(0).await.len(), entries + 30);
+            assert!(world.store.names("index").len() <= (entries + 30) / 20);
+            samples
+        });
+        samples.iter().map(|(objects, index)| start_requests(objects) - index).sum::<usize>()
+    });
+    println!("the lists and gets of ten starts, without those of the index: {few} and {many}");
+    assert!(2 * many <= 3 * few);
+}
+
 /// Kills the owner, and returns what its end has freed.
 async fn memory_of_owner(world: &World) -> usize {
     let broker = world.owner().await.broker();

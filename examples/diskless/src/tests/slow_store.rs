@@ -8,7 +8,6 @@ use super::objects::number;
 use super::producer::{DeliveryTimeout, Producer};
 use super::takeovers::with_records;
 use super::world::run;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_coordination::wire::kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ProduceRequest,
@@ -80,14 +79,15 @@ fn a_deletion_waits_for_the_read_of_its_object() {
             sleep(Duration::from_millis(100)).await;
             admin.delete_records(0, 1).await;
             sleep(Duration::from_secs(5)).await;
-            let older_checkpoint = world.store.names("checkpoints").remove(0);
+            let older_checkpoint =
+                world.store.names("checkpoints").into_iter().nth_back(1).unwrap();
             assert!(number(&older_checkpoint) > number(&name), "a start needs the object");
             assert!(world.store.names("journal").contains(&name));
         };
         let mut consumer = Client::new(&world);
         let offset = &mut 0;
         let (fetched, ()) = tokio::join!(consumer.try_fetch(0, offset, 0, 0), deletion);
-        assert_eq!(fetched.unwrap_err(), ErrorCode::OffsetOutOfRange);
+        assert_eq!(fetched.unwrap().records, [], "its records are deleted by now");
         sleep(Duration::from_secs(1)).await;
         assert!(!world.store.names("journal").contains(&name));
     });

@@ -81,7 +81,7 @@ impl Faults {
         let mut steps =
             vec![Step::Outage, Step::DamagedCheckpoint, Step::PausedOwner, Step::PausedStarter];
         steps.retain(|_| world.chance(0.5));
-        steps.extend([Step::Takeover; 3]);
+        steps.extend([Step::Takeover; 2]);
         steps.shuffle(&mut *world.random.borrow_mut());
         let mut clients = pin!(maybe_done(clients));
         let script = async {

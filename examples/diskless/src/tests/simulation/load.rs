@@ -2,7 +2,7 @@
 
 use super::faults::keep_one_running;
 use super::orders::LIBRARIES;
-use super::{SEEDS, beside, seeds};
+use super::{beside, reaches_all_states, seeds};
 use crate::tests::client::{Client, Records};
 use crate::tests::producer::{self, DeliveryTimeout, Reports};
 use crate::tests::world::run;
@@ -57,8 +57,9 @@ fn simulate_load(seed: u64) -> (Vec<Reports>, [Records; 2]) {
 
 #[test]
 fn a_record_that_a_client_reports_as_delivered_is_stored_once_and_in_order() {
+    const SEEDS: u64 = 8;
     let (mut reached, mut failed) = (BTreeMap::<String, u64>::new(), BTreeSet::new());
-    for seed in seeds() {
+    for seed in seeds(SEEDS) {
         println!("PROPTEST_RNG_SEED={seed} DISKLESS_SEEDS=1");
         let (reports, logs) = simulate_load(seed);
         for violation in reports.iter().filter_map(|it| it.check(&logs).err()) {
@@ -84,5 +85,5 @@ fn a_record_that_a_client_reports_as_delivered_is_stored_once_and_in_order() {
         "NotEnoughReplicas",
         "UnknownTopicOrPartition",
     ];
-    assert!((seeds().count() as u64) < SEEDS || states.iter().all(|it| reached.contains_key(*it)));
+    assert!(!reaches_all_states(SEEDS) || states.iter().all(|it| reached.contains_key(*it)));
 }

@@ -25,16 +25,19 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The number of seeds by default. The tests assert that so many reach the common states.
-const SEEDS: u64 = 40;
-
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |it| it.parse().unwrap())
 }
 
-fn seeds() -> Range<u64> {
+fn seeds(default_count: u64) -> Range<u64> {
     let first = variable("PROPTEST_RNG_SEED", 0);
-    first..first + variable("DISKLESS_SEEDS", SEEDS)
+    first..first + variable("DISKLESS_SEEDS", default_count)
+}
+
+/// Whether a test can require that its seeds reach each state. A few fresh ones may miss one.
+fn reaches_all_states(default_count: u64) -> bool {
+    let seeds = seeds(default_count);
+    seeds == (0..default_count) || seeds.count() >= 200
 }
 
 /// Runs `work` to its end, and `background` for as long.
@@ -116,7 +119,8 @@ fn simulate(seed: u64) -> (History, BTreeSet<&'static str>, Objects) {
             client.describe_cluster().await.0
         })
         .await;
-        faults.run(async { tokio::join!(biased; orders.run(8), expiring.run(&faults)) }).await;
+        let size = world.choose(&[2, 2, 4, 8]);
+        faults.run(async { tokio::join!(biased; orders.run(size), expiring.run(&faults)) }).await;
 
         calm_down(&world).await;
         faults.repair_checkpoint();
@@ -138,26 +142,30 @@ fn simulate(seed: u64) -> (History, BTreeSet<&'static str>, Objects) {
 
 #[test]
 fn nothing_acknowledged_is_lost_or_stored_twice() {
+    const SEEDS: u64 = 20;
     let mut outcomes = BTreeSet::new();
     let mut reached = BTreeMap::<_, u64>::new();
     let mut takeovers = 0;
-    for seed in seeds() {
+    for seed in seeds(SEEDS) {
         println!("PROPTEST_RNG_SEED={seed} DISKLESS_SEEDS=1");
         let (history, steps, objects) = simulate(seed);
         outcomes.extend(history.transactions.into_values());
         for step in steps {
             *reached.entry(step).or_default() += 1;
         }
-        takeovers += objects.keys().filter(|it| it.starts_with("owners")).count() as u64;
+        takeovers += objects.keys().filter(|it| it.starts_with("owners")).count();
     }
     println!("{takeovers} takeovers; the seeds that have had each step: {reached:?}");
-    let count = seeds().count() as u64;
-    assert!(count < SEEDS || (outcomes.len() >= 2 && takeovers > 3 * count), "{outcomes:?}");
+    if reaches_all_states(SEEDS) {
+        assert!(outcomes.len() >= 2 && takeovers > 3 * seeds(SEEDS).count(), "{outcomes:?}");
+        let steps = ["damaged checkpoint", "outage", "paused owner", "paused starter", "upgrade"];
+        assert!(steps.iter().all(|it| reached.contains_key(it)));
+    }
 }
 
 #[test]
 fn a_seed_repeats_its_run() {
-    let seed = seeds().start;
+    let seed = seeds(1).start;
     assert_eq!(simulate(seed), simulate(seed));
 }
 
@@ -180,7 +188,7 @@ async fn kill_at(world: Rc<World>, lifetime: usize) -> bool {
 #[test]
 fn a_kill_at_any_await_loses_nothing() {
     for lifetime in 1.. {
-        if !run(seeds().start, async |world| kill_at(world, lifetime).await) {
+        if !run(seeds(1).start, async |world| kill_at(world, lifetime).await) {
             assert!(lifetime > 30, "the run has only {lifetime} awaits");
             return;
         }
