@@ -302,16 +302,19 @@ LOST_CONNECTIONS = [
 # Kafka Streams drops the tasks of a transaction that a kill has ended, and restores them.
 KILLED_STREAMS = [*LOST_CONNECTIONS, r"org\.apache\.kafka\.streams\.errors\.Task(Migrated|Corrupted)Exception"]
 
-# The diskless broker exits after a put that is fenced, or keeps failing.
-FAILED_PUTS = [*LOST_CONNECTIONS, r"^WARN .*a write has failed: queued batches are discarded"]
+# On a busy machine, the diskless broker's check for a successor can take longer than its lease. Requests then wait.
+LATE_LEASE = [r"^WARN .*the lease has ended: requests wait until the store responds"]
+
+# The diskless broker repeats a put that fails, and exits when it is fenced.
+FAILED_PUTS = [*LOST_CONNECTIONS, *LATE_LEASE, r"^WARN .*a request to the storage keeps failing"]
+
+# The transcripts have each error that this tool prints.
+TOPIC_COMMAND = r"^ERROR org\.apache\.kafka\.tools\.TopicCommand - "
 
 # What a scenario of `tests/clients` provokes, and checks itself.
 PROVOKED_BY_CLIENTS = {
-    # The transcripts have each error that a tool prints, and `--timeout-ms` ends a consumer with one.
-    "tools": [
-        r"^ERROR org\.apache\.kafka\.tools\.TopicCommand - ",
-        r"terminating consumer process: \n\S+\.TimeoutException",
-    ],
+    # `--timeout-ms` ends a consumer with an error, which the transcript has.
+    "tools": [TOPIC_COMMAND, r"terminating consumer process: \n\S+\.TimeoutException"],
     "transactions": LOST_CONNECTIONS,
     "killed": LOST_CONNECTIONS,
     "share": LOST_CONNECTIONS,
@@ -322,6 +325,7 @@ PROVOKED_BY_CLIENTS = {
     "idempotent": LOST_CONNECTIONS,
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
+    "diskless-directory": LATE_LEASE,
     "diskless-s3": FAILED_PUTS,
     "refusals-node": [*LOST_CONNECTIONS, r"new records are refused, for there is no more room"],
     "refusals-cluster": [
@@ -331,9 +335,21 @@ PROVOKED_BY_CLIENTS = {
         # The controller's JVM has just started, beside other scenarios.
         r'api="BrokerHeartbeat" error=REQUEST_TIMED_OUT',
     ],
-    "refusals-diskless": FAILED_PUTS,
+    "refusals-diskless": [*FAILED_PUTS, r'a limit of the broker is reached limit="queued_bytes_max"'],
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
 }
+
+# The scenarios that run on both `examples/exactly_once.rs` and `examples/diskless`.
+ON_BOTH_EXAMPLES = {
+    "kcat": [],
+    "times": LOST_CONNECTIONS,
+    "topics": [TOPIC_COMMAND],
+    "streams": KILLED_STREAMS,
+    "own-tests": [],
+}
+for what, provoked in ON_BOTH_EXAMPLES.items():
+    PROVOKED_BY_CLIENTS[f"standalone-{what}-exactly-once"] = provoked
+    PROVOKED_BY_CLIENTS[f"standalone-{what}-diskless"] = [*provoked, *LATE_LEASE]
 
 
 def of_clients(scenario: str) -> list[str | After]:

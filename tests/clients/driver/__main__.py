@@ -5,6 +5,7 @@ import multiprocessing
 import os
 import shutil
 import sys
+from collections.abc import Callable, Collection
 from contextlib import redirect_stdout
 from functools import partial
 from pathlib import Path
@@ -21,10 +22,12 @@ import large_batches
 import own_tests
 import pattern
 import refusals
+import released
 import restart
 import rolling
 import scenarios
 import share
+import standalone
 import streams
 import streams_groups
 import tools
@@ -33,7 +36,7 @@ from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
 from kafka import KafkaNode
-from kinds import CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK
+from kinds import CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK, Kind
 from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
@@ -66,9 +69,9 @@ def main():
             return KafkaNode(WORK / "kafka", log, *flags)
         return Broker(program, log, *flags)
 
-    def run_scenario(name, steps, *parameters, flags=(), start=example):
+    def run_scenario(name, steps, *parameters, flags=(), start=example, by_default=True):
         """Runs the steps against a new broker. An exception counts as one failure of the scenario."""
-        if not name.startswith(tuple(options.only.split(","))):
+        if not name.startswith(tuple(options.only.split(","))) or not (by_default or options.only):
             return
         report.begin(name)
         try:
@@ -153,6 +156,27 @@ def in_memory(run_scenario, commands, record, program):
         # Java's jars have the controller and the tools.
         if JAVA in kinds:
             run_scenario("refusals-cluster", refusals.of_cluster, producers, start=partial(refusals.Cluster, program))
+    if is_example:
+        for example in standalone.EXAMPLES:
+            on_standalone(run_scenario, commands, example)
+
+
+def on_standalone(run_scenario: Callable[..., None], kinds: Collection[Kind], example: str) -> None:
+    """Clients on an example that is built on `wire::standalone`, with its defaults and without a proxy."""
+
+    def run(what: str, steps: Callable[..., None], *parameters: object, by_default: bool = True) -> None:
+        start = partial(standalone.Example, example)
+        run_scenario(f"standalone-{what}-{example}", steps, *parameters, start=start, by_default=by_default)
+
+    if KCAT in kinds:
+        run("kcat", compatibility.compatibility, KCAT)
+    if consumers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]:
+        run("times", standalone.times, consumers)
+    if JAVA in kinds:
+        run("topics", standalone.topics)
+        run("streams", standalone.word_count, by_default=False)
+    if FRANZ_GO in kinds:
+        run("own-tests", own_tests.franz_go, by_default=False)
 
 
 def with_files(run_scenario, kinds, options, program):
@@ -189,22 +213,23 @@ def with_files(run_scenario, kinds, options, program):
         if is_example:
 
             def one_file(log):
-                return hosts.Host(build("exactly_once"), log)
+                return hosts.Host(standalone.program("exactly-once"), log)
 
             run_scenario("host-exactly-once", transform.transform, transformers, start=one_file)
             for kind in transformers:
                 data = Path(hosts.directory(WORK, "exactly-once"))
 
                 def durable(log: Path, data: Path = data) -> hosts.Host:
-                    return hosts.Host(build("exactly_once"), log, f"--data-dir={data}")
+                    return hosts.Host(standalone.program("exactly-once"), log, f"--data-dir={data}")
 
                 run_scenario(f"host-exactly-once-restart-{kind.name}", restart.restart, kind, data, start=durable)
+            run_scenario("host-exactly-once-released", released.serves_all, transformers[-1], start=released.start)
 
             def on_directory(log: Path) -> diskless.Brokers:
-                return diskless.Brokers(build("diskless", "s3"), log, on_s3=False)
+                return diskless.Brokers(build("diskless", "s3"), log, *diskless.QUICK_PUTS, on_s3=False)
 
             def on_s3(log: Path, proxy: hosts.LossyProxy | None = None) -> diskless.Brokers:
-                return diskless.Brokers(build("diskless", "s3"), log, on_s3=True, proxy=proxy)
+                return diskless.Brokers(build("diskless", "s3"), log, *diskless.QUICK_PUTS, on_s3=True, proxy=proxy)
 
             def holding(log: Path) -> diskless.Brokers:
                 return on_s3(log, refusals.HoldingProxy())

@@ -38,7 +38,7 @@ class Client:
             if word == "record":
                 topic, partition, offset, value = rest.split(" ")
                 records.append(Record(topic, int(partition), int(offset), value))
-            elif word in ("assigned", "topic"):
+            elif word in ("assigned", "topic", "found"):
                 records.append(tuple(rest.split(" ")))
             elif word == "done":
                 return records

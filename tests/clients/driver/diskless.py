@@ -4,11 +4,12 @@ import http.client
 import re
 import secrets
 import shutil
+import socket
 import subprocess
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,11 +24,23 @@ from ports import free_ports
 from process import Process
 from programs import Missing
 from report import Report
-from restart import ABORTED, INPUTS, OPEN, PARTITIONS, Pipeline, output
+from restart import INPUTS, PARTITIONS, Pipeline, output
 
 TAKEOVERS = 10
 BUCKET = "diskless"
 WAIT_SECONDS = 120
+FENCED = 3
+FAILED_ATTEMPTS = 8
+# The broker's default would make each step of a client wait for 50 ms.
+QUICK_PUTS = "--put-interval-ms", "5"
+
+
+def wait(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Failed(f"not in time: {what}")
+        time.sleep(0.05)
 
 
 class S3:
@@ -42,8 +55,9 @@ class S3:
         self.accepts_puts = threading.Event()
         self.accepts_puts.set()
         self.requests: Counter[str] = Counter()
-        (self._port,), data = free_ports(1), Path(directory(WORK, "minio"))
-        (data / BUCKET).mkdir(parents=True)
+        (self._port,), data = free_ports(1), Path(directory(log.parent, "minio"))
+        self.bucket = data / BUCKET
+        self.bucket.mkdir(parents=True)
         user, password = secrets.token_hex(8), secrets.token_hex(16)
         settings = f"MINIO_ROOT_USER={user}", f"MINIO_ROOT_PASSWORD={password}", "MINIO_UPDATE=off", "MINIO_BROWSER=off"
         server = "minio", "server", "--quiet", "--certs-dir", str(WORK / "minio-certs"), "--address"
@@ -129,12 +143,12 @@ def listen_port(broker: Process) -> int:
 class Brokers:
     """The brokers of one store. A proxy sends new connections to the newest, and loses some of its responses."""
 
-    def __init__(self, program: Path, log: Path, on_s3: bool, proxy: LossyProxy | None = None) -> None:
+    def __init__(self, program: Path, log: Path, *flags: str, on_s3: bool, proxy: LossyProxy | None = None) -> None:
         self.program, self._log, self.proxy = program, log, proxy or LossyProxy(0)
         self.address = f"127.0.0.1:{self.proxy.port}"
         self.s3 = S3(log.with_suffix(".minio.log"), failing_put=10) if on_s3 else None
         environment, store = (self.s3.environment, f"s3://{BUCKET}/a/b") if self.s3 else ({}, directory(WORK, BUCKET))
-        self._command = command(program, environment, store, "--advertised", self.address)
+        self._command = command(program, environment, store, "--advertised", self.address, *flags)
         self._owner = self._start()
 
     def _start(self) -> Process:
@@ -149,17 +163,22 @@ class Brokers:
             previous.kill()
         self._owner = self._start()
         code = previous.ended(WAIT_SECONDS)
-        return is_killed or (code == 1 and self._log.read_text().count("has taken over") == messages + 1)
+        return is_killed or (code == FENCED and self._log.read_text().count("has taken over") == messages + 1)
 
     @contextmanager
-    def failing_write(self) -> Iterator[None]:
-        """The block's first put is stored, but each attempt gets an error. A successor starts once the owner exits."""
+    def failing_write(self, is_killed: bool) -> Iterator[None]:
+        """The block's puts get errors, though half are stored. Then the store recovers, or the owner is killed."""
         usual, self.s3.failing_put = self.s3.failing_put, 1
+        failed = self.s3.requests["failed"]
         yield
-        if (code := self._owner.ended(WAIT_SECONDS)) != 1:
-            raise Failed(f"the broker has ended with {code} after a failed write")
+        wait("the puts are repeated", lambda: self.s3.requests["failed"] >= failed + FAILED_ATTEMPTS)
+        if not self._owner.running():
+            raise Failed(f"the broker has ended after a failed write; {self._owner.last_output()}")
+        if is_killed:
+            self._owner.kill()
         self.s3.failing_put = usual
-        self._owner = self._start()
+        if is_killed:
+            self._owner = self._start()
 
     def stop(self) -> None:
         """Does nothing: the broker has no counters, and is killed when the scenario ends."""
@@ -168,20 +187,10 @@ class Brokers:
 def takeovers(report: Report, brokers: Brokers, launcher: Launcher, kinds: Iterable[Kind]) -> None:
     """Each takeover runs while all clients write, copy, abort and commit."""
     pipelines = {kind: Pipeline(launcher, kind, prefix=f"{kind.name}-") for kind in kinds}
-
-    def run_round(pipeline: Pipeline) -> None:
-        for topic, protocol in ((OPEN, "classic"), (ABORTED, "consumer")):
-            pipeline.write(topic)
-            if topic == ABORTED:
-                pipeline.copy(topic, protocol)
-                pipeline.copier.do("abort")
-            pipeline.copy(topic, protocol)
-            pipeline.commit()
-
     ended = []
     with ThreadPoolExecutor() as threads:
         for number in range(TAKEOVERS):
-            rounds = [threads.submit(run_round, it) for it in pipelines.values()]
+            rounds = [threads.submit(it.run_round) for it in pipelines.values()]
             time.sleep(0.1 * number)
             ended.append(brokers.take_over(is_killed=number % 3 == 2))
             for it in rounds:
@@ -200,14 +209,15 @@ def takeovers(report: Report, brokers: Brokers, launcher: Launcher, kinds: Itera
 
 
 def refusals(report: Report, program: Path, s3: S3) -> None:
-    """Each endpoint is this test's proxy, or a port on loopback that is free."""
-    keys, store = s3.environment, f"s3://{BUCKET}/a/b"
-    for what, environment, arguments, message in [
+    """Each endpoint is this test's proxy, or a socket of its own that does not listen."""
+    keys, store, down = s3.environment, f"s3://{BUCKET}/a/b", socket.socket()
+    down.bind(("127.0.0.1", 0))
+    cases = [
         ("a wrong key", keys | {"AWS_SECRET_ACCESS_KEY": "wrong"}, [store], "SignatureDoesNotMatch"),
         ("no bucket of that name", keys, ["s3://other"], "NoSuchBucket"),
         (
             "a store that is down",
-            keys | {"AWS_ENDPOINT": f"http://127.0.0.1:{free_ports(1)[0]}"},
+            keys | {"AWS_ENDPOINT": f"http://127.0.0.1:{down.getsockname()[1]}"},
             [store],
             "has failed",
         ),
@@ -220,7 +230,14 @@ def refusals(report: Report, program: Path, s3: S3) -> None:
             [store],
             "needs AWS_",
         ),
-    ]:
+    ]
+
+    def start(environment: dict[str, str], arguments: list[str]) -> subprocess.CompletedProcess[str]:
         words = command(program, environment, *arguments)
-        ran = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=WAIT_SECONDS)
-        report.check(f"{what} ends the start", ran.returncode in (1, 2) and message in ran.stderr, ran.stderr[-500:])
+        return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=WAIT_SECONDS)
+
+    # Some starts retry for seconds.
+    with down, ThreadPoolExecutor() as threads:
+        for (what, *_, message), ran in zip(cases, threads.map(lambda it: start(*it[1:3]), cases), strict=True):
+            is_refused = ran.returncode in (1, 2) and message in ran.stderr
+            report.check(f"{what} ends the start", is_refused, ran.stderr[-500:])

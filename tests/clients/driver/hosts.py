@@ -27,7 +27,7 @@ class Host:
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
         self.proxy = LossyProxy(port)
-        self.address = f"127.0.0.1:{self.proxy.port}"
+        self.program, self.address, self.direct = program, f"127.0.0.1:{self.proxy.port}", f"127.0.0.1:{port}"
         self._command, self._log = [str(program), *arguments, str(port), str(self.proxy.port)], log
         self.start()
 

@@ -7,7 +7,6 @@ import json
 import queue
 import re
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from enum import IntEnum
@@ -19,7 +18,7 @@ from urllib.request import urlopen
 import stored
 from broker import Broker
 from client import Batch, Client, Failed, difference
-from diskless import Brokers
+from diskless import WAIT_SECONDS, Brokers, wait
 from hosts import PRODUCE, LossyProxy, directory
 from kafka import KafkaNode
 from kinds import WORK, Kind
@@ -35,7 +34,6 @@ RECORDS = 2 * PARTITIONS
 # A value above `batch.size` has a batch of its own. librdkafka pipelines only batches of few records.
 PADDING = "x" * 5000
 FILLER = "filler"
-WAIT_SECONDS = 120
 LEADER, OTHER = 11, 12
 # The tagged field `current_leader` of a Produce response: its tag and size, a broker and an epoch.
 OTHER_AS_LEADER = re.compile(re.escape(pack(">bbi", 0, 9, OTHER)) + b".{4}", re.DOTALL)
@@ -82,14 +80,6 @@ class HoldingProxy(LossyProxy):
         is_lost = not error and errors >= 2
         self.lost += is_lost
         return b"" if is_lost else response
-
-
-def wait(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Failed(f"not in time: {what}")
-        time.sleep(0.05)
 
 
 class Producers:
@@ -299,7 +289,8 @@ def of_diskless(report: Report, brokers: Brokers, launcher: Launcher, kinds: Ite
     producers.open("full", producers.create)
     producers.refuse_twice("a full queue", full_queue, Error.NOT_ENOUGH_REPLICAS)
     producers.open("failed", producers.create)
-    with brokers.failing_write():
-        producers.send()
-    producers.check("a write with an unknown outcome")
+    for is_killed, what in ((False, "a write that is repeated"), (True, "a write with an unknown outcome")):
+        with brokers.failing_write(is_killed):
+            producers.send()
+        producers.check(what)
     producers.close()

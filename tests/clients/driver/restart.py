@@ -1,5 +1,7 @@
 """`examples/exactly_once.rs` is killed, and continues from its data directory as if nothing had happened."""
 
+import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import stored
@@ -13,17 +15,20 @@ from scenarios import consume
 
 PARTITIONS = 3
 RECORDS = 30
-# Each round has four transactions. Together they write enough batches for a compaction of both internal logs.
+# Each round has four transactions.
 ROUNDS = 3
 INPUTS = OPEN, ABORTED = "input-of-open", "input-of-aborted"
-INTERNAL_LOGS = "__consumer_offsets-0", "__transaction_state-0"
+# The broker keeps up to 400 writes for its two checkpoints, and its file has up to twice what it keeps.
+REWRITES, REWRITE_BYTES = 1200, 4000
+TORN_BYTES = 50
 
 
 class Pipeline:
     """An idempotent producer writes the inputs. A transactional one copies each to a topic of its own."""
 
-    def __init__(self, launcher: Launcher, kind: Kind, prefix: str = "") -> None:
-        """The names of the topics and groups, and the transactional id, start with `prefix`."""
+    def __init__(self, launcher: Launcher, kind: Kind, prefix: str = "", count: int = RECORDS) -> None:
+        """`prefix` starts the names of topics and groups, and the transactional id. A write has `count` records."""
+        self._count = count
         self.writer, self.copier, self.prefix = launcher(kind), launcher(kind), prefix
         self.written, self._copied = dict.fromkeys(INPUTS, 0), dict.fromkeys(INPUTS, 0)
         # What the last transaction has copied.
@@ -36,8 +41,8 @@ class Pipeline:
         self.copier.do("open", f"{prefix}copier")
 
     def send(self, topic: str) -> None:
-        self.writer.do("send", *records(self.prefix + topic, self.written[topic], RECORDS))
-        self.written[topic] += RECORDS
+        self.writer.do("send", *records(self.prefix + topic, self.written[topic], self._count))
+        self.written[topic] += self._count
 
     def write(self, topic: str) -> None:
         self.send(topic)
@@ -55,6 +60,16 @@ class Pipeline:
         topic, batch = self._pending
         self._copied[topic] += batch.count
         self.committed.append(batch._replace(topic=output(batch.topic)))
+
+    def run_round(self) -> None:
+        """Writes to both inputs, and copies each in a group of another protocol. One copy is aborted first."""
+        for topic, protocol in ((OPEN, "classic"), (ABORTED, "consumer")):
+            self.write(topic)
+            if topic == ABORTED:
+                self.copy(topic, protocol)
+                self.copier.do("abort")
+            self.copy(topic, protocol)
+            self.commit()
 
 
 def output(topic: str) -> str:
@@ -87,26 +102,26 @@ def restart(report: Report, host: Host, launcher: Launcher, kind: Kind, director
         pipeline.commit()
     consumed = pipeline.written[OPEN]
     resume(report, client, records(OPEN, 0, consumed), "a group consumes the input")
+    file = directory / "objects"
+    check_bound(report, file, "an offset", lambda: stored.commit_offset(host.direct, "busy", OPEN, "x" * REWRITE_BYTES))
+    check_bound(report, file, "a transactional id", lambda: stored.init_producer(host.direct, "x" * REWRITE_BYTES))
+    check_lock(report, host, directory)
     pipeline.write(ABORTED)
     pipeline.copy(ABORTED)
     pipeline.copier.do("abort")
     pipeline.write(OPEN)
     pipeline.copy(OPEN)
-    metadata = stored.metadata(host.address, OPEN)
+    described = stored.describe(host.address, OPEN)
 
     # The host is killed after it has stored a batch, and before the producer has its response.
     with host.proxy.losing_response_to(lambda: pipeline.send(ABORTED)):
         host.crash()
-        for name in INTERNAL_LOGS:
-            count, end_offset = stored.file_records(directory / name)
-            # Only compaction leaves gaps. What was appended since the last one is still there.
-            report.check(f"{name} is compacted to {count} of {end_offset} records", 0 < count < end_offset)
-        for name in (*INTERNAL_LOGS, f"{output(OPEN)}-0"):
-            tear(directory / name)
+        torn = tear(file)
         host.start()
     pipeline.writer.do("flush")
 
-    report.check("a topic keeps its id and its partitions", stored.metadata(host.address, OPEN) == metadata)
+    report.check("the torn write is moved aside", (directory / "torn").read_bytes() == torn)
+    report.check("a topic keeps its id and its partitions", stored.describe(host.address, OPEN) == described)
     firsts._replace(start=1, count=1).produced_by(client)
     check_output("that were committed before the kill, none of the aborted and the open transactions")
     pipeline.commit()
@@ -116,7 +131,7 @@ def restart(report: Report, host: Host, launcher: Launcher, kind: Kind, director
         pipeline.commit()
     resume(report, client, records(OPEN, consumed, pipeline.written[OPEN] - consumed), "the group resumes")
 
-    # What was appended after the torn writes survives too.
+    # What was appended after the torn write survives too.
     host.crash()
     host.start()
     check_output("of both inputs: the open transaction has moved its offsets, and the aborted one has not")
@@ -136,7 +151,26 @@ def resume(report: Report, client: Client, expected: Batch, what: str) -> None:
     report.check(f"{client.kind.name}: {what} from its committed offsets", not found, found)
 
 
-def tear(file: Path) -> None:
-    """Appends a batch that ends in its header, as a write does that the kill interrupts."""
+def check_bound(report: Report, file: Path, what: str, rewrite: Callable[[], None]) -> None:
+    """Has a coordinator write one large record again and again. The file must not keep all of them."""
+    largest = 0
+    for _ in range(REWRITES):
+        rewrite()
+        largest = max(largest, file.stat().st_size)
+    written = REWRITES * REWRITE_BYTES
+    report.check(f"{written} bytes of rewrites of {what} leave at most {largest} in the file", largest < written * 0.8)
+
+
+def check_lock(report: Report, host: Host, directory: Path) -> None:
+    """Had the second broker replaced the file, the later writes of the first would be lost at the restart."""
+    command = [host.program, f"--data-dir={directory}", "0"]
+    second = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+    is_refused = second.returncode == 1 and "another broker has the data directory" in second.stderr
+    report.check("a second broker is refused the directory", is_refused, second.stderr)
+
+
+def tear(file: Path) -> bytes:
+    """Appends the start of an object, as a write does that the kill interrupts. Returns these bytes."""
     content = file.read_bytes()
-    file.write_bytes(content + content[:40])
+    file.write_bytes(content + content[:TORN_BYTES])
+    return content[:TORN_BYTES]

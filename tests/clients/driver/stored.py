@@ -2,26 +2,31 @@
 
 import socket
 import time
+from base64 import urlsafe_b64encode
+from collections.abc import Iterator
 from functools import cache
-from pathlib import Path
 from struct import calcsize, pack, unpack_from
 from typing import NamedTuple
 
 from client import Failed
 from hosts import PRODUCE, frame
 
-FETCH, METADATA, API_VERSIONS, CREATE_TOPICS = 1, 3, 18, 19
+FETCH, METADATA, OFFSET_COMMIT, API_VERSIONS, CREATE_TOPICS, INIT_PRODUCER_ID = 1, 3, 8, 18, 19, 22
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
 CONTROL = 0x20
-RECORD_COUNT_POSITION = 57
 
 
 class StoredBatch(NamedTuple):
     codec: str
     records: int
     is_marker: bool
+
+
+class Topic(NamedTuple):
+    id: str
+    partitions: int
 
 
 def create(address: str, topic: str, configs: dict[str, str] | None = None) -> None:
@@ -34,19 +39,27 @@ def create(address: str, topic: str, configs: dict[str, str] | None = None) -> N
         raise Failed(f"creating {topic}: error {error}")
 
 
-def batches(address: str, topic: str) -> list[StoredBatch]:
-    """The batches of partition 0, committed or not; none if the partition cannot be read yet."""
+def log(address: str, topic: str, partition: int) -> bytes:
+    """The batches of a partition, committed or not; none if the partition cannot be read yet."""
     limit = 1 << 24
-    body = pack(">iiiibi", -1, 0, 0, limit, 0, 1) + _string(topic) + pack(">iiqi", 1, 0, 0, limit)
-    response = _call(address, FETCH, 4, body)
+    body = pack(">iiiibi", -1, 0, 0, limit, 0, 1) + _string(topic) + pack(">iiqi", 1, partition, 0, limit)
     # The throttle time, one topic, and the fields of one partition without aborted transactions.
-    at = 8 + len(_string(topic)) + calcsize(">iihqqii")
-    found = []
-    while at < len(response):
-        _, length, _, _, _, attributes, last_delta = unpack_from(BATCH_HEADER, response, at)
-        found.append(StoredBatch(CODECS[attributes & 7], last_delta + 1, bool(attributes & CONTROL)))
-        at += calcsize(">qi") + length
-    return found
+    return _call(address, FETCH, 4, body)[8 + len(_string(topic)) + calcsize(">iihqqii") :]
+
+
+def split(content: bytes) -> Iterator[bytes]:
+    """The batches of a log, without an incomplete last one."""
+    at = 0
+    while at < len(content):
+        start, at = at, at + calcsize(">qi") + unpack_from(">qi", content, at)[1]
+        if at <= len(content):
+            yield content[start:at]
+
+
+def batches(address: str, topic: str) -> list[StoredBatch]:
+    """The batches in the `log` of partition 0."""
+    headers = (unpack_from(BATCH_HEADER, batch) for batch in split(log(address, topic, 0)))
+    return [StoredBatch(CODECS[flags & 7], last_delta + 1, bool(flags & CONTROL)) for *_, flags, last_delta in headers]
 
 
 def leads(address: str, topic: str, partition: int) -> bool:
@@ -55,21 +68,32 @@ def leads(address: str, topic: str, partition: int) -> bool:
     return unpack_from(">h", _call(address, FETCH, 4, body), 16 + len(_string(topic))) == (0,)
 
 
-def file_records(file: Path) -> tuple[int, int]:
-    """The number of records in a file of batches, and the offset after its last batch."""
-    content, at, count, end_offset = file.read_bytes(), 0, 0, 0
-    while at < len(content):
-        base_offset, length, *_, last_delta = unpack_from(BATCH_HEADER, content, at)
-        count += unpack_from(">i", content, at + RECORD_COUNT_POSITION)[0]
-        end_offset = base_offset + last_delta + 1
-        at += calcsize(">qi") + length
-    return count, end_offset
-
-
-def metadata(address: str, topic: str) -> bytes:
-    """The Metadata response for a topic, in a version that has its id."""
+def describe(address: str, topic: str) -> Topic:
+    """The id and the partition count of a topic that exists, and has fewer than 127 partitions."""
+    name = bytes([len(topic) + 1]) + topic.encode()
     # The header's tagged fields, and one topic without an id. It is not created.
-    return _call(address, METADATA, 12, pack(">bb16xb", 0, 2, len(topic) + 1) + topic.encode() + bytes(4))
+    response = _call(address, METADATA, 12, pack(">bb16x", 0, 2) + name + bytes(4))
+    # The name follows the error code.
+    topic_id, count = unpack_from(">16sxB", response.partition(bytes(2) + name)[2])
+    return Topic(urlsafe_b64encode(topic_id).decode().rstrip("="), count - 1)
+
+
+def commit_offset(address: str, group: str, topic: str, metadata: str) -> None:
+    """Commits the offset 0 of partition 0, for a group without members."""
+    body = _string(group) + pack(">ihqi", -1, 0, -1, 1) + _string(topic) + pack(">iiq", 1, 0, 0) + _string(metadata)
+    if error := unpack_from(">h", _call(address, OFFSET_COMMIT, 2, body), 12 + len(_string(topic)))[0]:
+        raise Failed(f"committing an offset: error {error}")
+
+
+def init_producer(address: str, transactional_id: str) -> None:
+    body = _string(transactional_id) + pack(">i", 60_000)
+    if error := unpack_from(">h", _call(address, INIT_PRODUCER_ID, 0, body), 4)[0]:
+        raise Failed(f"InitProducerId: error {error}")
+
+
+def produce(address: str, topic: str, batch: bytes) -> tuple[int, int]:
+    """Writes a batch to partition 0. Returns the error code and the base offset."""
+    return unpack_from(">hq", _exchange(address, _produce_request(topic, batch, acks=-1)), 12 + len(_string(topic)))
 
 
 def open_session(address: str) -> None:
@@ -80,12 +104,16 @@ def open_session(address: str) -> None:
 
 def accepts(address: str, topic: str, size: int) -> bool:
     """Writes a record to partition 0 with `acks=0`, so a refusal closes the connection before the next response."""
-    batch = _batch(size)
-    body = pack(">hhii", -1, 0, 0, 1) + _string(topic) + pack(">iii", 1, 0, len(batch)) + batch
+    requests = _produce_request(topic, _batch(size), acks=0) + _request(API_VERSIONS, 0, b"")
     try:
-        return bool(_exchange(address, _request(PRODUCE, 3, body) + _request(API_VERSIONS, 0, b"")))
+        return bool(_exchange(address, requests))
     except ConnectionResetError:
         return False
+
+
+def _produce_request(topic: str, batch: bytes, acks: int) -> bytes:
+    body = pack(">hhii", -1, acks, 30_000, 1) + _string(topic) + pack(">iii", 1, 0, len(batch)) + batch
+    return _request(PRODUCE, 3, body)
 
 
 @cache

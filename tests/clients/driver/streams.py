@@ -3,9 +3,11 @@
 import shutil
 import time
 from collections import defaultdict
+from pathlib import Path
 
 from client import Failed
-from kinds import JAVA, WORK
+from kinds import JAVA
+from launcher import Launcher
 
 # Each line is two words: one of these and a number.
 FRUITS = "apple", "cherry", "plum"
@@ -13,14 +15,13 @@ LINES = 200
 PARTITIONS = 4
 SECONDS = 90
 GUARANTEES = EXACTLY_ONCE, AT_LEAST_ONCE = "exactly_once_v2", "at_least_once"
-STATE = WORK / "streams"
 
 
 class Instance:
     """A process with one application per guarantee. A restart with the same number reuses its state directory."""
 
     def __init__(self, launcher, number, protocol, guarantees):
-        self.process = launcher.java("Words", launcher.address, STATE / str(number), protocol, *guarantees)
+        self.process = launcher.java("Words", launcher.address, state(launcher) / str(number), protocol, *guarantees)
         self._starting = set(guarantees)
         self.topology = []
 
@@ -40,21 +41,26 @@ class Instance:
             raise Failed(f"close: exit code {code}; {self.process.last_output()}")
 
 
+def state(launcher: Launcher) -> Path:
+    """The directory with the state of a scenario's instances."""
+    return launcher.log("state").with_suffix("")
+
+
 def start(launcher, client, count, protocol, guarantees):
     """Creates the topics, and starts `count` instances without any state."""
     client.do("create", "lines", PARTITIONS)
     for guarantee in guarantees:
         client.do("create", f"counts-{guarantee}", PARTITIONS)
-    shutil.rmtree(STATE, ignore_errors=True)
+    shutil.rmtree(state(launcher), ignore_errors=True)
     return [Instance(launcher, number, protocol, guarantees) for number in range(count)]
 
 
-def streams(report, broker, launcher):
+def streams(report, broker, launcher, guarantees=GUARANTEES):
     client = launcher(JAVA)
-    instances = start(launcher, client, 2, "classic", GUARANTEES)
+    instances = start(launcher, client, 2, "classic", guarantees)
     for instance in instances:
         instance.await_running()
-    count_across_kills(report, broker, client, instances[0], GUARANTEES)
+    count_across_kills(report, broker, client, instances[0], guarantees)
     client.quit()
 
 

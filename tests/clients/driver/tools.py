@@ -6,6 +6,7 @@ from difflib import unified_diff
 import transcript
 from client import Failed
 from kinds import HERE, JAVA
+from report import Report
 
 TRANSCRIPTS = HERE / "tools"
 TOOL_SECONDS = 60
@@ -72,14 +73,18 @@ def tools(report, broker, launcher, is_recording):
             if is_recording:
                 steps[number] = step._replace(output=printed)
             else:
-                changes = list(unified_diff(step.output, printed, lineterm="", n=0))[2:]
-                changes = [line for line in changes if not line.startswith("@@")]
-                report.check(f"{path.stem}: {step.command}", not changes, "\n     ".join(["", *changes]))
+                compare(report, f"{path.stem}: {step.command}", step.output, printed)
         for member in list(group.members):
             group.leave(member)
         if is_recording:
             transcript.write(path, steps)
     client.quit()
+
+
+def compare(report: Report, what: str, recorded: list[str], printed: list[str]) -> None:
+    changes = list(unified_diff(recorded, printed, lineterm="", n=0))[2:]
+    changes = [line for line in changes if not line.startswith("@@")]
+    report.check(what, not changes, "\n     ".join(["", *changes]))
 
 
 def execute(words, client, group):

@@ -13,11 +13,13 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -58,6 +60,9 @@ public final class Client {
             case "topics" -> topics();
             case "produce" -> produce(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]),
                 Integer.parseInt(words[4]), words[5]);
+            case "stamp" -> deliver(Arrays.stream(words).skip(2)
+                .map(time -> new ProducerRecord<String, String>(words[1], 0, Long.valueOf(time), null, time)).toList());
+            case "find" -> find(new TopicPartition(words[1], 0), Long.parseLong(words[2]));
             case "compress" -> codec = words[1];
             case "consume" -> consume(words[1], Integer.parseInt(words[2]), Arrays.asList(words).subList(3, words.length));
             case "copy" -> copy(words[1], words[2], words[3], words[4], Integer.parseInt(words[5]));
@@ -102,18 +107,26 @@ public final class Client {
     }
 
     private void produce(String topic, int partitions, int from, int count, String label) throws Exception {
-        List<Future<RecordMetadata>> sent = new ArrayList<>(count);
+        deliver(IntStream.range(from, from + count)
+            .mapToObj(i -> new ProducerRecord<String, String>(topic, i % partitions, null, label + "-" + i)).toList());
+    }
+
+    private void deliver(List<ProducerRecord<String, String>> records) throws Exception {
+        List<Future<RecordMetadata>> sent = new ArrayList<>(records.size());
         try (KafkaProducer<String, String> producer = new KafkaProducer<>(
                 Map.of("bootstrap.servers", broker, "compression.type", codec),
                 new StringSerializer(), new StringSerializer())) {
-            for (int i = from; i < from + count; i++) {
-                sent.add(producer.send(new ProducerRecord<>(topic, i % partitions, null, label + "-" + i)));
-            }
+            records.forEach(record -> sent.add(producer.send(record)));
             producer.flush();
         }
         for (Future<RecordMetadata> acknowledged : sent) {
             acknowledged.get();
         }
+    }
+
+    private void find(TopicPartition partition, long timestamp) {
+        OffsetAndTimestamp found = consumer.offsetsForTimes(Map.of(partition, timestamp)).get(partition);
+        System.out.println("found " + (found == null ? -1 : found.offset()));
     }
 
     private void open(String transactionalId) {
@@ -221,6 +234,8 @@ public final class Client {
             }
             flush();
             producer.sendOffsetsToTransaction(offsets, member.groupMetadata());
+            // A member that has lost its coordinator closes without leaving, and the next one waits for its session.
+            member.committed(Set.of(new TopicPartition(output, 0)));
         }
     }
 

@@ -30,6 +30,10 @@ def _execute(client, words):
             numbers = range(int(start), int(start) + int(count))
             values = ((i % int(partitions), f"{label}-{i}".encode()) for i in numbers)
             getattr(client, how)(topic, values)
+        case ["stamp", topic, *timestamps]:
+            client.stamp(topic, [int(it) for it in timestamps])
+        case ["find", topic, timestamp]:
+            print("found", client.find(topic, int(timestamp)))
         case ["compress", codec]:
             client.compress(codec)
         case ["consume", group, count, *topics]:

@@ -1,6 +1,7 @@
 """Executes the driver's commands with confluent-kafka, whose wheel bundles librdkafka."""
 
 import sys
+from collections.abc import Iterable
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -82,17 +83,29 @@ class Client:
         self.flush()
         offsets = member.position(member.assignment())
         self._producer.send_offsets_to_transaction(offsets, member.consumer_group_metadata(), 30)
+        # A member that has lost its coordinator closes without leaving, and the next one waits for its session.
+        member.committed([TopicPartition(output, 0)], 30)
         member.close()
 
     def produce(self, topic, values):
+        self._deliver(topic, ({"partition": partition, "value": value} for partition, value in values))
+
+    def stamp(self, topic: str, timestamps: list[int]) -> None:
+        self._deliver(topic, ({"partition": 0, "value": str(it), "timestamp": it} for it in timestamps))
+
+    def _deliver(self, topic: str, records: Iterable[dict]) -> None:
         failures = []
         producer = Producer({**self._broker, "enable.idempotence": True, "compression.type": self._codec})
-        for partition, value in values:
-            producer.produce(
-                topic, partition=partition, value=value, on_delivery=lambda error, _: error and failures.append(error)
-            )
+        for record in records:
+            producer.produce(topic, **record, on_delivery=lambda error, _: error and failures.append(error))
         if producer.flush(30) or failures:
             raise KafkaException(f"not delivered: {failures[:1]}")
+
+    def find(self, topic: str, timestamp: int) -> int:
+        (found,) = self._consumer.offsets_for_times([TopicPartition(topic, 0, timestamp)], timeout=30)
+        if found.error:
+            raise KafkaException(found.error)
+        return found.offset
 
     def open(self, transactional_id):
         configs = {
