@@ -197,7 +197,8 @@ async fn load(
     let mut is_ready = false;
     // The load may have left reads behind, and each needs its response.
     while !is_ready || !requests.is_empty() {
-        let (id, result) = match if is_ready { Ok(None) } else { core.poll(clock) } {
+        let output = if is_ready { Ok(None) } else { core.poll(clock) };
+        let (id, result) = match output {
             // The claim stops a running broker, so it waits until all objects have proved intact.
             Ok(Some(Output::Storage {
                 id,

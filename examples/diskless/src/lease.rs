@@ -58,8 +58,9 @@ impl Claim {
         }
         if self.number == 0 {
             let names = store.list(FOLDER.into(), name(epoch)).await?;
-            let numbers = names.iter().filter_map(|it| it.strip_prefix(FOLDER)?.parse().ok());
-            self.number = numbers.map(|it: u32| it.into()).fold(epoch, u64::max) + 1;
+            let numbers =
+                names.iter().filter_map(|it| it.strip_prefix(FOLDER)?.parse::<u32>().ok());
+            self.number = numbers.map(u64::from).fold(epoch, u64::max) + 1;
         }
         let name = name(self.number);
         let bytes = |nonce: u128| Bytes::copy_from_slice(&nonce.to_be_bytes());

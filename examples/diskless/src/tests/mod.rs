@@ -11,6 +11,7 @@ mod faulty_store;
 mod growth;
 #[path = "../../../../tests/support/idempotent_producer.rs"]
 mod idempotent_producer;
+mod limits;
 mod objects;
 mod process;
 mod producer;
