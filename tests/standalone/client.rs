@@ -4,17 +4,27 @@ use crate::host::{Host, START_MS};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    FetchRequest, FetchResponse, MetadataRequest, ProduceRequest, ProduceResponse,
+    FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, ProduceRequest,
+    ProduceResponse,
     fetch_request::{FetchPartition, FetchTopic},
+    fetch_response::PartitionData,
+    list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic},
     metadata_request::MetadataRequestTopic,
     produce_request::{PartitionProduceData, TopicProduceData},
 };
 use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{ErrorCode, Timestamp};
+use std::collections::BTreeSet;
 
 /// The last versions with topic names. This `Produce` adds its partitions to a transaction.
 pub(crate) const PRODUCE: i16 = 12;
 pub(crate) const FETCH: i16 = 12;
+pub(crate) const LIST_OFFSETS: i16 = 9;
+
+/// The special timestamps of `ListOffsets`.
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const MAX_TIMESTAMP: i64 = -3;
 
 /// A string, or a name or an id that wraps one.
 pub(crate) fn text<T: From<StrBytes>>(text: &str) -> T {
@@ -88,6 +98,37 @@ pub(crate) fn fetched(response: &FetchResponse) -> Result<Vec<String>, ErrorCode
     }
 }
 
+/// The offsets and values that a consumer with `read_committed` returns.
+pub(crate) fn committed_records(partition: &PartitionData) -> Vec<(i64, String)> {
+    let mut aborted = partition.aborted_transactions.clone().unwrap_or_default();
+    let mut aborting = BTreeSet::new();
+    let mut records = Vec::new();
+    for batch in batches(partition.records.as_deref().unwrap_or_default()) {
+        let header = batch.header();
+        let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
+        aborting.extend(begun.map(|it| it.producer_id.0));
+        if header.is_control {
+            aborting.remove(&header.producer_id);
+        } else if !(header.is_transactional && aborting.contains(&header.producer_id)) {
+            records.extend((header.base_offset..).zip(values(&batch)));
+        }
+    }
+    records
+}
+
+/// The offset after the batches of a partition, if it has any.
+pub(crate) fn next_offset(partition: &PartitionData) -> Option<i64> {
+    Some(batches(partition.records.as_deref()?).last()?.header().last_offset() + 1)
+}
+
+/// A consumer's request.
+pub(crate) fn list_offsets(topic: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
+    let partition = ListOffsetsPartition::default().with_partition_index(partition);
+    let partitions = vec![partition.with_timestamp(timestamp)];
+    let topic = ListOffsetsTopic::default().with_name(text(topic)).with_partitions(partitions);
+    ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic])
+}
+
 pub(crate) fn metadata(topic: &str) -> MetadataRequest {
     let topic = MetadataRequestTopic::default().with_name(Some(text(topic)));
     MetadataRequest::default().with_topics(Some(vec![topic]))
@@ -115,5 +156,32 @@ impl Host {
         offset: i64,
     ) -> Result<Vec<String>, ErrorCode> {
         fetched(&self.request(FETCH, fetch(topic, &[(partition, offset)])))
+    }
+
+    /// All values that a consumer with `read_committed` gets, from offset 0.
+    pub(crate) fn read_committed(&mut self, topic: &str, partition: i32) -> Vec<String> {
+        let mut values = Vec::new();
+        let mut position = Some(0);
+        while let Some(offset) = position {
+            let request = fetch(topic, &[(partition, offset)]).with_isolation_level(1);
+            let data = &self.request(FETCH, request).responses[0].partitions[0];
+            assert_eq!(error(data.error_code), ErrorCode::None);
+            values.extend(committed_records(data).into_iter().map(|(_, value)| value));
+            position = next_offset(data);
+        }
+        values
+    }
+
+    /// The offset and the timestamp that `ListOffsets` finds, or -1 for both.
+    pub(crate) fn look_up(&mut self, topic: &str, partition: i32, timestamp: i64) -> (i64, i64) {
+        let response = self.request(LIST_OFFSETS, list_offsets(topic, partition, timestamp));
+        let found = &response.topics[0].partitions[0];
+        assert_eq!(error(found.error_code), ErrorCode::None);
+        (found.offset, found.timestamp)
+    }
+
+    /// From the log start offset to the high watermark.
+    pub(crate) fn log_range(&mut self, topic: &str, partition: i32) -> std::ops::Range<i64> {
+        self.look_up(topic, partition, EARLIEST).0..self.look_up(topic, partition, LATEST).0
     }
 }

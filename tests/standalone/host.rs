@@ -8,16 +8,17 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 };
 use kafka_coordination::wire::kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use kafka_coordination::wire::standalone::{
-    Broker, BrokerConfig, BrokerError, ConnectionId, Output, StorageRequest, StorageResponse,
+    Broker, BrokerConfig, BrokerError, ConnectionId, Output, StorageId, StorageRequest,
+    StorageResponse,
 };
-use kafka_coordination::{Clock, ManualClock, RequestId, SeededRandom, Timestamp};
+use kafka_coordination::{Clock, ManualClock, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::marker::PhantomData;
 
 /// The wall time at which a host starts.
 pub(crate) const START_MS: i64 = 1_700_000_000_000;
 /// More polls without an output or a later deadline are a busy loop.
-const MAX_IDLE_STEPS: usize = 100;
+pub(crate) const MAX_IDLE_STEPS: usize = 100;
 
 pub(crate) type Store = BTreeMap<String, Bytes>;
 
@@ -33,23 +34,23 @@ pub(crate) fn execute(store: &mut Store, request: &StorageRequest) -> StorageRes
         StorageRequest::Create { name, .. } if store.contains_key(name) => {
             StorageResponse::AlreadyExists
         }
-        StorageRequest::Create { name, buffers } => {
+        StorageRequest::Create { name, buffers, .. } => {
             store.insert(name.clone(), buffers.concat().into());
             StorageResponse::Done
         }
-        StorageRequest::Read { name, range } => match (store.get(name), range) {
-            (None, _) => StorageResponse::NotFound,
-            (Some(bytes), None) => StorageResponse::Bytes(bytes.clone()),
+        StorageRequest::Read { name, .. } => {
+            store.get(name).cloned().map_or(StorageResponse::NotFound, StorageResponse::Bytes)
+        }
+        StorageRequest::ReadRange { name, range, .. } => {
             // As in HTTP, a range ends with the object.
-            (Some(bytes), Some(range)) => StorageResponse::Bytes(
-                bytes.slice(range.start.min(bytes.len())..range.end.min(bytes.len())),
-            ),
-        },
-        StorageRequest::List { prefix, start_after } => {
+            let slice = |it: &Bytes| it.slice(range.start.min(it.len())..range.end.min(it.len()));
+            store.get(name).map(slice).map_or(StorageResponse::NotFound, StorageResponse::Bytes)
+        }
+        StorageRequest::List { prefix, start_after, .. } => {
             let names = store.keys().filter(|it| it.starts_with(prefix) && *it > start_after);
             StorageResponse::Names(names.rev().cloned().collect())
         }
-        StorageRequest::Delete { name } => {
+        StorageRequest::Delete { name, .. } => {
             store.remove(name).map_or(StorageResponse::NotFound, |_| StorageResponse::Done)
         }
     }
@@ -93,7 +94,7 @@ pub(crate) struct Host {
     pub(crate) store: Store,
     /// Which storage requests wait in `held`. All others complete at once.
     pub(crate) holds: fn(&StorageRequest) -> bool,
-    pub(crate) held: VecDeque<(RequestId, StorageRequest)>,
+    pub(crate) held: VecDeque<(StorageId, StorageRequest)>,
     /// All storage requests, until a test clears them.
     pub(crate) requests: Vec<StorageRequest>,
     pub(crate) is_ready: bool,
@@ -155,9 +156,8 @@ impl Host {
     pub(crate) fn try_poll(&mut self) -> Result<(), BrokerError> {
         let mut idle_steps = 0;
         loop {
-            if let Some(output) = self.broker.poll(&self.clock)? {
+            if self.poll_once()? {
                 idle_steps = 0;
-                self.handle(output);
             } else if self.broker.next_deadline().is_some_and(|it| it <= self.clock.monotonic()) {
                 idle_steps += 1;
                 assert!(idle_steps < MAX_IDLE_STEPS, "a deadline stays in the past");
@@ -171,18 +171,24 @@ impl Host {
         self.try_poll().unwrap();
     }
 
+    /// Returns whether there was an output.
+    pub(crate) fn poll_once(&mut self) -> Result<bool, BrokerError> {
+        let output = self.broker.poll(&self.clock)?;
+        Ok(output.map(|it| self.handle(it)).is_some())
+    }
+
     fn handle(&mut self, output: Output) {
         match output {
             Output::Ready => assert!(!std::mem::replace(&mut self.is_ready, true)),
-            Output::Send { connection, response } => {
+            Output::Send { connection, response, .. } => {
                 assert!(!self.is_closed(connection), "a response follows the close");
                 self.responses.entry(connection).or_default().push_back(response.concat().into());
             }
-            Output::Close { connection } => {
+            Output::Close { connection, .. } => {
                 assert!(self.closed.insert(connection), "a connection is closed twice");
                 self.responses.remove(&connection);
             }
-            Output::Storage { id, request } => {
+            Output::Storage { id, request, .. } => {
                 self.requests.push(request.clone());
                 if (self.holds)(&request) {
                     self.held.push_back((id, request));
@@ -219,6 +225,23 @@ impl Host {
         let (id, request) = self.held.remove(index).unwrap();
         self.broker.complete(id, execute(&mut self.store, &request)).unwrap();
         self.poll();
+    }
+
+    /// Fails the held requests, which have no effect.
+    pub(crate) fn fail_held(&mut self) -> Result<(), BrokerError> {
+        for (id, _) in self.held.drain(..) {
+            self.broker.complete(id, StorageResponse::Failed).unwrap();
+        }
+        self.try_poll()
+    }
+
+    /// The names that the broker has tried to create in a folder, in order.
+    pub(crate) fn created(&self, folder: &str) -> Vec<&str> {
+        let names = self.requests.iter().filter_map(|request| match request {
+            StorageRequest::Create { name, .. } => Some(name.as_str()),
+            _ => None,
+        });
+        names.filter(|name| name.starts_with(folder)).collect()
     }
 
     /// Executes the held requests, and holds no more.

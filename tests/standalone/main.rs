@@ -1,11 +1,41 @@
 //! `wire::standalone::Broker`, through its public API.
 #![allow(
-    clippy::unwrap_used,
-    clippy::panic,
     clippy::indexing_slicing,
-    reason = "a test may fail by panicking"
+    clippy::panic,
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    clippy::unwrap_used,
+    reason = "a test has the standard library, and may fail by panicking"
 )]
 
+mod admin;
+mod authorization;
+mod checkpoints;
 mod client;
+mod connections;
+mod coordinator_client;
+mod damage;
+mod dice;
+#[path = "../support/events.rs"]
+mod events;
+mod fetches;
+mod frames;
 mod host;
+#[allow(dead_code, reason = "other simulations use the rest")]
+#[path = "../support/idempotent_producer.rs"]
+mod idempotent_producer;
+mod import;
+mod limits;
+mod lookups;
+mod mutations;
 mod order;
+mod refusals;
+mod released;
+mod responses;
+mod retention;
+#[path = "../support/seed.rs"]
+mod seed;
+mod simulation;
+mod takeovers;
+mod timeouts;
+mod topic_client;

@@ -1,0 +1,129 @@
+//! When checkpoints are taken, and changes between their steps.
+
+use crate::client::{PRODUCE, batch, produce};
+use crate::events::events;
+use crate::host::{Host, config};
+use crate::topic_client::{
+    CREATE_PARTITIONS, CREATE_TOPICS, DELETE_RECORDS, DELETE_TOPICS, create_partitions,
+    create_topics, delete_records, delete_topics,
+};
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::standalone::StorageRequest;
+
+fn with_checkpoint_writes(writes: u64) -> Host {
+    let mut config = config();
+    config.checkpoint_writes = writes;
+    Host::with_orders(config)
+}
+
+fn written_bytes(host: &Host, folder: &str) -> usize {
+    let sizes = host.requests.iter().map(|request| match request {
+        StorageRequest::Create { name, buffers, .. } if name.starts_with(folder) => {
+            buffers.concat().len()
+        }
+        _ => 0,
+    });
+    sizes.sum()
+}
+
+#[test]
+fn a_checkpoint_follows_its_count_of_writes_and_spares_a_load_their_replay() {
+    let mut host = with_checkpoint_writes(10);
+    // The topic was the first write.
+    for write in 2..=10 {
+        assert!(host.created("checkpoints/").is_empty(), "{write}");
+        host.produce("orders", 0, batch(&["a"])).unwrap();
+    }
+    assert_eq!(host.created("checkpoints/").len(), 1);
+    host.requests.clear();
+    host.reload();
+    let is_replay =
+        |it: &_| matches!(it, StorageRequest::Read { name, .. } if name.starts_with("journal/"));
+    assert!(!host.requests.iter().any(is_replay));
+    assert_eq!(host.fetch("orders", 0, 0).unwrap().len(), 9);
+}
+
+#[test]
+fn checkpoints_add_a_third_and_the_store_does_not_grow_with_the_history() {
+    let mut host = with_checkpoint_writes(1);
+    let mut largest_count = 0;
+    for offset in 0..600 {
+        host.store_offset(&format!("group-{}", offset % 10), "orders", offset);
+        largest_count = largest_count.max(host.store.len());
+    }
+    let (_, newest) = host.store.iter().rfind(|it| it.0.starts_with("checkpoints/")).unwrap();
+    let earlier_bytes = written_bytes(&host, "checkpoints/") - newest.len();
+    assert!(3 * earlier_bytes <= written_bytes(&host, "journal/"));
+    assert!(largest_count < 100, "{largest_count}");
+    host.reload();
+    assert_eq!(host.stored_offset("group-3", "orders", 0), 593);
+}
+
+#[test]
+fn no_checkpoint_has_a_batch_that_is_not_stored() {
+    let mut host = with_checkpoint_writes(2);
+    let producer = host.start_producer(None);
+    host.hold_writes();
+    let client = host.connect();
+    host.send(client, PRODUCE, producer.produce("orders", 0, 0, "a"));
+    host.send(client, PRODUCE, producer.produce("orders", 0, 1, "b"));
+    // A checkpoint is due after this write.
+    host.release_one(0);
+    assert!(host.created("checkpoints/").is_empty());
+    host.release();
+    assert_eq!(host.created("checkpoints/").len(), 1);
+    host.reload();
+    assert_eq!(host.produce_as(producer, 1, "b"), Ok(1));
+    assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["a", "b"]);
+}
+
+#[test]
+fn topics_change_between_the_steps_of_a_checkpoint() {
+    const LAST: i32 = 1_199;
+    let mut topics = ["a", "b", "c", "d"];
+    let mut first = Host::new(config());
+    for topic in topics {
+        first.add_topic(topic, LAST + 1, &[]);
+        for partition in [0, LAST] {
+            first.produce(topic, partition, batch(&["old"])).unwrap();
+        }
+    }
+    // Each change hits a topic that is encoded already, and one that is not.
+    for _ in 0..topics.len() {
+        topics.rotate_left(1);
+        let [deleted, replaced, grown, trimmed] = topics;
+        let mut config = config();
+        config.checkpoint_writes = 1;
+        let mut host = Host::unloaded(config, first.store.clone());
+        while !host.is_ready {
+            host.poll_once().unwrap();
+        }
+        let clients = [(); 7].map(|()| host.broker.connect([127, 0, 0, 1].into()).unwrap());
+        host.receive(clients[0], PRODUCE, produce(replaced, LAST, batch(&["lost"])));
+        host.receive(clients[1], DELETE_TOPICS, delete_topics(deleted));
+        host.receive(clients[2], DELETE_TOPICS, delete_topics(replaced));
+        host.receive(clients[3], CREATE_TOPICS, create_topics(replaced, 1, &[]));
+        host.receive(clients[3], PRODUCE, produce(replaced, 0, batch(&["new"])));
+        host.receive(clients[4], CREATE_PARTITIONS, create_partitions(grown, LAST + 2));
+        host.receive(clients[4], PRODUCE, produce(grown, LAST + 1, batch(&["new"])));
+        host.receive(clients[5], DELETE_RECORDS, delete_records(trimmed, LAST, 1));
+        host.receive(clients[6], PRODUCE, produce(trimmed, LAST, batch(&["new"])));
+        host.requests.clear();
+        host.poll();
+        let folders: Vec<_> = host.created("").iter().map(|name| &name[..1]).collect();
+        assert_eq!(folders, ["i", "j", "j", "c"], "the index, two writes, then the checkpoint");
+
+        host.config.checkpoint_writes = 1_000;
+        let events = events(|| host.reload());
+        assert!(!events.iter().any(|it| it.starts_with("WARN")), "{events:?}");
+        let unknown = Err(ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(host.fetch(deleted, 0, 0), unknown);
+        assert_eq!(host.fetch(replaced, LAST, 0), unknown);
+        assert_eq!(host.fetch(replaced, 0, 0).unwrap(), ["new"]);
+        assert_eq!(host.fetch(grown, LAST, 0).unwrap(), ["old"]);
+        assert_eq!(host.fetch(grown, LAST + 1, 0).unwrap(), ["new"]);
+        assert_eq!(host.log_range(trimmed, LAST), 1..2);
+        assert_eq!(host.fetch(trimmed, LAST, 1).unwrap(), ["new"]);
+        assert_eq!(host.broker.stats().indexed_batches, 6);
+    }
+}

@@ -1,0 +1,172 @@
+//! Retention by time and by size, and the deletion of objects.
+
+use crate::client::{FETCH, batch, fetch, fetched};
+use crate::host::{Host, START_MS, config};
+use crate::lookups::timed_batch;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::standalone::StorageRequest;
+
+const CHECK_INTERVAL_MS: i64 = 1_000;
+
+/// A broker with the topic `orders`, of one partition.
+fn start(configs: &[(&str, &str)]) -> Host {
+    let mut config = config();
+    config.retention_check_interval_ms = CHECK_INTERVAL_MS;
+    let mut host = Host::new(config);
+    host.add_topic("orders", 1, configs);
+    host
+}
+
+fn produce_at(host: &mut Host, timestamps: &[i64]) {
+    for timestamp in timestamps {
+        host.produce("orders", 0, timed_batch(&[*timestamp], false)).unwrap();
+    }
+}
+
+fn is_stored(host: &Host, value: &str) -> bool {
+    host.store.values().any(|object| object.windows(value.len()).any(|it| it == value.as_bytes()))
+}
+
+#[test]
+fn by_default_nothing_expires() {
+    let mut host = Host::with_orders(config());
+    produce_at(&mut host, &[0, START_MS]);
+    host.requests.clear();
+    host.advance(8 * 24 * 3_600_000);
+    assert_eq!(host.log_range("orders", 0), 0..2);
+    assert_eq!(host.requests, [], "an idle broker costs nothing");
+}
+
+#[test]
+fn batches_expire_by_time_and_the_offsets_go_on() {
+    let mut host = start(&[("retention.ms", "10000")]);
+    produce_at(&mut host, &[START_MS, START_MS + 5_000]);
+    host.advance(10_000);
+    assert_eq!(host.log_range("orders", 0), 0..2);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 1..2);
+    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::OffsetOutOfRange));
+    assert_eq!(host.fetch("orders", 0, 1).unwrap().len(), 1);
+    host.advance(5_000);
+    assert_eq!(host.broker.stats().indexed_batches, 0);
+    host.reload();
+    assert_eq!(host.log_range("orders", 0), 2..2);
+    assert_eq!(host.produce("orders", 0, batch(&["a"])), Ok(2));
+}
+
+#[test]
+fn retention_stops_at_the_first_batch_that_stays() {
+    const OLD: i64 = START_MS - 60_000;
+    // A batch without a time is as old as the next that has one.
+    for (timestamps, start_offset) in
+        [(&[OLD, START_MS, OLD][..], 1), (&[-1, OLD, -1, START_MS], 2), (&[OLD, -1], 1), (&[-1], 0)]
+    {
+        let mut host = start(&[("retention.ms", "10000")]);
+        produce_at(&mut host, timestamps);
+        host.advance(CHECK_INTERVAL_MS);
+        assert_eq!(host.log_range("orders", 0).start, start_offset, "{timestamps:?}");
+    }
+}
+
+#[test]
+fn retention_bytes_is_the_least_that_stays() {
+    let size = timed_batch(&[START_MS], false).len();
+    for (bytes, start_offset) in [(2 * size, 3), (2 * size + 1, 2), (5 * size, 0), (0, 5)] {
+        let mut host = start(&[("retention.bytes", &bytes.to_string())]);
+        produce_at(&mut host, &[START_MS; 5]);
+        host.advance(CHECK_INTERVAL_MS);
+        assert_eq!(host.log_range("orders", 0), start_offset..5, "{bytes}");
+    }
+}
+
+#[test]
+fn a_topic_that_is_only_compacted_keeps_all_records() {
+    for (policy, start_offset) in [("compact", 0), ("compact,delete", 2)] {
+        let limits = [("retention.ms", "1"), ("retention.bytes", "1")];
+        let mut host = start(&[("cleanup.policy", policy), limits[0], limits[1]]);
+        produce_at(&mut host, &[0, 0]);
+        host.advance(CHECK_INTERVAL_MS);
+        host.reload();
+        assert_eq!(host.log_range("orders", 0), start_offset..2, "{policy}");
+    }
+}
+
+#[test]
+fn the_hosts_default_applies_to_existing_topics_without_a_value() {
+    let mut host = start(&[]);
+    host.add_topic("kept", 1, &[("retention.ms", "-1")]);
+    for topic in ["orders", "kept"] {
+        host.produce(topic, 0, timed_batch(&[0], false)).unwrap();
+    }
+    host.config.topic_defaults.insert("retention.ms".into(), "1000".into());
+    host.reload();
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(["orders", "kept"].map(|it| host.log_range(it, 0).start), [1, 0]);
+}
+
+#[test]
+fn a_start_offset_is_written_once_and_shows_only_when_it_is_stored() {
+    let mut host = start(&[("retention.ms", "1")]);
+    produce_at(&mut host, &[0]);
+    host.requests.clear();
+    host.hold_writes();
+    host.advance(10 * CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 0..1);
+    host.release();
+    assert_eq!(host.log_range("orders", 0), 1..1);
+    assert_eq!(host.created("journal/").len(), 1);
+}
+
+#[test]
+fn one_check_reaches_each_of_thousands_of_partitions() {
+    let mut host = start(&[]);
+    let partitions = [("a", 0), ("a", 1_023), ("a", 1_024), ("a", 1_099), ("b", 0), ("b", 1_099)];
+    for topic in ["a", "b"] {
+        host.add_topic(topic, 1_100, &[("retention.ms", "1")]);
+    }
+    for (topic, partition) in partitions {
+        host.produce(topic, partition, timed_batch(&[0], false)).unwrap();
+    }
+    assert_eq!(host.broker.stats().indexed_batches, partitions.len());
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.broker.stats().indexed_batches, 0);
+}
+
+#[test]
+fn an_idle_broker_deletes_the_objects_of_deleted_records() {
+    let removals: [fn(&mut Host); 2] =
+        [|host| host.remove_records("orders", 0, 1), |host| host.remove_topic("orders")];
+    for (remove, reloads) in removals.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut host = start(&[]);
+        host.add_topic("kept", 1, &[]);
+        host.produce("orders", 0, batch(&["a secret"])).unwrap();
+        host.produce("kept", 0, batch(&["a fact"])).unwrap();
+        remove(&mut host);
+        assert!(is_stored(&host, "a secret"));
+        if reloads {
+            host.reload();
+        }
+        host.advance(10 * CHECK_INTERVAL_MS);
+        assert!(!is_stored(&host, "a secret"));
+        host.requests.clear();
+        host.advance(10 * CHECK_INTERVAL_MS);
+        assert_eq!(host.requests, []);
+        host.reload();
+        assert_eq!(host.fetch("kept", 0, 0).unwrap(), ["a fact"]);
+    }
+}
+
+#[test]
+fn an_object_stays_while_it_is_being_read() {
+    let mut host = start(&[]);
+    host.produce("orders", 0, batch(&["a secret"])).unwrap();
+    host.holds = |request| matches!(request, StorageRequest::ReadRange { .. });
+    let client = host.connect();
+    let pending = host.send(client, FETCH, fetch("orders", &[(0, 0)]));
+    host.remove_records("orders", 0, 1);
+    host.advance(10 * CHECK_INTERVAL_MS);
+    assert!(is_stored(&host, "a secret"));
+    host.release();
+    assert!(!is_stored(&host, "a secret"));
+    assert!(fetched(&host.response(pending)).unwrap().is_empty());
+}

@@ -1,0 +1,119 @@
+//! A second broker on a store, and a storage that fails.
+
+use crate::client::{PRODUCE, batch, metadata, produce, produced};
+use crate::host::{Host, Store, config, execute};
+use kafka_coordination::wire::standalone::{BrokerError, StorageRequest, StorageResponse};
+
+#[test]
+fn a_former_broker_acknowledges_nothing_however_long_it_was_paused() {
+    let mut config = config();
+    config.checkpoint_writes = 1;
+    let mut old = Host::with_orders(config.clone());
+    old.produce("orders", 0, batch(&["a"])).unwrap();
+    let mut new = Host::open(config, old.store.clone()).unwrap();
+    assert!(new.broker.stats().leader_epoch > old.broker.stats().leader_epoch);
+    let [old_id, new_id] = [&mut old, &mut new].map(|it| it.start_producer(None).id);
+    assert_ne!(old_id, new_id);
+    let [old_id, new_id] =
+        [&mut old, &mut new].map(|it| it.request(12, metadata("orders")).cluster_id);
+    assert_eq!(old_id, new_id);
+    // The new broker deletes all that it can.
+    new.remove_topic("orders");
+    new.advance(3_600_000);
+
+    old.store = new.store.clone();
+    let client = old.connect();
+    old.receive(client, PRODUCE, produce("orders", 0, batch(&["b"])));
+    assert_eq!(old.try_poll(), Err(BrokerError::Fenced));
+    assert_eq!(old.try_poll(), Err(BrokerError::Fenced));
+    assert!(!old.has_response(client));
+    assert_eq!((old.broker.next_deadline(), &old.store), (None, &new.store));
+}
+
+#[test]
+fn a_load_that_loses_the_race_for_its_fence_has_the_winning_write() {
+    let mut old = Host::with_orders(config());
+    let mut new = Host::unloaded(config(), old.store.clone());
+    new.hold_writes();
+    new.poll();
+    assert_eq!(old.produce("orders", 0, batch(&["a"])), Ok(0));
+    new.store = old.store;
+    new.release();
+    assert_eq!(new.fetch("orders", 0, 0).unwrap(), ["a"]);
+}
+
+#[test]
+fn a_load_starts_again_if_the_running_broker_has_deleted_the_name_of_its_fence() {
+    let mut config = config();
+    config.checkpoint_writes = 1;
+    let mut old = Host::with_orders(config.clone());
+    let mut new = Host::unloaded(config, old.store.clone());
+    new.hold_writes();
+    new.poll();
+    for offset in 0..50 {
+        old.store_offset("g", "orders", offset);
+    }
+    assert!(!old.store.contains_key(new.created("journal/")[0]));
+    new.store = old.store;
+    new.release();
+    assert_eq!(new.stored_offset("g", "orders", 0), 49);
+}
+
+#[test]
+fn a_write_is_repeated_for_as_long_as_it_fails_and_is_stored_once() {
+    for has_taken_effect in [false, true] {
+        let mut host = Host::with_orders(config());
+        host.hold_writes();
+        let client = host.connect();
+        let request = produce("orders", 0, batch(&["a"])).with_timeout_ms(i32::MAX);
+        let pending = host.send(client, PRODUCE, request);
+        if has_taken_effect {
+            execute(&mut host.store, &host.held[0].1);
+        }
+        for _ in 0..100 {
+            host.fail_held().unwrap();
+            assert!(host.held.is_empty(), "a retry has no backoff");
+            host.advance(3_000);
+            assert!(host.held.len() == 1 && !host.has_response(client));
+        }
+        host.release();
+        assert_eq!(produced(&host.response(pending)), Ok(0));
+        host.reload();
+        assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["a"]);
+    }
+}
+
+#[test]
+fn a_load_gives_up_after_ten_failures_in_five_seconds() {
+    let mut host = Host::unloaded(config(), Store::new());
+    host.holds = |_| true;
+    host.poll();
+    let mut elapsed_ms = 0;
+    while host.fail_held().is_ok() && elapsed_ms < 60_000 {
+        host.advance(10);
+        elapsed_ms += 10;
+    }
+    assert_eq!(host.try_poll(), Err(BrokerError::StorageFailed));
+    assert!(host.requests.len() == 10 && elapsed_ms >= 5_000);
+}
+
+#[test]
+fn a_storage_that_overwrites_or_lists_nothing_is_refused() {
+    let faults: [fn(&StorageRequest, StorageResponse) -> StorageResponse; 2] = [
+        |_, it| if it == StorageResponse::AlreadyExists { StorageResponse::Done } else { it },
+        |request, it| match request {
+            StorageRequest::List { .. } => StorageResponse::Names(Vec::new()),
+            _ => it,
+        },
+    ];
+    for fault in faults {
+        let mut host = Host::unloaded(config(), Store::new());
+        host.holds = |_| true;
+        while host.try_poll().is_ok() {
+            let (id, request) = host.held.pop_front().unwrap();
+            let response = fault(&request, execute(&mut host.store, &request));
+            host.broker.complete(id, response).unwrap();
+        }
+        assert!(matches!(host.try_poll(), Err(BrokerError::StorageUnfit { .. })));
+    }
+}
