@@ -9,7 +9,7 @@ use kafka_coordination::producer::{BatchHeader, ProducerConfig};
 use kafka_coordination::topology::{Ending, Fencing, InMemoryPlugin, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionEnv, TransactionOutput};
 use kafka_coordination::wire::dispatch::{
-    Call, Context, Exchange, IdMatcher, Operation, Reply, Resource, TransactionCall,
+    Call, Context, Exchange, Operation, Reply, Resource, TransactionCall,
 };
 use kafka_coordination::{
     ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId, TopicPartition,
@@ -149,14 +149,9 @@ impl Host {
         let header = RequestHeader::default()
             .with_request_api_version(version)
             .with_client_id(Some("client".into()));
-        let prefix_matcher = |pattern: &str| {
-            let prefix = pattern.strip_suffix(".*")?.to_owned();
-            let matcher: IdMatcher = Box::new(move |id| id.starts_with(&prefix));
-            Some(matcher)
-        };
         let context =
             Context::new(&header, [10, 0, 0, 1].into(), &self.image, PARTITIONS, PARTITIONS);
-        call(&context.with_authorizer(&self.authorizer).with_id_patterns(&prefix_matcher))
+        call(&context.with_authorizer(&self.authorizer))
     }
 
     pub(super) fn exchange(&self, version: i16, request: impl Into<RequestKind>) -> Exchange {

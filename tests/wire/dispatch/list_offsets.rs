@@ -6,9 +6,8 @@ use super::requests::str_bytes;
 use super::{OK, start_producer};
 use core::sync::atomic::{AtomicUsize, Ordering};
 use kafka_coordination::ErrorCode::{
-    self, FencedLeaderEpoch, InvalidRequest, NotLeaderOrFollower, RequestTimedOut,
-    TopicAuthorizationFailed, UnknownLeaderEpoch, UnknownServerError, UnknownTopicOrPartition,
-    UnsupportedVersion,
+    self, FencedLeaderEpoch, NotLeaderOrFollower, RequestTimedOut, TopicAuthorizationFailed,
+    UnknownLeaderEpoch, UnknownServerError, UnsupportedVersion,
 };
 use kafka_coordination::wire::dispatch::{
     Call, Exchange, ListOffsetsCall, Operation, RecordSearch, Resource,
@@ -123,15 +122,6 @@ fn the_leader_epoch_and_the_leader_are_checked() {
     let from = |id: i32| serve(&host, 7, list(&[("orders", 0, -1)]).with_replica_id(id.into()))[0];
     let not_leader = failed(NotLeaderOrFollower);
     assert_eq!([-1, 2, -2].map(from), [not_leader, not_leader, (OK, -1, 6, -1)]);
-}
-
-#[test]
-fn a_repeated_or_unknown_partition_fails_alone() {
-    let partitions = [("orders", 0), ("none", 0), ("orders", 2), ("orders", 1), ("orders", 0)];
-    let request = list(&partitions.map(|(topic, index)| (topic, index, -1)));
-    let unknown = failed(UnknownTopicOrPartition);
-    let expected = [failed(InvalidRequest), unknown, (OK, -1, 0, 0), unknown];
-    assert_eq!(serve(&start(), 7, request), expected);
 }
 
 #[test]

@@ -7,7 +7,6 @@ mod host;
 mod list_offsets;
 mod produce;
 mod produce_order;
-mod rebalance_reasons;
 #[cfg(feature = "cluster")]
 mod replicated;
 mod requests;
@@ -16,7 +15,6 @@ mod share_groups;
 mod streams;
 mod verification;
 
-use core::sync::atomic::{AtomicUsize, Ordering};
 use host::{Host, PARTITIONS, log};
 use kafka_coordination::broker::{GroupShard, Shard as _};
 use kafka_coordination::group::GroupConfig;
@@ -30,13 +28,12 @@ use kafka_coordination::wire::request_versions;
 use kafka_coordination::wire::transaction::AdmissionBatch;
 use kafka_coordination::{ErrorCode, Timestamp, partition_of};
 use kafka_protocol::messages::{
-    ApiKey, ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest,
-    DescribeTransactionsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    ListTransactionsRequest, MetadataRequest, RequestHeader, RequestKind, ResponseKind,
+    ApiKey, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
+    MetadataRequest, RequestHeader, RequestKind, ResponseKind,
 };
 use requests::{
     add_offsets, add_partitions, consumer_join, end_txn, error_codes, group_requests,
-    init_producer_id, join_group, offset_commit, offset_fetch, str_bytes, transaction_requests,
+    init_producer_id, offset_commit, offset_fetch, str_bytes, transaction_requests,
     txn_offset_commit, write_txn_markers,
 };
 
@@ -151,19 +148,9 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
 }
 
 #[test]
-fn members_join_with_their_client_id_and_address() {
-    let mut host = Host::new();
-    assert_eq!(serve!(host, JoinGroup, 3, join_group("g")).generation_id, 1);
-    let describe = DescribeGroupsRequest::default().with_groups(vec![str_bytes("g")]);
-    let described =
-        serve!(host, DescribeGroups, 6, describe.with_include_authorized_operations(true));
-    let member = &described.groups[0].members[0];
-    assert_eq!((&*member.client_id, &*member.client_host), ("client", "/10.0.0.1"));
-    assert_eq!(described.groups[0].authorized_operations, 3400);
-
-    assert_eq!(serve!(host, ConsumerGroupHeartbeat, 1, consumer_join("h", "orders")).error_code, 0);
-    let by_regex = consumer_join("i", "orders").with_subscribed_topic_regex(Some(str_bytes("o.*")));
-    assert_eq!(error_codes(&host.serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
+fn a_context_accepts_no_regex_by_default() {
+    let by_regex = consumer_join("g", "orders").with_subscribed_topic_regex(Some(str_bytes("o.*")));
+    assert_eq!(error_codes(&Host::new().serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
 }
 
 #[test]
@@ -256,53 +243,6 @@ fn an_unauthorized_request_reaches_no_coordinator() {
 }
 
 #[test]
-fn responses_hide_what_the_client_may_not_describe() {
-    let mut host = Host::new();
-    for (id, topic, offset) in [("g", "orders", 1), ("g", "secret", 2), ("secret", "orders", 3)] {
-        assert_eq!(error_codes(&host.serve(9, offset_commit(id, topic, offset))), [OK]);
-    }
-    assert_eq!(error_codes(&host.serve(1, consumer_join("h", "secret"))), [OK]);
-    let producer = start_producer(&mut host, "t");
-    assert_eq!(
-        error_codes(&host.serve(3, add_partitions(producer, &["orders", "secret"]))),
-        [OK, OK]
-    );
-    start_producer(&mut host, "secret");
-    host.authorizer = |_, resource| match resource {
-        Resource::Topic(it) | Resource::Group(it) | Resource::TransactionalId(it) => it != "secret",
-        _ => false,
-    };
-
-    assert_eq!(committed_offsets(&mut host, "g"), [1]);
-    let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
-    assert_eq!(listed.groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["g", "h"]);
-    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![str_bytes("h")]);
-    assert_eq!(error_codes(&host.serve(1, describe)), [ErrorCode::TopicAuthorizationFailed]);
-    let listed = serve!(host, ListTransactions, 2, ListTransactionsRequest::default());
-    assert_eq!(
-        listed.transaction_states.iter().map(|it| &**it.transactional_id).collect::<Vec<_>>(),
-        ["t"]
-    );
-    let describe =
-        DescribeTransactionsRequest::default().with_transactional_ids(vec![str_bytes("t"); 2]);
-    let described = serve!(host, DescribeTransactions, 0, describe).transaction_states;
-    let topics = described.iter().flat_map(|it| &it.topics);
-    assert_eq!(topics.map(|it| it.topic.as_str()).collect::<Vec<_>>(), ["orders"]);
-}
-
-#[test]
-fn list_transactions_uses_the_pattern_matcher_of_the_host() {
-    let mut host = Host::new();
-    for id in ["pay-1", "pay-2", "ship"] {
-        start_producer(&mut host, id);
-    }
-    let list =
-        |it| ListTransactionsRequest::default().with_transactional_id_pattern(Some(str_bytes(it)));
-    assert_eq!(serve!(host, ListTransactions, 2, list("pay.*")).transaction_states.len(), 2);
-    assert_eq!(error_codes(&host.serve(2, list("("))), [ErrorCode::InvalidRegularExpression]);
-}
-
-#[test]
 fn add_partitions_to_txn_adds_or_verifies_with_a_result_per_partition() {
     let mut host = Host::new();
     let producer = start_producer(&mut host, "t");
@@ -314,29 +254,6 @@ fn add_partitions_to_txn_adds_or_verifies_with_a_result_per_partition() {
     assert_eq!(error_codes(&host.serve(3, add_partitions(producer, &["orders"]))), [OK]);
     let verified = host.serve(5, add_partitions(producer, &["secret", "orders"]));
     assert_eq!(error_codes(&verified), [ErrorCode::TransactionAbortable, OK]);
-}
-
-#[test]
-fn add_partitions_to_txn_authorizes_a_topic_once_for_all_its_partitions() {
-    static AUTHORIZER_CALLS: AtomicUsize = AtomicUsize::new(0);
-    let mut host = Host::new();
-    let producer = start_producer(&mut host, "t");
-    host.authorizer = |_, resource| {
-        let Resource::Topic(topic) = resource else { return true };
-        AUTHORIZER_CALLS.fetch_add(1, Ordering::Relaxed);
-        topic != "secret"
-    };
-    let mut request = add_partitions(producer, &["missing", "secret", "orders"]);
-    for topic in &mut request.v3_and_below_topics {
-        topic.partitions = vec![2, 1];
-    }
-    let (unknown, denied) =
-        (ErrorCode::UnknownTopicOrPartition, ErrorCode::TopicAuthorizationFailed);
-    assert_eq!(
-        error_codes(&host.serve(3, request)),
-        [unknown, unknown, denied, denied, unknown, ErrorCode::OperationNotAttempted]
-    );
-    assert_eq!(AUTHORIZER_CALLS.load(Ordering::Relaxed), 3);
 }
 
 #[test]

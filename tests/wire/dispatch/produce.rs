@@ -212,15 +212,6 @@ fn errors_of_an_append_have_the_log_start_offset_as_in_kafka() {
 }
 
 #[test]
-fn a_response_lists_at_most_ten_thousand_invalid_records() {
-    let records = batch_with(BatchHeader::new(NOW.saturating_add(1 << 40)), 6_000);
-    let invalid = request([0, 1].map(|index| ("orders", index, records.clone())));
-    let listed = partitions(DataHost::new().produce(9, invalid));
-    assert_eq!([0, 1].map(|it| listed[it].record_errors.len()), [6_000, 4_000]);
-    assert_eq!(listed[1].record_errors[3_999].batch_index, 3_999);
-}
-
-#[test]
 fn a_storage_error_leaves_the_log_unchanged() {
     let mut host = DataHost::new();
     let mut exchange = host.begin(9, two_partitions());

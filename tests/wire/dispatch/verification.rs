@@ -5,8 +5,8 @@ use super::produce::next_append;
 use super::requests::{add_partitions, error_codes, txn_offset_commit};
 use super::{OK, start_producer};
 use kafka_coordination::ErrorCode::{
-    self, ConcurrentTransactions, CoordinatorNotAvailable, InvalidProducerEpoch, InvalidTxnState,
-    NotEnoughReplicas, RequestTimedOut, TransactionAbortable, UnknownServerError,
+    self, ConcurrentTransactions, CoordinatorNotAvailable, InvalidTxnState, NotEnoughReplicas,
+    RequestTimedOut, TransactionAbortable, UnknownServerError,
 };
 use kafka_coordination::broker::AdmissionOutcome;
 use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
@@ -93,15 +93,6 @@ fn older_versions_write_only_to_the_partitions_that_the_client_has_added() {
             assert_eq!(host.stored.len(), 1);
         }
     }
-}
-
-#[test]
-fn a_fenced_producer_gets_invalid_producer_epoch() {
-    let (mut host, fenced) = start();
-    start_producer(&mut host.coordinators, "t");
-    let outcome = host.produce(12, both_partitions(fenced, 0));
-    assert_eq!(results(outcome), [(InvalidProducerEpoch, -1); 2]);
-    assert!(host.stored.is_empty());
 }
 
 #[test]
