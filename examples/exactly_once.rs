@@ -295,6 +295,7 @@ fn main() -> Result<()> {
     let mut config =
         BrokerConfig::new(HOST, if advertised_port == 0 { port } else { advertised_port });
     config.default_partitions = 3;
+    config.ignores_replication_factor = true;
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     // With untrusted clients, use a cryptographically secure generator.

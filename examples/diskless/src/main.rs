@@ -94,6 +94,7 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     let memory_bytes = usize::try_from(args.memory_mib << 20).unwrap_or(usize::MAX);
     let mut broker = BrokerConfig::new(host, port).with_regex_compiler(pattern::compile);
     broker.default_partitions = 3;
+    broker.ignores_replication_factor = true;
     broker.topic_defaults.insert("retention.ms".into(), args.retention_ms.to_string());
     broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
     broker.retention_check_interval_ms = 10_000;

@@ -1,13 +1,25 @@
 //! The codec for compressed batches, which depends on the feature `codecs`.
 
-use crate::broker::RecordCodec;
+use crate::broker::{LogValidator, RecordCodec};
+use crate::codec::Compression;
+use crate::log::TopicConfig;
 #[cfg(not(feature = "codecs"))]
 use {
     crate::broker::{LogError, RecordSummary},
-    crate::codec::{Compression, RecordBatch},
+    crate::codec::RecordBatch,
     crate::error_code::ErrorCode,
     alloc::vec::Vec,
 };
+
+/// Fails for a topic each of whose batches would be refused.
+pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str> {
+    let compression = LogValidator::from(config).compression;
+    if cfg!(feature = "codecs") || compression.is_none_or(|it| it == Compression::None) {
+        return Ok(());
+    }
+    Err("This broker is built without compression codecs, so compression.type must be producer or \
+         uncompressed.")
+}
 
 pub(super) fn codec() -> impl RecordCodec {
     #[cfg(feature = "codecs")]

@@ -8,6 +8,7 @@ use core::fmt;
 use core::ops::RangeInclusive;
 
 use super::BrokerError;
+use super::codec::check_compression;
 use super::format::MAX_WRITES_IN_FLIGHT;
 use super::logs::MAX_PARTITIONS;
 use crate::fetch::{CacheConfig, ChangeTracking};
@@ -30,6 +31,9 @@ pub struct BrokerConfig {
     pub auto_create_topics: bool,
     /// The partition count of a topic that is created without one: `num.partitions`. 1 by default.
     pub default_partitions: i32,
+    /// Whether `CreateTopics` accepts a replication factor above 1, for storage that replicates by itself.
+    /// False by default, as for a single broker of Kafka. A topic always has one replica.
+    pub ignores_replication_factor: bool,
     /// The defaults of topic configs, by their names for a topic, such as `retention.ms`. They also apply
     /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
     pub topic_defaults: BTreeMap<String, String>,
@@ -98,6 +102,7 @@ impl BrokerConfig {
             advertised_port,
             auto_create_topics: true,
             default_partitions: 1,
+            ignores_replication_factor: false,
             topic_defaults: BTreeMap::new(),
             regex_compiler: None,
             partitions_max: 100_000,
@@ -156,8 +161,9 @@ impl BrokerConfig {
         check("write_interval_ms", self.write_interval_ms, 0..=60_000)?;
         check("checkpoint_writes", self.checkpoint_writes, 1..=u64::MAX)?;
         check("retention_check_interval_ms", self.retention_check_interval_ms, 1..=i64::MAX)?;
-        TopicConfig::new(as_pairs(&self.topic_defaults), |_| None)
-            .map_err(invalid("topic_defaults"))?;
+        let defaults = TopicConfig::new(as_pairs(&self.topic_defaults), |_| None);
+        let defaults = defaults.map_err(invalid("topic_defaults"))?;
+        check_compression(&defaults).map_err(invalid("topic_defaults"))?;
         self.groups.validate().map_err(invalid("groups"))?;
         self.transactions.validate().map_err(invalid("transactions"))?;
         self.producers.validate().map_err(invalid("producers"))?;

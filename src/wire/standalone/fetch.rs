@@ -10,6 +10,7 @@ use kafka_protocol::messages::{FetchRequest, RequestHeader};
 
 use super::Broker;
 use super::connection::{Client, Connection};
+use super::format::{Damage, Object};
 use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
 use super::reads::Reads;
@@ -127,9 +128,10 @@ impl Broker {
 
     fn complete_reads(&mut self, fetch: &mut Fetch, reads: &Reads) {
         for (call, read) in fetch.granted.drain(..) {
+            let unreadable = |it| self.limits.unreadable(it, self.now);
             let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            let buffers =
-                partition.and_then(|it| Ok((buffers_of(&it.index, &read, reads)?, &it.log)));
+            let buffers = partition
+                .and_then(|it| Ok((buffers_of(&it.index, &read, reads, unreadable)?, &it.log)));
             match buffers {
                 Ok((buffers, log)) => fetch.exchange.complete(&call, log, buffers),
                 Err(code) => fetch.exchange.fail(&call, code),
@@ -169,10 +171,11 @@ fn buffers_of(
     index: &BatchIndex,
     read: &BatchRead,
     reads: &Reads,
+    mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Result<Vec<Bytes>, ErrorCode> {
     let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
     for batch in batches_of(index, read) {
-        let (buffer, range) = match reads.get(&batch) {
+        let (buffer, range) = match reads.get(&batch, &mut unreadable) {
             Some(Ok(found)) => found,
             Some(Err(code)) if runs.is_empty() => return Err(code),
             _ => break,

@@ -4,18 +4,20 @@
 //! compact array.
 //!
 //! ```text
-//! object:     "KCDL", version: uint16, CRC-32C of the next two: uint32, length: uint32, header, body
+//! object:     "KCDL", version: uint16, CRC-32C of the next two: uint32, length: uint32,
+//!             header, body
 //! header:     kind: int8, number, and one of:
 //! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]
 //! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes
 //! index:      rows
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
-//!             [index, write after its last], rows, least end of a replay, [gap to an obsolete write]
+//!             [index, write after its last], rows, least end of a replay,
+//!             [gap to an obsolete write]
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
-//! rows:       [new topic: int8, topic id if new, and partition, write, position, size, base offset,
-//!             offsets and time, each less that of the row before]
+//! rows:       [new topic: int8, topic id if new, and partition, write, position, size,
+//!             base offset, offsets and time, each less that of the row before]
 //! ```
 //!
 //! Only a write has a body: its record batches, as Kafka stores them. The header has what their own

@@ -1,22 +1,44 @@
-//! The warnings about limits that are reached.
+//! The warnings that clients can cause thousands of times a second.
 
 use alloc::collections::BTreeMap;
 
+use super::format::{Damage, Object};
+use crate::error_code::ErrorCode;
 use crate::events::warn;
 use crate::time::Monotonic;
 
 const WARNING_INTERVAL_MS: i64 = 10_000;
 
-/// When each limit was last logged. Clients can reach one thousands of times a second.
+/// When each warning was last logged.
 #[derive(Debug, Default)]
 pub(super) struct Limits(BTreeMap<&'static str, Monotonic>);
 
 impl Limits {
     /// `limit` names a field of the config.
     pub(super) fn reached(&mut self, limit: &'static str, now: Monotonic) {
-        if self.0.get(limit).is_none_or(|last| now.millis_since(*last) >= WARNING_INTERVAL_MS) {
-            self.0.insert(limit, now);
+        if self.is_due(limit, now) {
             warn!(limit, "a limit of the broker is reached");
         }
+    }
+
+    /// Returns the error for a client that needs a batch of this object.
+    pub(super) fn unreadable(
+        &mut self,
+        (object, damage): (Object, Damage),
+        now: Monotonic,
+    ) -> ErrorCode {
+        if self.is_due("unreadable", now) {
+            warn!(%object, reason = damage.reason.as_str(), "a stored batch cannot be read");
+        }
+        ErrorCode::KafkaStorageError
+    }
+
+    fn is_due(&mut self, warning: &'static str, now: Monotonic) -> bool {
+        let last = self.0.get(warning);
+        let is_due = last.is_none_or(|last| now.millis_since(*last) >= WARNING_INTERVAL_MS);
+        if is_due {
+            self.0.insert(warning, now);
+        }
+        is_due
     }
 }

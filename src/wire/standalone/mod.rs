@@ -419,11 +419,7 @@ impl Broker {
     /// # Errors
     /// [`CallError::Misuse`], if no such request is in progress, the response is of another kind,
     /// or a name lacks the prefix. The request then stays in progress.
-    pub fn complete(
-        &mut self,
-        id: StorageId,
-        response: StorageResponse,
-    ) -> Result<(), CallError> {
+    pub fn complete(&mut self, id: StorageId, response: StorageResponse) -> Result<(), CallError> {
         self.storage.complete(id, response)
     }
 
@@ -466,7 +462,8 @@ impl Broker {
             self.coordinators.next_deadline(),
             self.connections.next_deadline(),
             // `connect` judges by the time of the last poll which connections are idle.
-            (self.connections.len() >= self.config.connections_max).then(|| self.now.saturating_add(1_000)),
+            (self.connections.len() >= self.config.connections_max)
+                .then(|| self.now.saturating_add(1_000)),
         ];
         deadlines.into_iter().flatten().min()
     }

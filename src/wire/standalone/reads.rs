@@ -12,7 +12,6 @@ use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, ConnectionId};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
-use crate::events::warn;
 
 /// How many ranges one request reads at a time.
 pub(super) const MAX_SPANS: usize = 256;
@@ -106,10 +105,11 @@ impl Reads {
 
     /// The buffer that has a batch, and its place there. `None` if it was not read. O(bytes).
     ///
-    /// A batch that is damaged, or is another one, is logged and gives `KAFKA_STORAGE_ERROR`.
+    /// `unreadable` gets a batch that is damaged, or is another one, and returns its error.
     pub(super) fn get(
         &self,
         batch: &StoredBatch,
+        unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
     ) -> Option<Result<(&Bytes, Range<usize>), ErrorCode>> {
         let bytes = batch.bytes();
         let after = self
@@ -120,11 +120,8 @@ impl Reads {
         let checked = span.bytes.as_ref()?.as_ref().map_err(|reason| Damage::from(*reason));
         let checked =
             checked.and_then(|buffer| check(buffer.get(range.clone()), batch).map(|()| buffer));
-        Some(checked.map(|buffer| (buffer, range)).map_err(|damage| {
-            let object = Object(Kind::Write, batch.write);
-            warn!(%object, reason = damage.reason.as_str(), "a stored batch cannot be read");
-            ErrorCode::KafkaStorageError
-        }))
+        let object = Object(Kind::Write, batch.write);
+        Some(checked.map(|buffer| (buffer, range)).map_err(|damage| unreadable((object, damage))))
     }
 }
 

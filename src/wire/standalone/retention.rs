@@ -148,7 +148,10 @@ impl Broker {
         let index = &mut self.logs.topics.get(partition.topic_id, partition.partition).ok()?.index;
         let mut has_expired = true;
         let mut end_offset = None;
-        for (stored, read) in batches.iter().map_while(|it| Some((it, reads.get(it)?))) {
+        for stored in batches {
+            let Some(read) = reads.get(stored, |it| self.limits.unreadable(it, self.now)) else {
+                break;
+            };
             // A batch that cannot be read is logged, and stays.
             let (buffer, range) = read.ok()?;
             let header = *RecordBatch::read(buffer.get(range)?).ok()?.header();

@@ -8,6 +8,7 @@ use kafka_protocol::messages::ListOffsetsResponse;
 use super::Broker;
 use super::codec::codec;
 use super::connection::Connection;
+use super::format::{Damage, Object};
 use super::index::{StoredBatch, UNKNOWN_TIME};
 use super::logs::Partition;
 use super::reads::{MAX_SPANS, Reads};
@@ -63,8 +64,11 @@ impl Broker {
         while waiting.len() < MAX_SPANS
             && let Some((id, call)) = searches.calls.pop_front()
         {
+            let unreadable = |it| self.limits.unreadable(it, self.now);
             let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            match partition.and_then(|it| Ok((search(it, call.search(), reads.as_ref())?, it))) {
+            match partition
+                .and_then(|it| Ok((search(it, call.search(), reads.as_ref(), unreadable)?, it)))
+            {
                 Ok((Progress::Done(found), it)) => {
                     searches.exchange.complete(id, call.finish(&it.log, found))
                 }
@@ -93,10 +97,11 @@ fn search(
     partition: &mut Partition,
     search: Option<RecordSearch>,
     reads: Option<&Reads>,
+    mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Result<Progress, ErrorCode> {
     let Some(search) = search else { return Ok(Progress::Done(None)) };
     while let Some(stored) = partition.index.candidate(search) {
-        let Some(read) = reads.and_then(|reads| reads.get(&stored)) else {
+        let Some(read) = reads.and_then(|reads| reads.get(&stored, &mut unreadable)) else {
             return Ok(Progress::Needs(stored));
         };
         let (buffer, range) = read?;

@@ -94,7 +94,7 @@ fn create(
     }
     let configs = valid_configs(host, topic)?;
     let partitions = if topic.assignments.is_empty() {
-        placed_partitions(topic, host.default_partitions())?
+        placed_partitions(host, topic)?
     } else {
         assigned_partitions(topic, host.node_id())?
     };
@@ -145,7 +145,10 @@ fn valid_configs(
 }
 
 /// The partition count of a topic without a manual assignment.
-fn placed_partitions(topic: &CreatableTopic, default_partitions: i32) -> Result<i32, ApiError> {
+fn placed_partitions(
+    host: &(impl TopicAdmin + ?Sized),
+    topic: &CreatableTopic,
+) -> Result<i32, ApiError> {
     let factor = i32::from(topic.replication_factor);
     if factor < 1 && factor != DEFAULT {
         let message = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -155,7 +158,7 @@ fn placed_partitions(topic: &CreatableTopic, default_partitions: i32) -> Result<
         let message = "Number of partitions was set to an invalid non-positive value.";
         return Err((ErrorCode::InvalidPartitions, message.into()));
     }
-    if factor > 1 {
+    if factor > 1 && !host.ignores_replication_factor() {
         let message = format!(
             "Unable to replicate the partition {factor} time(s): The target replication factor of \
              {factor} cannot be reached because only 1 broker(s) are registered or some brokers \
@@ -163,7 +166,11 @@ fn placed_partitions(topic: &CreatableTopic, default_partitions: i32) -> Result<
         );
         return Err((ErrorCode::InvalidReplicationFactor, message));
     }
-    Ok(if topic.num_partitions == DEFAULT { default_partitions } else { topic.num_partitions })
+    Ok(if topic.num_partitions == DEFAULT {
+        host.default_partitions()
+    } else {
+        topic.num_partitions
+    })
 }
 
 /// The partition count of a manual assignment, which must place the partitions 0, 1, … on this broker.

@@ -41,6 +41,12 @@ pub trait TopicAdmin {
     /// The partition count of a topic that is created without one: `num.partitions`.
     fn default_partitions(&self) -> i32;
 
+    /// Whether a topic may ask for several replicas, though it gets one. By default that is refused, as in
+    /// Kafka.
+    fn ignores_replication_factor(&self) -> bool {
+        false
+    }
+
     /// The value that the broker's static config gives a topic config, or `None` for Kafka's default.
     fn default_config(&self, definition: &ConfigDefinition) -> Option<String>;
 

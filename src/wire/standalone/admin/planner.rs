@@ -12,8 +12,6 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use super::PlannedTopics;
 use super::configs::static_default;
-use crate::broker::LogValidator;
-use crate::codec::Compression;
 use crate::error_code::ErrorCode;
 use crate::log::ConfigDefinition;
 use crate::metadata::MetadataImage as _;
@@ -23,6 +21,7 @@ use crate::wire::dispatch::{
     ApiError, Context, MAX_NEW_PARTITIONS, TopicAdmin, delete_records, excessive_partitions,
     prohibited_topic,
 };
+use crate::wire::standalone::codec::check_compression;
 use crate::wire::standalone::format::TopicChange;
 use crate::wire::standalone::journal::Journal;
 use crate::wire::standalone::logs::Logs;
@@ -158,17 +157,8 @@ impl<'a> Planner<'a> {
                 format!("The configs of a topic may not exceed {MAX_CONFIG_BYTES} bytes.");
             return Err((ErrorCode::PolicyViolation, message));
         }
-        let compresses = || {
-            let validator = LogValidator::from(&self.logs.topic_config(configs));
-            validator.compression.is_some_and(|it| it != Compression::None)
-        };
-        // Each batch of such a topic would be refused.
-        if !cfg!(feature = "codecs") && configs.contains_key("compression.type") && compresses() {
-            let message = "This broker is built without compression codecs, so compression.type \
-                           must be producer or uncompressed.";
-            return Err((ErrorCode::InvalidConfig, message.into()));
-        }
-        Ok(())
+        check_compression(&self.logs.topic_config(configs))
+            .map_err(|it| (ErrorCode::InvalidConfig, it.into()))
     }
 }
 
@@ -179,6 +169,10 @@ impl TopicAdmin for Planner<'_> {
 
     fn default_partitions(&self) -> i32 {
         self.config.default_partitions
+    }
+
+    fn ignores_replication_factor(&self) -> bool {
+        self.config.ignores_replication_factor
     }
 
     fn default_config(&self, definition: &ConfigDefinition) -> Option<String> {
