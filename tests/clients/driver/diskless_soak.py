@@ -27,7 +27,7 @@ from scenarios import MAX_POLLS
 
 # Each client writes twice this many records in a round, and copies them.
 RECORDS = 600
-ROUND_SECONDS = 5
+ROUND_SECONDS = 10
 SAMPLE_SECONDS = 2
 # The time for the installation, the start and the last round.
 SPARE_SECONDS = 600
@@ -47,6 +47,8 @@ class Load:
 
     def __init__(self, launcher: Launcher, kind: Kind) -> None:
         self.kind, self.read = kind, 0
+        # By how many seconds a round has begun late, at most.
+        self.delay = 0.0
         self._pipeline, self._reader = Pipeline(launcher, kind, f"{kind.name}-", RECORDS), launcher(kind)
         inputs = [self._pipeline.prefix + topic for topic in INPUTS]
         topics = [*inputs, *map(output, inputs)]
@@ -62,8 +64,10 @@ class Load:
     def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
         """A round that a takeover has delayed is made up for, so the rate stays the same."""
         for number in range(int(seconds // ROUND_SECONDS)):
-            if stopped.wait(start + number * ROUND_SECONDS - time.monotonic()):
+            due = start + number * ROUND_SECONDS
+            if stopped.wait(due - time.monotonic()):
                 return
+            self.delay = max(self.delay, time.monotonic() - due)
             self._pipeline.run_round()
             self._poll(MAX_POLLS, self.written - self.read)
         # No further record may come.
@@ -126,6 +130,8 @@ def soak(report: Report, brokers: Brokers, loads: list[Load], seconds: float) ->
     for load in loads:
         what = f"{load.kind.name}: has read each of {load.written} records once and in order"
         report.check(what, load.read == load.written, load.read)
+    # On an overloaded machine the rate is not steady, and then neither is the store.
+    print(f"the rounds were at most {max(load.delay for load in loads):.0f} s late")
     return samples.result()
 
 
