@@ -20,7 +20,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, mpsc};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
 
 type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
@@ -182,7 +182,7 @@ struct Host {
     store: Store,
     clock: SystemClock,
     /// The socket of each connection, and the way to its thread.
-    clients: HashMap<ConnectionId, (TcpStream, mpsc::Sender<Vec<Bytes>>)>,
+    clients: HashMap<ConnectionId, (Arc<TcpStream>, mpsc::Sender<Vec<Bytes>>)>,
 }
 
 impl Host {
@@ -240,15 +240,15 @@ impl Server {
     }
 
     /// Serves one request after the other, until the connection ends.
-    fn serve(&self, socket: &TcpStream) -> Result<()> {
+    fn serve(&self, socket: &Arc<TcpStream>) -> Result<()> {
         socket.set_nodelay(true)?;
         let (sender, responses) = mpsc::channel();
-        let client = (socket.try_clone()?, sender);
+        let client = (Arc::clone(socket), sender);
         let address = socket.peer_addr()?.ip();
         let connection = self.call(|host| {
             host.broker.connect(address).inspect(|id| drop(host.clients.insert(*id, client)))
         })?;
-        let mut reader = BufReader::new(socket);
+        let mut reader = BufReader::new(&**socket);
         let mut exchange = || -> Result<()> {
             let mut length = [0; 4];
             while reader.read_exact(&mut length).is_ok() {
@@ -296,6 +296,7 @@ fn main() -> Result<()> {
         BrokerConfig::new(HOST, if advertised_port == 0 { port } else { advertised_port });
     config.default_partitions = 3;
     config.ignores_replication_factor = true;
+    config.connections_max = 10_000;
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     // With untrusted clients, use a cryptographically secure generator.
@@ -308,7 +309,7 @@ fn main() -> Result<()> {
     std::thread::scope(|threads| {
         threads.spawn(|| server.run_timer());
         for socket in listener.incoming() {
-            let Ok(socket) = socket else {
+            let Ok(socket) = socket.map(Arc::new) else {
                 // The process may be out of descriptors until a client leaves.
                 std::thread::sleep(Duration::from_millis(100));
                 continue;

@@ -199,20 +199,18 @@ async fn load(
     while !is_ready || !requests.is_empty() {
         let output = if is_ready { Ok(None) } else { core.poll(clock) };
         let (id, result) = match output {
-            // The claim stops a running broker, so it waits until all objects have proved intact.
-            Ok(Some(Output::Storage {
-                id,
-                request: request @ StorageRequest::Create { .. },
-                ..
-            })) => {
-                match claim.confirm(store, core.stats().leader_epoch.unsigned_abs().into()).await {
+            Ok(Some(Output::Storage { id, request, .. })) => {
+                // The claim stops a running broker, so it waits until all objects have proved intact,
+                // unless that broker deletes them faster than the load reads them.
+                let is_outrun = core.stats().load_restarts > 0 && !claim.is_stored();
+                if !is_outrun && !matches!(request, StorageRequest::Create { .. }) {
+                    requests.push(execute(store, id, request));
+                    continue;
+                }
+                match claim.confirm(store).await {
                     Ok(()) => execute(store, id, request).await,
                     Err(error) => (id, Err(error)),
                 }
-            }
-            Ok(Some(Output::Storage { id, request, .. })) => {
-                requests.push(execute(store, id, request));
-                continue;
             }
             Ok(Some(output)) => {
                 is_ready = matches!(output, Output::Ready);

@@ -50,17 +50,15 @@ impl Claim {
 
     /// Makes sure that this is the newest claim, before each attempt to fence. Otherwise this start could
     /// fence a later one, and then stop for that one's claim. It may be repeated after an error.
-    ///
-    /// `epoch` is that of the loaded state. Each epoch has had a claim, so the list can start there.
-    pub(crate) async fn confirm(&mut self, store: &Store, epoch: u64) -> Result<(), Error> {
+    pub(crate) async fn confirm(&mut self, store: &Store) -> Result<(), Error> {
         if self.is_stored {
             return check_successor(store, self.number).await;
         }
         if self.number == 0 {
-            let names = store.list(FOLDER.into(), name(epoch)).await?;
+            let names = store.list(FOLDER.into(), name(0)).await?;
             let numbers =
                 names.iter().filter_map(|it| it.strip_prefix(FOLDER)?.parse::<u32>().ok());
-            self.number = numbers.map(u64::from).fold(epoch, u64::max) + 1;
+            self.number = numbers.max().map_or(0, u64::from) + 1;
         }
         let name = name(self.number);
         let bytes = |nonce: u128| Bytes::copy_from_slice(&nonce.to_be_bytes());
@@ -78,6 +76,10 @@ impl Claim {
         }
         self.is_stored = true;
         Ok(())
+    }
+
+    pub(crate) const fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
     /// Waits until the lease of the previous owner has ended.

@@ -73,9 +73,10 @@ struct Args {
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
     retention_bytes: i64,
     /// The least time between two puts of records, unless the second is full
-    #[arg(long, value_name = "MS", default_value_t = 50)]
+    /// [default: 50, or 0 for a directory]
+    #[arg(long, value_name = "MS")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=60_000))]
-    put_interval_ms: u16,
+    put_interval_ms: Option<u16>,
     /// Memory for requests, responses and the cache; the index and the groups come on top
     #[arg(long, value_name = "MIB", default_value_t = resources::default_memory_mib())]
     #[arg(value_parser = clap::value_parser!(u64).range(resources::MIN_MEMORY_MIB..=1 << 20))]
@@ -100,7 +101,9 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     broker.retention_check_interval_ms = 10_000;
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
     broker.writes_in_flight_max = 8;
-    broker.write_interval_ms = args.put_interval_ms.into();
+    // Only the puts of a bucket cost money.
+    let default_interval_ms = if args.store.contains("://") { 50 } else { 0 };
+    broker.write_interval_ms = args.put_interval_ms.unwrap_or(default_interval_ms).into();
     broker.connections_max = connections_max;
     // Responses can reach twice their limit, and a put in flight has a copy of its queued batches.
     broker.response_bytes_max = memory_bytes / 4;

@@ -29,11 +29,13 @@ pub(in crate::wire) fn encode_response_vectored<'a>(
     response: &FetchResponse,
     records: impl ExactSizeIterator<Item = &'a [Bytes]>,
 ) -> Result<Vec<Bytes>, WireError> {
+    /// Usually enough for a partition with its topic, and for the rest of the response.
+    const PARTITION_BYTES: usize = 64;
     let Preamble { api_key, api_version: version, .. } = request;
     if api_key != ApiKey::Fetch as i16 {
         return Err(malformed(api_key, version)("the request is not a Fetch"));
     }
-    let mut encoded = BytesMut::new();
+    let mut encoded = BytesMut::with_capacity((records.len() + 1) * PARTITION_BYTES);
     encode_response_with(request, &mut encoded, |out, version| response.encode(out, version))?;
     splice_records(request, encoded, version >= FLEXIBLE_VERSION, records)
 }
@@ -53,6 +55,7 @@ pub(in crate::wire) fn splice_records<'a>(
 
     let encoded = encoded.freeze();
     let (mut buffers, mut position) = (Vec::new(), 0);
+    let mut length = Vec::new();
     for (field, records) in fields.into_iter().zip(records) {
         let size: usize = records.iter().map(Bytes::len).sum();
         if size == 0 {
@@ -61,7 +64,7 @@ pub(in crate::wire) fn splice_records<'a>(
         if size >= i32::MAX as usize {
             return Err(malformed("the records of a partition are too long"));
         }
-        let mut length = Vec::new();
+        length.clear();
         if is_flexible {
             put_compact_count(Some(size), &mut length);
         } else {

@@ -1,15 +1,46 @@
-//! The codec for compressed batches, which depends on the feature `codecs`.
+//! The codec for compressed batches, which depends on the feature `codecs`, and the limit on its work.
 
-use crate::broker::{LogValidator, RecordCodec};
-use crate::codec::Compression;
-use crate::log::TopicConfig;
+use alloc::vec::Vec;
+
+use crate::broker::{LogError, LogValidator, RecordCodec, RecordSummary};
+use crate::codec::{Compression, RecordBatch};
 #[cfg(not(feature = "codecs"))]
-use {
-    crate::broker::{LogError, RecordSummary},
-    crate::codec::RecordBatch,
-    crate::error_code::ErrorCode,
-    alloc::vec::Vec,
-};
+use crate::error_code::ErrorCode;
+use crate::log::TopicConfig;
+
+/// After how many decompressed bytes a poll starts on no further batch. A kilobyte can expand to that.
+const POLL_BYTES: usize = 32 << 20;
+
+/// A codec that counts its work.
+#[derive(Debug, Default)]
+pub(super) struct MeteredCodec {
+    bytes: usize,
+}
+
+impl MeteredCodec {
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.bytes >= POLL_BYTES
+    }
+}
+
+impl RecordCodec for MeteredCodec {
+    fn scan(
+        &mut self,
+        batch: &RecordBatch<'_>,
+        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
+        let scanned = codec().scan(batch, &mut |record| {
+            self.bytes = self.bytes.saturating_add(record.size_bytes);
+            each(record)
+        });
+        // The record that has failed may have had any size.
+        scanned.inspect_err(|_| self.bytes = POLL_BYTES)
+    }
+
+    fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
+        codec().encode(batch, to)
+    }
+}
 
 /// Fails for a topic each of whose batches would be refused.
 pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str> {
@@ -21,7 +52,7 @@ pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str
          uncompressed.")
 }
 
-pub(super) fn codec() -> impl RecordCodec {
+fn codec() -> impl RecordCodec {
     #[cfg(feature = "codecs")]
     return crate::codecs::Codecs::default();
     #[cfg(not(feature = "codecs"))]

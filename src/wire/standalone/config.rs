@@ -18,7 +18,7 @@ use crate::producer::{ExpiryTime, ProducerConfig};
 use crate::transaction::TransactionConfig;
 use crate::wire::dispatch::IdMatcher;
 
-/// The config of a [`Broker`](super::Broker). Each limit that is reached emits a `WARN` event, at most
+/// The config of a [`Broker`](super::Broker). Each limit on a size or a number that is reached emits a `WARN` event, at most
 /// once in ten seconds.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -40,9 +40,12 @@ pub struct BrokerConfig {
     regex_compiler: Option<RegexCompiler>,
 
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
+    ///
+    /// The requests that wait may have five times as many array elements together, and at least 500,000.
+    /// Beyond that, the connection with the most is closed.
     pub partitions_max: usize,
     /// The limit on connections: 1,000 by default. At the limit, a new one replaces one that has been idle
-    /// for 30 seconds, or has sent no request within its first second.
+    /// for 30 seconds, has sent no request within its first second, or has waited for a fetch for five.
     pub connections_max: usize,
     /// After how long without a request or a response a connection is closed: `connections.max.idle.ms`.
     /// Ten minutes by default.
@@ -52,7 +55,8 @@ pub struct BrokerConfig {
     /// The limit on the reads for fetches and the unsent responses of all connections: 256 MiB by default.
     ///
     /// A fetch gets a quarter of what is left, and at least one batch. At the limit, fetches wait, and
-    /// connections that have not taken a response for five seconds are closed. At twice the limit, those
+    /// connections that have not taken a response for five seconds are closed. From one and a half times the
+    /// limit on, other requests that can have large responses wait too. At twice the limit, the connections
     /// with the oldest responses are closed at once.
     pub response_bytes_max: usize,
     /// The limit on the produced batches that are not stored yet: 64 MiB by default. Beyond it producers
@@ -79,7 +83,7 @@ pub struct BrokerConfig {
     /// The config of each partition's producers. By default a partition has at most 100,000. Their age
     /// always counts from their last append.
     pub producers: ProducerConfig,
-    /// The config of the fetch sessions. By default they track changes.
+    /// The config of the fetch sessions. By default they track changes, and take at most 128 MiB.
     pub fetch_sessions: CacheConfig,
 }
 
@@ -119,7 +123,9 @@ impl BrokerConfig {
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),
             producers: ProducerConfig::default().with_producers_max(100_000).unwrap_or_default(),
-            fetch_sessions: CacheConfig::default().with_change_tracking(ChangeTracking::On),
+            fetch_sessions: CacheConfig::default()
+                .with_change_tracking(ChangeTracking::On)
+                .with_cached_bytes_max(128 << 20),
         }
     }
 
@@ -179,6 +185,11 @@ impl BrokerConfig {
         self.transactions = self.transactions.clone().with_hash_seed(seed());
         self.producers = self.producers.clone().with_hash_seed(seed());
         self.fetch_sessions = self.fetch_sessions.clone().with_hash_seed(seed());
+    }
+
+    /// The limit on the array elements of one request, and of all that wait. Each takes about 200 bytes.
+    pub(super) fn request_elements_max(&self) -> usize {
+        5 * self.partitions_max.max(100_000)
     }
 
     /// The defaults of topic configs that differ from Kafka's.

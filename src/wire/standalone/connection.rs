@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ApiKey, RequestHeader};
 use super::journal::{Journal, Position};
 use super::requests::{Closed, CommittingProduce, Request};
 use super::{Broker, BrokerConfig, CallError, ConnectionId, Output};
-use crate::events::debug;
+use crate::events::{debug, info};
 use crate::metadata::ClusterImage;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
@@ -21,6 +21,20 @@ use crate::wire::dispatch::{Context, Operation, ProduceOrder, Resource};
 /// this long without its first.
 const REPLACEABLE_IDLE_MS: i64 = 30_000;
 const REPLACEABLE_SILENCE_MS: i64 = 1_000;
+/// The same for a fetch that waits, whose client may be gone: some hosts read on only after the response.
+const REPLACEABLE_FETCH_MS: i64 = 5_000;
+/// The APIs, apart from those that read batches, for which a small request can get a large response.
+const LISTING_APIS: [ApiKey; 9] = [
+    ApiKey::Metadata,
+    ApiKey::OffsetFetch,
+    ApiKey::DescribeConfigs,
+    ApiKey::CreateTopics,
+    ApiKey::ListGroups,
+    ApiKey::DescribeGroups,
+    ApiKey::ConsumerGroupDescribe,
+    ApiKey::ListTransactions,
+    ApiKey::DescribeTransactions,
+];
 /// For how long a connection may keep a response while fetches wait for memory.
 const SLOW_READER_MS: i64 = 5_000;
 const SLOW_READER_CHECK_MS: i64 = 1_000;
@@ -64,13 +78,16 @@ pub(super) struct Connection {
     unsent: VecDeque<(usize, Monotonic)>,
     /// The size of what `current` has read.
     pub(super) read_bytes: usize,
+    /// The elements of the requests that wait, as [`Connections`] has counted them.
+    elements: usize,
     has_requests: bool,
     /// `None` if the host has made a call for it since the last poll.
     last_activity: Option<Monotonic>,
     is_disconnected: bool,
     /// Its entries in [`Connections`].
     is_runnable: bool,
-    pub(super) waits_for_memory: bool,
+    waits_for_memory: bool,
+    waits_for_turn: bool,
     deadline: Option<Monotonic>,
     awaited: Option<Position>,
 }
@@ -81,37 +98,40 @@ impl Connection {
         self.unstarted.len() + started + self.unsent.len()
     }
 
-    /// The next request, if it may start. A `Produce` may pass the wait of others for their commit, so that
-    /// one write carries all that the client has in flight.
-    fn next_frame(&mut self) -> Option<Bytes> {
-        let preamble = Preamble::read(self.unstarted.front()?);
-        let is_produce = preamble.is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
+    /// The API key of the next request, if it may start. A `Produce` may pass the wait of others for their
+    /// commit, so that one write carries all that the client has in flight.
+    fn next_api(&self) -> Option<i16> {
+        let api_key = Preamble::read(self.unstarted.front()?).map_or(-1, |it| it.api_key);
         // After a disconnect nothing is sent, and a batch with `acks=0` may follow.
         let is_first =
             self.committing.is_empty() && (self.unsent.is_empty() || self.is_disconnected);
-        if self.current.is_none() && (is_produce || is_first) {
-            self.unstarted.pop_front()
-        } else {
-            None
-        }
+        let may_start = self.current.is_none() && (api_key == ApiKey::Produce as i16 || is_first);
+        may_start.then_some(api_key)
     }
 
     fn is_replaceable(&self, now: Monotonic) -> bool {
-        let idle_ms = if self.has_requests { REPLACEABLE_IDLE_MS } else { REPLACEABLE_SILENCE_MS };
-        self.request_count() == 0
-            && self.last_activity.is_some_and(|it| now.millis_since(it) >= idle_ms)
+        let idle_ms = match &self.current {
+            Some(request) if request.is_waiting_fetch() => REPLACEABLE_FETCH_MS,
+            _ if self.request_count() > 0 => return false,
+            _ if self.has_requests => REPLACEABLE_IDLE_MS,
+            _ => REPLACEABLE_SILENCE_MS,
+        };
+        self.last_activity.is_some_and(|it| now.millis_since(it) >= idle_ms)
     }
 }
 
 #[derive(Default)]
 pub(super) struct Connections {
-    /// A connection is taken out while it runs.
-    open: BTreeMap<ConnectionId, Box<Connection>>,
+    /// A connection is taken out while it runs. Its key stays, or each run could merge and split nodes.
+    open: BTreeMap<ConnectionId, Option<Box<Connection>>>,
     last_id: u64,
     runnable: VecDeque<ConnectionId>,
     deadlines: BTreeSet<(Monotonic, ConnectionId)>,
     commit_waits: BTreeSet<(Position, ConnectionId)>,
     memory_waits: VecDeque<ConnectionId>,
+    /// The connections that go on in a later poll, since this one has decompressed enough.
+    turn_waits: VecDeque<ConnectionId>,
+    elements: usize,
     /// When to look for slow readers, while `memory_waits` has any.
     slow_reader_check: Option<Monotonic>,
     /// The size of the reads in progress, and of each connection's `read_bytes` and `unsent`.
@@ -131,17 +151,24 @@ impl Connections {
         self.open.contains_key(&id)
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+    pub(super) fn next_deadline(&self, now: Monotonic) -> Option<Monotonic> {
+        if !self.turn_waits.is_empty() {
+            return Some(now);
+        }
         self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.slow_reader_check).min()
     }
 
     /// Returns a connection, which runs in the next poll.
     pub(super) fn wake(&mut self, id: ConnectionId) -> Option<&mut Connection> {
-        let connection = self.open.get_mut(&id)?;
+        let connection = self.open.get_mut(&id)?.as_mut()?;
         if !core::mem::replace(&mut connection.is_runnable, true) {
             self.runnable.push_back(id);
         }
         Some(connection)
+    }
+
+    fn take(&mut self, id: ConnectionId) -> Option<Box<Connection>> {
+        self.open.get_mut(&id)?.take()
     }
 
     /// Returns whether the connection has room for the request.
@@ -185,6 +212,12 @@ impl Connections {
         }
     }
 
+    pub(super) fn wait_for_turn(&mut self, connection: &mut Connection) {
+        if !core::mem::replace(&mut connection.waits_for_turn, true) {
+            self.turn_waits.push_back(connection.id);
+        }
+    }
+
     pub(super) fn wait_for_memory(&mut self, connection: &mut Connection, now: Monotonic) {
         if !core::mem::replace(&mut connection.waits_for_memory, true) {
             self.memory_waits.push_back(connection.id);
@@ -217,7 +250,8 @@ impl Broker {
     ) -> Result<ConnectionId, CallError> {
         if self.connections.len() >= self.config.connections_max {
             self.limits.reached("connections_max", self.now);
-            let idle = self.connections.open.values().filter(|it| it.is_replaceable(self.now));
+            let idle =
+                self.connections.open.values().flatten().filter(|it| it.is_replaceable(self.now));
             let idlest = idle.min_by_key(|it| (it.has_requests, it.last_activity)).map(|it| it.id);
             self.close_by_id(
                 idlest.ok_or(CallError::TooManyConnections)?,
@@ -235,15 +269,17 @@ impl Broker {
             committing: VecDeque::new(),
             unsent: VecDeque::new(),
             read_bytes: 0,
+            elements: 0,
             has_requests: false,
             last_activity: None,
             is_disconnected: false,
             is_runnable: false,
             waits_for_memory: false,
+            waits_for_turn: false,
             deadline: None,
             awaited: None,
         };
-        self.connections.open.insert(id, Box::new(connection));
+        self.connections.open.insert(id, Some(Box::new(connection)));
         self.connections.wake(id);
         Ok(id)
     }
@@ -284,6 +320,10 @@ impl Broker {
                 && let Some(id) = self.connections.memory_waits.pop_front()
             {
                 self.run_connection(id, |it| it.waits_for_memory = false);
+            } else if !self.codec.is_exhausted()
+                && let Some(id) = self.connections.turn_waits.pop_front()
+            {
+                self.run_connection(id, |it| it.waits_for_turn = false);
             } else if let Some(id) = self.connections.runnable.pop_front() {
                 self.run_connection(id, |it| it.is_runnable = false);
             } else {
@@ -302,22 +342,27 @@ impl Broker {
     }
 
     fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
-        let Some(mut connection) = self.connections.open.remove(&id) else { return };
+        let Some(mut connection) = self.connections.take(id) else { return };
         dequeue(&mut connection);
         let last_activity = *connection.last_activity.get_or_insert(self.now);
         let idle_deadline = last_activity.saturating_add(self.config.connection_idle_ms);
         match self.advance_connection(&mut connection) {
             Err(Closed(reason)) => return self.close(&mut connection, reason),
             // A call that has its reply at once lets the connection go on.
-            Ok(()) if connection.is_disconnected && self.coordinators.replies.is_empty() => {
+            Ok(())
+                if connection.is_disconnected
+                    && !connection.waits_for_turn
+                    && self.coordinators.replies.is_empty() =>
+            {
                 return self.close(&mut connection, "the client has disconnected");
             }
             Ok(()) if idle_deadline <= self.now => {
+                info!(client = %connection.client.address, "a connection has reached connection_idle_ms");
                 return self.close(&mut connection, "it is idle");
             }
             Ok(()) => {}
         }
-        if connection.is_disconnected {
+        if connection.is_disconnected && !connection.waits_for_turn {
             self.connections.runnable.push_back(id);
         }
         let produce = connection.committing.front();
@@ -325,13 +370,29 @@ impl Broker {
         let deadlines = [produce.map(|it| it.deadline), current.and_then(Request::deadline)];
         let deadline = deadlines.into_iter().flatten().fold(idle_deadline, Monotonic::min);
         let awaited = produce.map(|it| it.position).or_else(|| current?.awaited());
+        let committing = connection.committing.iter().map(|it| it.elements);
+        let elements = committing.chain(current.map(|it| it.elements)).sum();
+        self.connections.elements += elements;
+        self.connections.elements -= core::mem::replace(&mut connection.elements, elements);
         // An earlier deadline only runs the connection once in vain, which is cheaper than to move it.
         let deadline = connection.deadline.map_or(deadline, |it| it.min(deadline));
         reschedule(&mut self.connections.deadlines, id, &mut connection.deadline, Some(deadline));
         reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, awaited);
-        self.connections.open.insert(id, connection);
+        self.connections.open.insert(id, Some(connection));
+        self.limit_elements();
         if self.connections.response_bytes / 2 >= self.config.response_bytes_max {
             self.close_slow_readers(self.config.response_bytes_max.saturating_mul(2), 0);
+        }
+    }
+
+    /// Closes the connections with the largest requests, while those that wait take too much memory.
+    fn limit_elements(&mut self) {
+        while self.connections.elements > self.config.request_elements_max()
+            && let Some(largest) =
+                self.connections.open.values().flatten().max_by_key(|it| it.elements)
+        {
+            self.limits.reached("elements of requests", self.now);
+            self.close_by_id(largest.id, "others need the memory of its requests");
         }
     }
 
@@ -341,7 +402,16 @@ impl Broker {
             while let Some(response) = self.finish_produce(connection)? {
                 self.send(connection, response);
             }
-            let Some(frame) = connection.next_frame() else { return Ok(()) };
+            let Some(api_key) = connection.next_api() else { return Ok(()) };
+            // Reads stop at the limit, so it takes many large responses to get this far.
+            let is_short = self.connections.response_bytes / 3 > self.config.response_bytes_max / 2;
+            if is_short
+                && LISTING_APIS.iter().any(|it| *it as i16 == api_key)
+                && !self.await_response_memory(connection)
+            {
+                return Ok(());
+            }
+            let frame = connection.unstarted.pop_front().unwrap_or_default();
             self.start_request(connection, frame)?;
         }
     }
@@ -387,7 +457,7 @@ impl Broker {
             Some((it.unsent.front().filter(|_| is_large)?.1, it.id))
         };
         let mut holders: Vec<_> =
-            self.connections.open.values().filter_map(|it| oldest_response(it)).collect();
+            self.connections.open.values().flatten().filter_map(|it| oldest_response(it)).collect();
         holders.sort_unstable();
         holders.pop_if(|_| min_age_ms == 0);
         for (since, id) in holders {
@@ -401,21 +471,27 @@ impl Broker {
     }
 
     fn close_by_id(&mut self, id: ConnectionId, reason: &'static str) {
-        if let Some(mut connection) = self.connections.open.remove(&id) {
+        if let Some(mut connection) = self.connections.take(id) {
             self.close(&mut connection, reason);
         }
     }
 
-    /// Frees all that a connection holds, which is no longer among the open ones.
+    /// Frees all that a connection holds, which has been taken out.
     fn close(&mut self, connection: &mut Connection, reason: &'static str) {
         let id = connection.id;
         debug!(connection = id.0, client = %connection.client.address, reason, "a connection has ended");
+        self.connections.open.remove(&id);
         reschedule(&mut self.connections.deadlines, id, &mut connection.deadline, None);
         reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, None);
         if connection.waits_for_memory {
             self.connections.memory_waits.retain(|it| *it != id);
         }
         self.sessions.unwatch(RequestId(id.0));
+        if connection.current.as_mut().and_then(Request::reads).is_some_and(|it| !it.is_finished())
+        {
+            self.cancel_reads(id);
+        }
+        self.connections.elements -= connection.elements;
         let unsent: usize = connection.unsent.iter().map(|(bytes, _)| bytes).sum();
         self.connections.response_bytes -= unsent + connection.read_bytes;
         if !connection.is_disconnected {

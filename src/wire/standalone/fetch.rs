@@ -172,7 +172,7 @@ fn buffers_of(
     read: &BatchRead,
     reads: &Reads,
     mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
-) -> Result<Vec<Bytes>, ErrorCode> {
+) -> Result<impl Iterator<Item = Bytes>, ErrorCode> {
     let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
     for batch in batches_of(index, read) {
         let (buffer, range) = match reads.get(&batch, &mut unreadable) {
@@ -188,5 +188,5 @@ fn buffers_of(
             None => runs.push((buffer, range)),
         }
     }
-    Ok(runs.into_iter().map(|(buffer, range)| buffer.slice(range)).collect())
+    Ok(runs.into_iter().map(|(buffer, range)| buffer.slice(range)))
 }

@@ -27,7 +27,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use core::fmt;
+use core::fmt::{self, Write as _};
 
 use super::BrokerError;
 use super::index::StoredBatch;
@@ -81,6 +81,15 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Object(pub(super) Kind, pub(super) u64);
 
+impl Object {
+    /// Like `to_string`, with one allocation.
+    pub(super) fn name(self) -> String {
+        let mut name = String::with_capacity(self.0.prefix().len() + 20);
+        _ = write!(name, "{self}");
+        name
+    }
+}
+
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{:020}", self.0.prefix(), self.1)
@@ -125,13 +134,25 @@ pub(super) fn ensure(condition: bool, reason: &'static str) -> Result<(), Damage
 
 /// Puts the frame of an object around its header, without the body.
 pub(super) fn seal(object: Object, header: &[&[u8]]) -> Vec<u8> {
-    let mut start = Vec::from([object.0 as u8]);
-    put_number(object.1, &mut start);
-    let len = start.len() + header.iter().map(|it| it.len()).sum::<usize>();
-    let length = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
-    let checked = [&[&length[..], &start], header].concat();
-    let checksum = crc32c(&checked).to_be_bytes();
-    [&[MAGIC, &VERSION.to_be_bytes()[..], &checksum], &checked[..]].concat().concat()
+    /// The frame, the kind and the longest number.
+    const MAX_ADDED_BYTES: usize = 25;
+    let header_bytes: usize = header.iter().map(|it| it.len()).sum();
+    let mut bytes = Vec::with_capacity(MAX_ADDED_BYTES + header_bytes);
+    bytes.extend(MAGIC);
+    bytes.extend(VERSION.to_be_bytes());
+    let checksum_position = bytes.len();
+    // The places of the checksum and the length.
+    bytes.extend([0; 8]);
+    bytes.push(object.0 as u8);
+    put_number(object.1, &mut bytes);
+    for part in header {
+        bytes.extend_from_slice(part);
+    }
+    let (checksum, checked) = bytes.split_at_mut(checksum_position).1.split_at_mut(4);
+    let (length, header) = checked.split_at_mut(4);
+    length.copy_from_slice(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_be_bytes());
+    checksum.copy_from_slice(&crc32c(&[checked]).to_be_bytes());
+    bytes
 }
 
 /// The header and the body of an object whose checksum is right.
@@ -334,7 +355,9 @@ pub(super) enum WriteContent {
 
 impl WriteHeader {
     pub(super) fn encode(&self, number: u64) -> Vec<u8> {
-        let out = &mut Vec::new();
+        /// Enough for a few runs.
+        const CAPACITY: usize = 128;
+        let out = &mut Vec::with_capacity(CAPACITY);
         put_varlong(self.epoch.into(), out);
         put_number(self.first_unstored, out);
         match &self.content {

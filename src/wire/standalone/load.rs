@@ -74,6 +74,7 @@ pub(super) struct Load {
     /// Why a newer checkpoint was passed over, and its number.
     skipped: Option<(BrokerError, u64)>,
     unlisted_parts: Vec<u64>,
+    pub(super) restarts: u32,
     /// The number and the bytes of the fence.
     fence: (u64, Bytes),
 }
@@ -89,6 +90,7 @@ impl Load {
             restored: Restored::default(),
             skipped: None,
             unlisted_parts: Vec::new(),
+            restarts: 0,
             fence: (0, Bytes::new()),
         };
         load.request(Step::ListCheckpoints, StorageRequest::list(Kind::Checkpoint, 0), storage);
@@ -290,6 +292,10 @@ impl Broker {
 
     /// Starts anew, from the newest of these checkpoints.
     fn load_checkpoint(&mut self, load: &mut Load, checkpoints: Vec<u64>) {
+        if !matches!(load.step, Step::ListCheckpoints) {
+            info!("the load begins again: a running broker has taken newer checkpoints");
+            load.restarts = load.restarts.saturating_add(1);
+        }
         load.skipped = None;
         let newest = checkpoints.last().copied();
         load.checkpoints = checkpoints;

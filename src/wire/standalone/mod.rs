@@ -160,12 +160,14 @@ use crate::time::{Clock, Monotonic, Timestamp};
 use crate::transaction::TransactionStats;
 use admin::PlannedTopics;
 use checkpoint::Checkpoints;
+use codec::MeteredCodec;
 use connection::{Authorizer, Connections};
 use coordinators::Coordinators;
 use journal::Journal;
 use limits::Limits;
 use load::Load;
 use logs::Logs;
+use reads::ReadQueue;
 use retention::Sweep;
 use storage::{Completion, Purpose, Storage};
 
@@ -273,6 +275,9 @@ pub enum CallError {
 pub struct BrokerStats {
     /// The leader epoch of all partitions. Each load raises it.
     pub leader_epoch: i32,
+    /// How often the load in progress has begun again, since a running broker has deleted what it needs.
+    /// That can go on for as long as the other runs, so the host should make it stop.
+    pub load_restarts: u32,
     /// The open connections.
     pub connections: usize,
     /// The partitions of all topics.
@@ -315,6 +320,8 @@ pub struct Broker {
     coordinators: Coordinators,
     sessions: FetchSessions,
     connections: Connections,
+    read_queue: ReadQueue,
+    codec: MeteredCodec,
     limits: Limits,
 }
 
@@ -351,6 +358,8 @@ impl Broker {
             coordinators: Coordinators::new(&config, 0),
             sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
             connections: Connections::new(last_id),
+            read_queue: ReadQueue::default(),
+            codec: MeteredCodec::default(),
             limits: Limits::default(),
             config,
         })
@@ -427,8 +436,7 @@ impl Broker {
     ///
     /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
     ///
-    /// It costs what these requests cost, which for a compressed batch includes its decompression, up to
-    /// 32 MiB. Checkpoints and retention go in steps of 1,024 partitions,
+    /// It costs what these requests cost. Decompression goes in steps of about 32 MiB. Checkpoints and retention go in steps of 1,024 partitions,
     /// though one step copies all live records of a coordinator.
     ///
     /// # Errors
@@ -443,7 +451,13 @@ impl Broker {
             self.time = clock.timestamp();
             self.error = self.advance().err();
         }
-        self.error.clone().map_or_else(|| Ok(self.next_output()), Err)
+        self.error.clone().map_or(Ok(()), Err)?;
+        let output = self.next_output();
+        if output.is_none() {
+            // Only now can the host pass in what other clients have sent meanwhile.
+            self.codec = MeteredCodec::default();
+        }
+        Ok(output)
     }
 
     /// When to poll if nothing else happens. Ask after [`poll`](Self::poll) has returned `None`. The time
@@ -460,7 +474,7 @@ impl Broker {
             self.checkpoints.has_step().then_some(self.now),
             self.sweep.next_deadline(),
             self.coordinators.next_deadline(),
-            self.connections.next_deadline(),
+            self.connections.next_deadline(self.now),
             // `connect` judges by the time of the last poll which connections are idle.
             (self.connections.len() >= self.config.connections_max)
                 .then(|| self.now.saturating_add(1_000)),
@@ -472,6 +486,7 @@ impl Broker {
     pub fn stats(&self) -> BrokerStats {
         BrokerStats {
             leader_epoch: self.logs.epoch,
+            load_restarts: self.load.as_ref().map_or(0, |load| load.restarts),
             connections: self.connections.len(),
             partitions: self.logs.partition_count,
             indexed_batches: self.logs.objects.batch_count(),
@@ -501,6 +516,7 @@ impl Broker {
         self.handle_connection_timeouts();
         self.sweep_logs();
         self.run_requests();
+        self.submit_reads();
         self.advance_checkpoint()?;
         self.start_writes();
         self.logs.objects.start_deletions(&mut self.storage);

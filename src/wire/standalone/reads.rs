@@ -1,5 +1,6 @@
 //! The reads of stored batches for one request: few ranges, each byte once.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -15,6 +16,9 @@ use crate::error_code::ErrorCode;
 
 /// How many ranges one request reads at a time.
 pub(super) const MAX_SPANS: usize = 256;
+/// How many reads the storage has at a time. It cannot tell whose they are, nor drop those of a client
+/// that is gone.
+const MAX_READS_IN_FLIGHT: usize = 256;
 /// How many bytes between two batches of an object are read, to save a request.
 const MAX_GAP_BYTES: usize = 1 << 20;
 
@@ -41,7 +45,16 @@ pub(super) struct SpanRead {
     connection: Option<ConnectionId>,
     index: usize,
     write: u64,
+    start: usize,
     size: usize,
+}
+
+/// The reads of all requests.
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    /// For each request, those that the storage does not have yet.
+    waiting: VecDeque<VecDeque<SpanRead>>,
+    in_flight: usize,
 }
 
 #[derive(Debug)]
@@ -144,15 +157,50 @@ impl Broker {
         batches: Vec<StoredBatch>,
     ) -> Reads {
         let reads = Reads::plan(batches, self.response_memory_share());
+        let mut waiting = VecDeque::with_capacity(reads.spans.len());
         for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {
-            let read = SpanRead { connection, index, write: *write, size: range.len() };
+            let read = SpanRead {
+                connection,
+                index,
+                write: *write,
+                start: range.start,
+                size: range.len(),
+            };
             self.connections.response_bytes += read.size;
             self.logs.objects.begin_read(read.write);
-            let request =
-                StorageRequest::read_range(Object(Kind::Write, read.write), range.clone());
-            self.storage.submit(request, Purpose::Batches(read));
+            waiting.push_back(read);
         }
+        self.read_queue.waiting.push_back(waiting);
         reads
+    }
+
+    /// Passes reads to the storage, one of each request in turn.
+    pub(super) fn submit_reads(&mut self) {
+        let ReadQueue { waiting, in_flight } = &mut self.read_queue;
+        while *in_flight < MAX_READS_IN_FLIGHT
+            && let Some(mut reads) = waiting.pop_front()
+        {
+            let Some(read) = reads.pop_front() else { continue };
+            let range = read.start..read.start + read.size;
+            let request = StorageRequest::read_range(Object(Kind::Write, read.write), range);
+            self.storage.submit(request, Purpose::Batches(read));
+            *in_flight += 1;
+            if !reads.is_empty() {
+                waiting.push_back(reads);
+            }
+        }
+    }
+
+    /// Drops the reads of a closed connection that the storage does not have yet.
+    pub(super) fn cancel_reads(&mut self, connection: ConnectionId) {
+        let waiting = &mut self.read_queue.waiting;
+        let index = waiting
+            .iter()
+            .position(|it| it.front().is_some_and(|it| it.connection == Some(connection)));
+        for read in index.and_then(|index| waiting.remove(index)).into_iter().flatten() {
+            self.logs.objects.end_read(read.write);
+            self.connections.response_bytes -= read.size;
+        }
     }
 
     /// Returns whether reads may start. Otherwise the connection runs again once they may.
@@ -166,6 +214,7 @@ impl Broker {
     }
 
     pub(super) fn batches_read(&mut self, read: SpanRead, response: StorageResponse) {
+        self.read_queue.in_flight -= 1;
         self.logs.objects.end_read(read.write);
         let reads =
             if let Some(connection) = read.connection.and_then(|id| self.connections.wake(id)) {

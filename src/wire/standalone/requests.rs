@@ -19,7 +19,7 @@ use crate::wire::dispatch::{
     AppendCall, Call, CallId, CommitCall, Context, Exchange, ProduceExchange, ProduceOutcome,
     Reply, find_coordinator,
 };
-use crate::wire::{Preamble, WireError, decode_request, encode_response};
+use crate::wire::{Preamble, WireError, decode_request, encode_response, request_elements};
 
 /// Why a connection is closed.
 #[derive(Debug)]
@@ -28,6 +28,8 @@ pub(super) struct Closed(pub(super) &'static str);
 /// A request that has started.
 pub(super) struct Request {
     header: RequestHeader,
+    /// The array elements of a large request, with which its memory grows.
+    pub(super) elements: usize,
     state: State,
 }
 
@@ -52,6 +54,7 @@ struct Produce {
 /// A `Produce` whose batches are appended or refused.
 pub(super) struct CommittingProduce {
     header: RequestHeader,
+    pub(super) elements: usize,
     produce: Box<Produce>,
     /// The position after its batches.
     pub(super) position: Position,
@@ -74,6 +77,11 @@ impl Request {
         if let State::Fetch(fetch) = &mut self.state {
             fetch.is_woken = true;
         }
+    }
+
+    /// Whether it is a fetch that waits for records to arrive.
+    pub(super) fn is_waiting_fetch(&self) -> bool {
+        self.deadline().is_some()
     }
 
     pub(super) fn reads(&mut self) -> Option<&mut Reads> {
@@ -116,6 +124,7 @@ impl Broker {
             self.send(connection, encode(preamble, &response)?);
             return Ok(());
         }
+        let elements = self.count_elements(&frame)?;
         let (header, request) = decode_request(frame).map_err(malformed)?;
         let client = &connection.client;
         let state = match request {
@@ -165,13 +174,29 @@ impl Broker {
                 }
             },
         };
-        connection.current = Some(Request { header, state });
+        connection.current = Some(Request { header, elements, state });
         Ok(())
+    }
+
+    /// Fails for a request that is too large to decode. A small one counts as empty.
+    fn count_elements(&mut self, frame: &[u8]) -> Result<usize, Closed> {
+        const SMALL_FRAME_BYTES: usize = 4 << 10;
+        if frame.len() <= SMALL_FRAME_BYTES {
+            return Ok(0);
+        }
+        let elements = request_elements(frame).map_err(malformed)?;
+        if elements > self.config.request_elements_max() {
+            self.limits.reached("elements of requests", self.now);
+            return Err(Closed("a request has too many elements"));
+        }
+        Ok(elements)
     }
 
     /// Takes the current request as far as it can go.
     pub(super) fn continue_request(&mut self, connection: &mut Connection) -> Result<(), Closed> {
-        let Some(Request { header, mut state }) = connection.current.take() else { return Ok(()) };
+        let Some(Request { header, elements, mut state }) = connection.current.take() else {
+            return Ok(());
+        };
         let is_complete = match &mut state {
             State::Produce(produce) => self.append_batches(connection, produce),
             State::Coordinator(exchange) => {
@@ -188,21 +213,21 @@ impl Broker {
             }
         };
         if !is_complete {
-            connection.current = Some(Request { header, state });
+            connection.current = Some(Request { header, elements, state });
             return Ok(());
         }
         let client = &connection.client;
         let response = match state {
             State::Produce(produce) => {
-                self.end_produce(connection, header, produce);
+                self.end_produce(connection, header, elements, produce);
                 return Ok(());
             }
             State::Fetch(fetch) => {
-                let buffers =
+                let mut buffers =
                     self.finish_fetch(connection, &header, *fetch).map_err(unencodable)?;
                 let length = frame_length(buffers.iter().map(Bytes::len).sum())?;
-                let prefix = Bytes::copy_from_slice(&length);
-                self.send(connection, core::iter::once(prefix).chain(buffers).collect());
+                buffers.insert(0, Bytes::copy_from_slice(&length));
+                self.send(connection, buffers);
                 return Ok(());
             }
             State::Coordinator(exchange) => {
@@ -219,8 +244,15 @@ impl Broker {
     }
 
     /// Returns whether all batches are appended or refused.
-    fn append_batches(&mut self, connection: &Connection, produce: &mut Produce) -> bool {
-        while let Some((id, call)) = produce.exchange.next_call() {
+    fn append_batches(&mut self, connection: &mut Connection, produce: &mut Produce) -> bool {
+        loop {
+            if self.codec.is_exhausted() {
+                self.connections.wait_for_turn(connection);
+                return false;
+            }
+            let Some((id, call)) = produce.exchange.next_call() else {
+                return !produce.is_verifying;
+            };
             match call {
                 Call::Append(call) => produce.exchange.complete(id, self.append(call)),
                 Call::Commit(call) => produce.commits.push((id, call)),
@@ -231,7 +263,6 @@ impl Broker {
                 }
             }
         }
-        !produce.is_verifying
     }
 
     fn append(&mut self, call: AppendCall) -> Reply {
@@ -242,7 +273,7 @@ impl Broker {
             Ok(partition) => &mut partition.log,
             Err(code) => return code.into(),
         };
-        let mut append = call.validate_with(&validator, self.time, &mut super::codec::codec());
+        let mut append = call.validate_with(&validator, self.time, &mut self.codec);
         append.append(log, self.time, |batch| {
             let pushed = self.journal.queue.push(batch);
             if pushed == Err(ErrorCode::NotEnoughReplicas) {
@@ -257,13 +288,20 @@ impl Broker {
         &self,
         connection: &mut Connection,
         header: RequestHeader,
+        elements: usize,
         mut produce: Box<Produce>,
     ) {
         connection.order.end(&mut produce.exchange, self.time);
         let timeout_ms = produce.commits.first().map_or(0, |(_, call)| call.timeout_ms());
         let deadline = self.now.saturating_add(timeout_ms.into());
         let position = self.journal.end();
-        connection.committing.push_back(CommittingProduce { header, produce, position, deadline });
+        connection.committing.push_back(CommittingProduce {
+            header,
+            elements,
+            produce,
+            position,
+            deadline,
+        });
     }
 
     /// Returns the response to the connection's oldest `Produce`, if it is committed or has timed out.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use kafka_protocol::messages::ListOffsetsResponse;
 
 use super::Broker;
-use super::codec::codec;
+use super::codec::MeteredCodec;
 use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{StoredBatch, UNKNOWN_TIME};
@@ -62,13 +62,14 @@ impl Broker {
         let mut waiting = Vec::new();
         let mut batches = Vec::new();
         while waiting.len() < MAX_SPANS
+            && !self.codec.is_exhausted()
             && let Some((id, call)) = searches.calls.pop_front()
         {
             let unreadable = |it| self.limits.unreadable(it, self.now);
             let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            match partition
-                .and_then(|it| Ok((search(it, call.search(), reads.as_ref(), unreadable)?, it)))
-            {
+            match partition.and_then(|it| {
+                Ok((search(it, call.search(), reads.as_ref(), &mut self.codec, unreadable)?, it))
+            }) {
                 Ok((Progress::Done(found), it)) => {
                     searches.exchange.complete(id, call.finish(&it.log, found))
                 }
@@ -84,6 +85,11 @@ impl Broker {
         for call in waiting.into_iter().rev() {
             searches.calls.push_front(call);
         }
+        if self.codec.is_exhausted() && !searches.calls.is_empty() {
+            searches.reads = reads;
+            self.connections.wait_for_turn(connection);
+            return false;
+        }
         self.release_reads(connection);
         if !batches.is_empty() && self.await_response_memory(connection) {
             searches.reads = Some(self.start_reads(Some(connection.id), batches));
@@ -97,6 +103,7 @@ fn search(
     partition: &mut Partition,
     search: Option<RecordSearch>,
     reads: Option<&Reads>,
+    codec: &mut MeteredCodec,
     mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Result<Progress, ErrorCode> {
     let Some(search) = search else { return Ok(Progress::Done(None)) };
@@ -107,7 +114,7 @@ fn search(
         let (buffer, range) = read?;
         let batch =
             RecordBatch::read(buffer.get(range).unwrap_or_default()).map_err(|it| it.code())?;
-        let (first_match, latest) = scan(&batch, search, partition.log.start_offset())?;
+        let (first_match, latest) = scan(&batch, search, partition.log.start_offset(), codec)?;
         // The time may have been unknown, or that of a deleted record.
         let time = latest.map_or(Timestamp::from_millis(-1), |(time, _)| time);
         partition.index.set_time(stored.base_offset, time);
@@ -126,6 +133,7 @@ fn scan(
     batch: &RecordBatch<'_>,
     search: RecordSearch,
     start_offset: i64,
+    codec: &mut MeteredCodec,
 ) -> Result<(Option<Found>, Option<Found>), LogError> {
     let header = batch.header();
     let mut first_match = None;
@@ -146,7 +154,7 @@ fn scan(
     if header.compression == Compression::None {
         batch.records()?.try_for_each(|record| visit(record?.into()))?;
     } else {
-        codec().scan(batch, &mut visit)?;
+        codec.scan(batch, &mut visit)?;
     }
     Ok((first_match, latest))
 }

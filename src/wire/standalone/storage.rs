@@ -1,7 +1,7 @@
 //! The requests to the storage: their retries, and creations whose outcome is unknown.
 
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::string::{String, ToString as _};
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -95,19 +95,19 @@ pub enum StorageResponse {
 
 impl StorageRequest {
     pub(super) fn create(object: Object, buffers: Vec<Bytes>) -> Self {
-        Self::Create { name: object.to_string(), buffers }
+        Self::Create { name: object.name(), buffers }
     }
 
     pub(super) fn read(object: Object) -> Self {
-        Self::Read { name: object.to_string() }
+        Self::Read { name: object.name() }
     }
 
     pub(super) fn read_range(object: Object, range: Range<usize>) -> Self {
-        Self::ReadRange { name: object.to_string(), range }
+        Self::ReadRange { name: object.name(), range }
     }
 
     pub(super) fn list(kind: Kind, after: u64) -> Self {
-        Self::List { prefix: kind.prefix().into(), start_after: Object(kind, after).to_string() }
+        Self::List { prefix: kind.prefix().into(), start_after: Object(kind, after).name() }
     }
 
     fn name(&self) -> &str {
