@@ -1,4 +1,4 @@
-"""Bugs in the storage of the two programs. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs, and of the whole broker under `diskless`. Edits with the same name are one bug."""
 
 from typing import NamedTuple
 
@@ -14,7 +14,8 @@ class Bug(NamedTuple):
 
     @property
     def program(self) -> str:
-        return "controller" if self.name.startswith("controller") else "broker"
+        prefix = self.name.partition(":")[0]
+        return prefix if prefix in ("controller", "diskless") else "broker"
 
 
 def skip(name: str, file: str, statement: str, after: str = "") -> Bug:
@@ -29,6 +30,7 @@ def swap(name: str, file: str, expression: str, wrong: str, after: str = "") -> 
 LOG = "examples/broker/log/"
 STORAGE = "examples/broker/storage/"
 CONTROLLER = "examples/controller/storage/"
+STANDALONE = "src/wire/standalone/"
 DISK = STORAGE + "disk/mod.rs"
 CLEANER = LOG + "compaction/mod.rs"
 SYNC_EACH = ".iter().try_for_each(|path| disk::sync(path))"
@@ -172,5 +174,61 @@ BUGS = [
         CONTROLLER + "recovery.rs",
         "let has_snapshot",
         "if PLANTED { snapshots.delete_partial_files()?; } let has_snapshot",
+    ),
+    swap(
+        "diskless: a deletion spares only the newest checkpoint",
+        STANDALONE + "objects.rs",
+        "self.older_checkpoint",
+        "self.newest_checkpoint",
+        "least_checkpoint <=",
+    ),
+    swap(
+        "diskless: a write is deleted with its first batch",
+        STANDALONE + "objects.rs",
+        "!decrement(&mut self.live_writes, write)",
+        "decrement(&mut self.live_writes, write); false",
+    ),
+    skip(
+        "diskless: a start forgets the obsolete writes",
+        STANDALONE + "checkpoint.rs",
+        "logs.objects.add_obsolete_records(write);",
+    ),
+    swap(
+        "diskless: retention by size goes one batch too far",
+        STANDALONE + "index.rs",
+        "total_bytes - end",
+        "total_bytes - end + u64::from(batch.size)",
+    ),
+    swap(
+        "diskless: retention by time goes one batch too far",
+        STANDALONE + "index.rs",
+        "batch.end_offset()",
+        "self.batches_from(batch.end_offset()).next().filter(|_| config.retention_ms.is_some())"
+        ".unwrap_or(*batch).end_offset()",
+        "offset = Some(",
+    ),
+    swap(
+        "diskless: an upgrade does not store the old index again",
+        STANDALONE + "load.rs",
+        "self.logs.index(row)",
+        "if row.1.max_timestamp == i64::MAX { self.logs.index_stored(row).map(drop) } else { self.logs.index(row) }",
+    ),
+    Bug(
+        "diskless: a fence is deleted",
+        STANDALONE + "logs.rs",
+        "self.next_write = next_write;",
+        "if PLANTED { self.objects.end_write(self.next_write); } self.next_write = next_write;",
+    ),
+    swap(
+        "diskless: a start does not notice deletions under its load",
+        STANDALONE + "load.rs",
+        "!is_complete(load.loaded, &checkpoints)",
+        "false",
+    ),
+    swap(
+        "diskless: a write counts before the earlier ones",
+        STANDALONE + "journal.rs",
+        "self.journal.in_flight.front().is_some_and(|it| it.is_stored)",
+        "self.journal.in_flight.iter().any(|it| it.is_stored)",
     ),
 ]
