@@ -80,7 +80,8 @@ fn at_the_limit_a_silent_connection_gives_way_and_a_waiting_one_does_not() {
     let newcomer = try_connect(&mut host).unwrap();
     assert!(host.is_closed(silent));
     host.send(newcomer, FETCH, long_poll);
-    host.advance(60_000);
+    // After five seconds of a fetch, its connection gives way too.
+    host.advance(2_000);
     assert_eq!(try_connect(&mut host), Err(CallError::TooManyConnections));
     host.disconnect(waiting);
     try_connect(&mut host).unwrap();
@@ -147,8 +148,10 @@ fn at_twice_the_limit_older_responses_are_dropped_at_once() {
     let [older, newer] = [host.connect(), host.connect()];
     host.send(older, 12, metadata("large"));
     assert!(host.broker.stats().response_bytes >= 2 * RESPONSE_BYTES_MAX && !host.is_closed(older));
-    let pending = host.send(newer, 12, metadata("large"));
+    // Another `Metadata` would wait for memory, and a fetch without records does not.
+    let partitions: Vec<_> = (0..1_000).map(|index| (index, 0)).collect();
+    let pending = host.send(newer, FETCH, fetch("large", &partitions).with_max_wait_ms(0));
     assert!(host.is_closed(older));
-    assert_eq!(host.response(pending).topics[0].partitions.len(), 1_000);
+    assert_eq!(host.response(pending).responses[0].partitions.len(), 1_000);
     assert_eq!(host.broker.stats().response_bytes, 0);
 }
