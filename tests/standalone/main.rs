@@ -14,6 +14,7 @@ mod checkpoints;
 mod client;
 mod connections;
 mod coordinator_client;
+mod costs;
 mod damage;
 mod dice;
 #[path = "../support/events.rs"]
