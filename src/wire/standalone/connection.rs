@@ -67,6 +67,7 @@ impl Client {
 }
 
 /// A request goes through `unstarted`, `current`, `committing` if it is a `Produce`, and `unsent`.
+#[allow(clippy::struct_excessive_bools, reason = "each is independent of the others")]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) client: Client,

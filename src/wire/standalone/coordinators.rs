@@ -215,7 +215,7 @@ impl Broker {
             {
                 match output {
                     GroupOutput::Respond { request, response } => {
-                        self.respond(request, response.into())
+                        self.respond(request, response.into());
                     }
                     GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
                         self.resolve_regexes(&group_id, &regexes, client);

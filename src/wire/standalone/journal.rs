@@ -14,7 +14,7 @@ use super::{Broker, BrokerConfig, BrokerError};
 use crate::broker::{OwnedBatch, QueuedWrite, WriteQueue};
 use crate::events::info;
 use crate::fetch::Change;
-use crate::metadata::{ImageChanges, MetadataImage as _};
+use crate::metadata::{ImageChanges, MetadataImage as _, TopicView};
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicIdPartition};
 
@@ -218,7 +218,7 @@ impl Broker {
                 changes
             }
             TopicChange::AddPartitions { id, .. } => {
-                let before = self.logs.image.topic_by_id(id).map_or(0, |it| it.partition_count());
+                let before = self.logs.image.topic_by_id(id).map_or(0, TopicView::partition_count);
                 let changes = self.logs.apply(change)?;
                 self.open_partitions(id, before)?;
                 changes
@@ -281,7 +281,7 @@ impl Broker {
     }
 
     fn mark_partitions(&mut self, id: TopicId, first: i32) {
-        for index in first..self.logs.image.topic_by_id(id).map_or(0, |it| it.partition_count()) {
+        for index in first..self.logs.image.topic_by_id(id).map_or(0, TopicView::partition_count) {
             self.mark_changed(TopicIdPartition::new(id, index), Change::Metadata);
         }
     }

@@ -231,7 +231,7 @@ impl Broker {
             // Another broker has won the race for the name.
             Step::Fence { .. } => load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]),
             Step::VerifyReplay | Step::VerifyFence => {
-                self.verify(load, Kind::Checkpoint.numbers(&names))?
+                self.verify(load, Kind::Checkpoint.numbers(&names))?;
             }
             Step::ProbeCreate if is_done => {
                 return Err(BrokerError::StorageUnfit { reason: "it overwrites objects" });

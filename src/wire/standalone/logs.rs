@@ -160,7 +160,7 @@ impl Logs {
                 self.partition_count -= topic.partitions.len();
                 for Partition { index, .. } in &mut topic.partitions {
                     index.remove_below(i64::MAX, |it| {
-                        self.objects.remove_batch(it.write, self.next_write)
+                        self.objects.remove_batch(it.write, self.next_write);
                     });
                 }
                 self.deleted_topics.as_mut().map(|topics| topics.insert(id, topic));
@@ -171,7 +171,7 @@ impl Logs {
                 ensure(offset <= log.end_offset(), "a start offset is beyond its log")?;
                 log.advance_start_offset(offset);
                 index.remove_below(offset, |it| {
-                    self.objects.remove_batch(it.write, self.next_write)
+                    self.objects.remove_batch(it.write, self.next_write);
                 });
                 return Ok(ImageChanges::default());
             }

@@ -71,7 +71,7 @@ impl Broker {
                 Ok((search(it, call.search(), reads.as_ref(), &mut self.codec, unreadable)?, it))
             }) {
                 Ok((Progress::Done(found), it)) => {
-                    searches.exchange.complete(id, call.finish(&it.log, found))
+                    searches.exchange.complete(id, call.finish(&it.log, found));
                 }
                 Ok((Progress::Needs(batch), it)) => {
                     let later = it.index.batches_from(batch.end_offset()).take(read_ahead - 1);

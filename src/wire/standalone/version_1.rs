@@ -44,7 +44,7 @@ fn bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Damage> {
 }
 
 fn string<'a>(reader: &mut Reader<'a>) -> Result<&'a str, Damage> {
-    core::str::from_utf8(bytes(reader)?).or(Err("a name is not UTF-8".into()))
+    core::str::from_utf8(bytes(reader)?).map_err(|_| "a name is not UTF-8".into())
 }
 
 fn log_key(logs: &Logs, reader: &mut Reader<'_>) -> Result<LogKey, Damage> {
