@@ -71,7 +71,7 @@ fn a_waiting_fetch_gets_each_batch_once() {
         });
         assert_eq!(fetched.unwrap().records.len(), 12);
         let behaviour = world.store.behaviour();
-        assert!(behaviour.gets <= 13 && behaviour.read_bytes <= 13_200, "{behaviour:?}");
+        assert!(behaviour.gets <= 12 && behaviour.read_bytes <= 13_200, "{behaviour:?}");
     });
 }
 

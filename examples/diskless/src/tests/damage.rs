@@ -1,7 +1,7 @@
 //! Objects that are damaged, missing, or in the wrong place.
 
-use super::client::Client;
-use super::objects::{VERSION_END, flipped, number};
+use super::client::{BY_NAME, Client, produce_request};
+use super::objects::{VERSION_END, flipped};
 use super::takeovers::with_records;
 use super::world::{World, run};
 use crate::store::Error;
@@ -84,17 +84,19 @@ fn a_damaged_checkpoint_is_passed_over_but_two_are_named_and_nothing_changes() {
     });
 }
 
-/// The epoch is in the fence, so a claim is no longer needed to load a store. But no epoch may be claimed
-/// again: its owner would not notice the successor.
+/// A start cannot notice that the last claim is missing: a load that begins anew raises the epoch without
+/// one. The claims only serve the lease, and the fence holds without them.
 #[test]
-fn a_start_without_the_last_claim_still_stops_the_owner() {
+fn a_start_without_the_last_claim_still_fences_the_owner() {
     run(0, async |world| {
-        let mut exit = world.start().await;
-        let claim = world.store.names("owners").remove(0);
-        world.store.remove(&claim);
+        let mut stale = with_records(&world, 1).await;
+        let owner = world.owner().await;
+        world.store.remove(&world.store.names("owners")[0]);
         world.start().await;
-        assert!(matches!(exit.try_recv(), Ok(Some(Error::Fenced))));
-        assert_eq!(number(&world.store.names("owners")[0]), number(&claim) + 1);
+        let request = produce_request(((-1, -1), -1), None, [0], "stale");
+        assert_eq!(stale.try_call(BY_NAME, &request).await, None);
+        assert!(owner.has_ended());
+        assert_eq!(Client::new(&world).read_all(0).await.len(), 1);
     });
 }
 

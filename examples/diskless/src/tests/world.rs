@@ -56,7 +56,7 @@ thread_local! {
 
 /// Ends the test from any of its tasks.
 pub(super) fn fail(message: &str) {
-    FAILURES.with_borrow_mut(|failures| failures.push_str(message));
+    FAILURES.with_borrow_mut(|failures| failures.extend([message, "\n"]));
     FAILED.with(|failed| failed.notify_one());
 }
 
@@ -93,7 +93,8 @@ pub(super) fn run<T>(seed: u64, test: impl AsyncFnOnce(Rc<World>) -> T) -> T {
             result = timeout(Duration::from_secs(3600), test(Rc::clone(&world))) => result.ok(),
         };
         world.kill_all().await;
-        assert_eq!(FAILURES.take(), "");
+        let failures = FAILURES.take();
+        assert!(failures.is_empty(), "{failures}");
         result.unwrap_or_else(|| panic!("the test makes no progress"))
     })
 }

@@ -19,6 +19,8 @@ use tokio::time::timeout;
 
 /// The value of the records that are sent to a fenced broker.
 pub(super) const FENCED: &str = "fenced";
+/// After this time the store has few faults, so that a run ends long before a transaction times out.
+const STORM_MS: i64 = 120_000;
 /// About how often a start waits.
 const START_AWAITS: usize = 20;
 
@@ -107,6 +109,9 @@ impl Faults {
 
     async fn take(&self, step: Step) {
         let world = &self.world;
+        if world.now_ms() > STORM_MS {
+            world.store.behaviour().fault_rate = 0.02;
+        }
         // Most faults hit a broker that has clients, and some a takeover.
         if world.chance(0.8) {
             world.owner().await;

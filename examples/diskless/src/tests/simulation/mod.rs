@@ -14,13 +14,13 @@ use super::objects::{Objects, is_fence, number};
 use super::released;
 use super::world::{World, run};
 use faults::{Faults, keep_one_running};
+use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use orders::{History, Orders};
 use retention::Expiring;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -41,13 +41,11 @@ fn reaches_all_states(default_count: u64) -> bool {
 }
 
 /// Runs `work` to its end, and `background` for as long.
-async fn beside<T>(
+fn beside<T>(
     background: impl Future<Output = Infallible>,
     work: impl Future<Output = T>,
-) -> T {
-    match select(pin!(work), pin!(background)).await {
-        Either::Left((result, _)) => result,
-    }
+) -> impl Future<Output = T> {
+    select(Box::pin(work), Box::pin(background)).map(|Either::Left((result, _))| result)
 }
 
 fn choose_limits(world: &World) {
