@@ -64,6 +64,8 @@ pub(super) async fn check_state(client: &mut Client) {
     ] {
         assert_eq!(client.committed_offset(group).await, offset, "{group}");
     }
+    // A commit responds before its markers are stored. This waits for them.
+    client.init_producer(Some("left-open")).await;
     let last_issued = (1 << 32) + 1;
     assert!(client.init_producer(None).await.0 > last_issued, "a producer id is issued again");
 }
