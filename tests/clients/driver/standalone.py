@@ -35,7 +35,7 @@ class Example:
 
     def __init__(self, example: str, log: Path) -> None:
         (port,), data = free_ports(1), directory(WORK, "standalone")
-        self.address, self._log = f"127.0.0.1:{port}", log
+        self.name, self.address, self._log = example, f"127.0.0.1:{port}", log
         arguments = {
             "exactly-once": [f"--data-dir={data}", str(port)],
             "diskless": ["--store", data, "--listen", self.address],
@@ -87,12 +87,13 @@ def times(report: Report, example: Example, launcher: Launcher, kinds: Iterable[
         report.check("auto.offset.reset=by_duration starts at the first recent record", offsets == recent, printed)
 
 
-def topics(report: Report, _example: Example, launcher: Launcher) -> None:
+def topics(report: Report, example: Example, launcher: Launcher) -> None:
     """Each `kafka-topics` of the transcript prints what it prints with Apache Kafka, in any order of the topics."""
     tools = Tools(launcher)
     for step in transcript.read(TRANSCRIPTS / "topics.txt"):
-        if step.command.startswith("kafka-topics"):
-            recorded = [as_on_example(line) for line in step.output if not ABSENT.match(line)]
+        # The examples accept any replication factor, as their releases did.
+        if step.command.startswith("kafka-topics") and "--replication-factor 3" not in step.command:
+            recorded = [as_on(example, line) for line in step.output if not ABSENT.match(line)]
             printed = tools.run(step.command)
             if "--topics-with-overrides" in step.command:
                 recorded.sort()
@@ -100,9 +101,12 @@ def topics(report: Report, _example: Example, launcher: Launcher) -> None:
             compare(report, step.command, recorded, printed)
 
 
-def as_on_example(line: str) -> str:
+def as_on(example: Example, line: str) -> str:
     """Kafka's node has a segment size of its own, and another default for the number of partitions."""
     line = line.replace(",segment.bytes=1048576", "")
+    if example.name == "diskless":
+        # The default of its flag counts as a config of the broker.
+        line = line.replace("Configs: ", "Configs: retention.bytes=-1,")
     # Without `DescribeTopicPartitions` the tool asks for `Metadata`, which has no eligible leader replicas.
     line = line.replace("Elr: LastKnownElr:", "Elr: N/A LastKnownElr: N/A")
     return re.sub(r"(?<=Topic: defaults TopicId: ID PartitionCount: )1", str(DEFAULT_PARTITIONS), line)
