@@ -1,10 +1,10 @@
 //! The values of `BrokerConfig`, and the calls that a host must not make.
 
-use crate::client::{PRODUCE, batch, error, metadata, produce, produced};
+use crate::client::{FETCH, PRODUCE, batch, batches, error, fetch, metadata, produce, produced};
 use crate::events::events;
 use crate::host::{Host, Store, config, execute, frame};
 use crate::topic_client::{CREATE_TOPICS, create_topics};
-use kafka_coordination::producer::ProducerConfig;
+use kafka_coordination::producer::{Compression, ProducerConfig};
 use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, BrokerError, CallError, ConnectionId, StorageResponse,
 };
@@ -103,6 +103,48 @@ fn the_least_and_the_largest_limits_serve() {
         host.advance(100);
         host.reload();
         assert_eq!(host.read_committed("orders", 0), ["a", "b"]);
+    }
+}
+
+#[test]
+fn a_default_that_compresses_needs_the_codecs() {
+    let with_default = |value: &str| {
+        changed(|it| it.topic_defaults = [("compression.type".into(), value.into())].into())
+    };
+    for value in ["producer", "uncompressed"] {
+        assert_eq!(with_default(value).validate(), Ok(()));
+    }
+    let config = with_default("gzip");
+    if cfg!(feature = "codecs") {
+        let mut host = Host::with_orders(config);
+        host.produce("orders", 0, batch(&["a"])).unwrap();
+        let response = host.request(FETCH, fetch("orders", &[(0, 0)]));
+        let records = response.responses[0].partitions[0].records.as_ref().unwrap();
+        assert_eq!(batches(records).next().unwrap().header().compression, Compression::Gzip);
+    } else {
+        let refused = config.validate();
+        assert!(matches!(refused, Err(BrokerError::Config { name: "topic_defaults", .. })));
+    }
+}
+
+#[test]
+fn an_ignored_replication_factor_must_be_valid_and_gives_one_replica() {
+    let refused = ErrorCode::InvalidReplicationFactor;
+    for (is_ignored, factor, expected) in
+        [(false, 3, refused), (true, 0, refused), (true, 3, ErrorCode::None)]
+    {
+        let mut host = Host::new(changed(|it| it.ignores_replication_factor = is_ignored));
+        let mut request = create_topics("orders", 1, &[]);
+        request.topics[0].replication_factor = factor;
+        let created = host.request(CREATE_TOPICS, request).topics.remove(0);
+        assert_eq!(error(created.error_code), expected);
+        if expected == ErrorCode::None {
+            let topic = host.request(12, metadata("orders")).topics.remove(0);
+            assert_eq!(
+                (created.replication_factor, topic.partitions[0].replica_nodes.len()),
+                (1, 1)
+            );
+        }
     }
 }
 

@@ -19,6 +19,7 @@ mod damage;
 mod dice;
 #[path = "../support/events.rs"]
 mod events;
+mod fairness;
 mod fetches;
 mod frames;
 mod host;

@@ -11,9 +11,10 @@ use kafka_coordination::wire::kafka_protocol::messages::write_txn_markers_reques
 use kafka_coordination::wire::kafka_protocol::messages::{
     MetadataRequest, OffsetFetchRequest, WriteTxnMarkersRequest,
 };
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Starts a broker, and writes `count` entries with one record each.
 pub(super) async fn with_records(world: &Rc<World>, count: usize) -> Client {
@@ -125,6 +126,53 @@ fn an_idle_broker_stops_before_its_successor_serves() {
         let mut exit = world.start().await;
         world.start().await;
         assert!(matches!(exit.try_recv(), Ok(Some(Error::Fenced))));
+    });
+}
+
+#[test]
+fn an_idle_broker_notices_its_successor_when_the_epoch_is_ahead_of_the_claims() {
+    run(0, async |world| {
+        let mut exit = world.start().await;
+        // This leaves a fence without a claim of its own, as a load does that fences twice.
+        world.spawn(usize::MAX);
+        sleep(Duration::from_millis(300)).await;
+        world.processes.borrow().last().unwrap().kill();
+        world.store.remove(&world.store.names("owners")[1]);
+        assert_eq!(world.store.names("journal").len(), 2, "both fences are stored");
+        sleep(Duration::from_secs(3)).await;
+        assert!(exit.try_recv().is_err(), "the first broker has seen the claim");
+
+        world.start().await;
+        assert!(matches!(exit.try_recv(), Ok(Some(Error::Fenced))));
+    });
+}
+
+#[test]
+fn a_slow_load_takes_over_from_a_broker_that_keeps_deleting_what_it_needs() {
+    run(0, async |world| {
+        world.config.borrow_mut().checkpoint_writes = 1;
+        let (mut exit, mut client) = (world.start().await, Client::new(&world));
+        client.create_topic(1).await;
+        client.produce([0], "record").await;
+        // To read one object takes as long as the owner needs for many checkpoints.
+        world.store.behaviour().bytes_per_second = Some(200);
+        let has_started = Cell::new(false);
+        let takeover = async {
+            timeout(Duration::from_secs(60), world.start()).await.unwrap();
+            has_started.set(true);
+        };
+        let mut offset = 0;
+        let commits = async {
+            while !has_started.get() {
+                offset += 1;
+                client.commit_offset("group", offset, "").await;
+            }
+        };
+        tokio::join!(takeover, commits);
+        assert!(world.store.behaviour().checkpoints > 10, "the owner was not busy");
+        assert!(matches!(exit.try_recv(), Ok(Some(Error::Fenced))));
+        assert_eq!(client.committed_offset("group").await, offset);
+        assert_eq!(client.read_all(0).await, [(0, "record".into())]);
     });
 }
 
