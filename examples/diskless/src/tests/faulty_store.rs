@@ -237,10 +237,10 @@ impl ObjectStore for FaultyStore {
             behaviour.bytes_per_second
         };
         let Some(bytes_per_second) = bytes_per_second else { return Ok(result) };
-        let bytes = self.read(path.as_ref());
-        let range = usize::try_from(result.range.start).unwrap()
-            ..usize::try_from(result.range.end).unwrap();
-        Ok(GetResult { payload: throttle(bytes.slice(range), bytes_per_second), ..result })
+        // The object may be deleted by now, so the bytes are those of the response.
+        let GetResultPayload::Stream(body) = result.payload else { panic!("a get has a file") };
+        let chunks: Vec<_> = body.try_collect().await?;
+        Ok(GetResult { payload: throttle(chunks.concat().into(), bytes_per_second), ..result })
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
