@@ -18,8 +18,8 @@ use crate::producer::{ExpiryTime, ProducerConfig};
 use crate::transaction::TransactionConfig;
 use crate::wire::dispatch::IdMatcher;
 
-/// The config of a [`Broker`](super::Broker). Each limit on a size or a number that is reached emits a `WARN` event, at most
-/// once in ten seconds.
+/// The config of a [`Broker`](super::Broker). Each limit on a size or a number that is reached emits
+/// a `WARN` event, at most once in ten seconds.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct BrokerConfig {

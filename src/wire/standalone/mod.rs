@@ -106,6 +106,9 @@
 //! batch keeps its whole write, and a `Create` that arrives after its object's deletion leaves it behind.
 //! The index takes about 50 bytes of memory for each batch that retention keeps.
 //!
+//! Only the broker may change its objects. A load cannot notice that the last writes were removed, and a
+//! fetch checks only the checksum and the offsets of each batch.
+//!
 //! # Takeovers
 //!
 //! A new broker reads the newest checkpoint, or the one before if that is damaged, and replays the
@@ -436,12 +439,13 @@ impl Broker {
     ///
     /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
     ///
-    /// It costs what these requests cost. Decompression goes in steps of about 32 MiB. Checkpoints and retention go in steps of 1,024 partitions,
-    /// though one step copies all live records of a coordinator.
+    /// It costs what these requests cost. Decompression goes in steps of about 32 MiB, in which producers
+    /// take turns. Checkpoints and retention go in steps of 1,024 partitions, though one step
+    /// copies all live records of a coordinator.
     ///
     /// # Errors
-    /// [`BrokerError`]. The broker has stopped,
-    /// and returns that error from now on. Close all its connections.
+    /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its
+    /// connections.
     pub fn poll(&mut self, clock: &(impl Clock + ?Sized)) -> Result<Option<Output>, BrokerError> {
         if let Some(output) = self.next_output() {
             return Ok(Some(output));
