@@ -64,10 +64,10 @@ impl Directory {
     }
 
     /// A file that is cut short gives fewer bytes than the range has.
-    pub(crate) fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
+    pub(crate) fn read(&self, name: &str, range: Option<&Range<u64>>) -> io::Result<Option<Bytes>> {
         let Some(mut file) = self.found(File::open(self.path.join(name)))? else { return Ok(None) };
         let mut bytes = Vec::new();
-        if let Some(Range { start, end }) = range {
+        if let Some(&Range { start, end }) = range {
             bytes.try_reserve_exact((end - start).try_into().unwrap_or(usize::MAX))?;
             file.seek(SeekFrom::Start(start))?;
             file.take(end - start).read_to_end(&mut bytes)?;
@@ -172,6 +172,7 @@ fn tolerate<T>(kinds: &[ErrorKind], result: io::Result<T>) -> io::Result<Option<
 }
 
 #[cfg(all(test, unix))]
+#[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
 
@@ -202,7 +203,7 @@ mod tests {
             fs::rename(&moved, &path).unwrap();
             assert!(directory.list("journal/", "").unwrap().is_empty());
             assert!(directory.create(NAME, b"object").unwrap());
-            assert_eq!(directory.read(NAME, Some(3..9)).unwrap().unwrap(), "ect");
+            assert_eq!(directory.read(NAME, Some(&(3..9))).unwrap().unwrap(), "ect");
         });
     }
 

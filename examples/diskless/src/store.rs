@@ -180,7 +180,9 @@ impl Store {
         let name = name.to_owned();
         match &self.backend {
             Backend::Bucket(bucket) => bucket.read(name, range).await,
-            Backend::Directory(files) => blocking(files, move |it| it.read(&name, range)).await,
+            Backend::Directory(files) => {
+                blocking(files, move |it| it.read(&name, range.as_ref())).await
+            }
         }
     }
 
