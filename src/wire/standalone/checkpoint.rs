@@ -133,7 +133,7 @@ impl Broker {
         };
         let Encoder { number, coordinator_offsets: [groups, transactions], .. } = stored.encoder;
         info!(number, bytes = self.checkpoints.last_size, "a checkpoint was stored");
-        self.logs.objects.checkpoint_stored(number);
+        self.logs.objects.checkpoint_stored(number, self.journal.next_write);
         // This lets the logs forget their aborted transactions.
         self.logs.groups.advance_start_offset(groups);
         self.logs.transactions.advance_start_offset(transactions);

@@ -47,7 +47,7 @@ pub(super) struct Journal {
     committed: Position,
     /// The writes from `Logs::next_write` on.
     in_flight: VecDeque<InFlight>,
-    next_write: u64,
+    pub(super) next_write: u64,
     last_start: Option<Monotonic>,
     /// Whether to write even if nothing is queued. Each checkpoint needs a number of its own.
     needs_write: bool,

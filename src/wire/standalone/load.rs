@@ -422,10 +422,7 @@ impl Broker {
         for &checkpoint in &load.checkpoints {
             self.logs.objects.add_obsolete_checkpoint(checkpoint);
         }
-        for &part in &load.unlisted_parts {
-            // A checkpoint of an earlier broker may still list it.
-            self.logs.objects.add_obsolete_part(part, self.logs.next_write);
-        }
+        self.logs.objects.unlisted_parts.clone_from(&load.unlisted_parts);
         self.planned = PlannedTopics::new(&self.logs);
         self.journal = Journal::new(&self.config, self.logs.next_write);
         self.coordinators = Coordinators::new(&self.config, self.logs.epoch);

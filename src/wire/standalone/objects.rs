@@ -25,6 +25,11 @@ pub(super) struct Objects {
     /// The objects that are no longer needed, each after the least checkpoint that does without it.
     obsolete: BTreeSet<(u64, Object)>,
     deleting: BTreeSet<Object>,
+    /// The objects of the index that the load has found and its checkpoint does not list. A checkpoint of an
+    /// earlier broker may list them.
+    pub(super) unlisted_parts: Vec<u64>,
+    /// How many checkpoints this broker has stored.
+    stored_checkpoints: u64,
     /// How many reads of each write are in progress.
     readers: BTreeMap<u64, usize>,
     /// The two newest checkpoints that are known to be whole, or 0.
@@ -88,14 +93,14 @@ impl Objects {
     }
 
     /// Notes an obsolete object of the index, for which an idle broker takes checkpoints too.
-    pub(super) fn add_obsolete_part(&mut self, part: u64, least_checkpoint: u64) {
+    fn add_obsolete_part(&mut self, part: u64, least_checkpoint: u64) {
         self.add_obsolete(Object(Kind::Index, part), least_checkpoint);
         self.records_checkpoint = self.records_checkpoint.max(least_checkpoint);
     }
 
     /// Whether deleted records wait for further checkpoints.
     pub(super) const fn needs_checkpoint(&self) -> bool {
-        self.records_checkpoint > self.older_checkpoint
+        self.records_checkpoint > self.older_checkpoint || !self.unlisted_parts.is_empty()
     }
 
     /// The writes that a later broker has to delete, in order. It finds other objects in its lists.
@@ -132,10 +137,19 @@ impl Objects {
         parts
     }
 
-    pub(super) fn checkpoint_stored(&mut self, number: u64) {
+    /// `unstarted_write` is the first write that has not begun.
+    pub(super) fn checkpoint_stored(&mut self, number: u64, unstarted_write: u64) {
         self.older_checkpoint = self.newest_checkpoint;
         self.newest_checkpoint = number;
         self.add_obsolete_checkpoint(self.older_checkpoint);
+        self.stored_checkpoints += 1;
+        if self.stored_checkpoints == 2 {
+            // This broker may be fenced already, by one that has loaded these parts and keeps listing them.
+            // Once a further write is stored, each successor finds both checkpoints, and loads no older one.
+            for part in core::mem::take(&mut self.unlisted_parts) {
+                self.add_obsolete_part(part, unstarted_write + 1);
+            }
+        }
     }
 
     /// Notes a checkpoint that can go once two newer ones are stored.

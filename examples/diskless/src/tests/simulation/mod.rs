@@ -79,7 +79,8 @@ async fn check_shrinking(client: &mut Client, released: &Objects, damaged: Optio
     }
     let world = &client.world;
     let interval_ms = world.config.borrow().retention_check_interval_ms.unsigned_abs();
-    sleep(Duration::from_millis(5 * interval_ms)).await;
+    // Each idle interval has a checkpoint, and a deletion waits for up to four.
+    sleep(Duration::from_millis(7 * interval_ms)).await;
     let checkpoints = world.store.names("checkpoints");
     let intact = checkpoints.iter().filter(|it| Some(it.as_str()) != damaged);
     let older_checkpoint = number(intact.rev().nth(1).unwrap());
