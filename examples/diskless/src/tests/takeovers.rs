@@ -208,3 +208,52 @@ fn a_location_that_is_no_store_is_refused() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+/// Writes records that each make a checkpoint due, until one is stored. Returns its name.
+async fn next_checkpoint(client: &mut Client) -> String {
+    let before = client.world.store.behaviour().checkpoints;
+    while client.world.store.behaviour().checkpoints == before {
+        client.produce([0], &"x".repeat(5_000)).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+    client.world.store.names("checkpoints").pop().unwrap()
+}
+
+/// The second broker does not see the first one's last checkpoint, and the third sees only that.
+#[test]
+fn a_fenced_broker_deletes_no_index_that_its_successor_lists() {
+    run(0, async |world| {
+        world.config.borrow_mut().checkpoint_writes = 1;
+        // The put of this checkpoint is still on its way during a takeover.
+        let start_without = async |name: &str| {
+            let checkpoint = world.store.read(name);
+            world.store.remove(name);
+            world.start().await;
+            world.store.overwrite(name, checkpoint);
+            Client::new(&world)
+        };
+        let mut client = with_records(&world, 0).await;
+        let mut name = String::new();
+        while world.store.names("index").is_empty() {
+            name = next_checkpoint(&mut client).await;
+        }
+        let mut client = start_without(&name).await;
+        let second = world.owner().await;
+        sleep(Duration::from_secs(1)).await;
+        let name = world.store.names("checkpoints").pop().unwrap();
+        client.produce([0], &"x".repeat(5_000)).await;
+        second.disable_lease();
+        second.store.hold_requests(true);
+
+        let mut client = start_without(&name).await;
+        let before = world.store.behaviour().checkpoints;
+        second.store.hold_requests(false);
+        sleep(Duration::from_secs(1)).await;
+        assert!(world.store.behaviour().checkpoints > before, "its second checkpoint is missing");
+        next_checkpoint(&mut client).await;
+        next_checkpoint(&mut client).await;
+        let records = client.read_all(0).await;
+        world.start().await;
+        assert_eq!(Client::new(&world).read_all(0).await, records);
+    });
+}
