@@ -191,7 +191,7 @@ impl Host {
         while let Some(output) = self.broker.poll(&self.clock)? {
             match output {
                 Output::Storage { id, request, .. } => {
-                    self.broker.complete(id, self.store.execute(request)?)?
+                    self.broker.complete(id, self.store.execute(request)?)?;
                 }
                 Output::Send { connection, response, .. } => {
                     self.clients.get(&connection).map(|(_, thread)| thread.send(response));

@@ -186,7 +186,8 @@ fn a_regex_matches_the_topics_that_its_client_may_describe() {
 
 #[test]
 fn a_regex_needs_a_compiler_that_accepts_it() {
-    for (mut host, regex) in [(with_regexes(), "("), (Host::new(config()), "log-.*")] {
+    for (has_compiler, regex) in [(true, "("), (false, "log-.*")] {
+        let mut host = if has_compiler { with_regexes() } else { Host::new(config()) };
         let list =
             ListTransactionsRequest::default().with_transactional_id_pattern(Some(text(regex)));
         let codes =

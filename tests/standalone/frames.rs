@@ -95,7 +95,9 @@ pub(crate) fn check(input: &[u8]) {
         }
         // A response that one client takes can let the broker close another.
         for _ in 0..2 {
-            clients.iter_mut().for_each(|client| client.take_responses(host));
+            for client in &mut clients {
+                client.take_responses(host);
+            }
         }
     }
     check_waits(host, &mut clients);

@@ -55,10 +55,10 @@ fn an_invalid_config_is_named() {
         ("groups", |it| it.groups = it.groups.clone().with_session_timeouts_ms(2, 1)),
         ("transactions", |it| it.transactions = it.transactions.clone().with_ids_max(0)),
         ("producers", |it| {
-            it.producers = ProducerConfig::default().with_expiration(Duration::ZERO)
+            it.producers = ProducerConfig::default().with_expiration(Duration::ZERO);
         }),
         ("fetch_sessions", |it| {
-            it.fetch_sessions = it.fetch_sessions.clone().with_slots(1).unwrap()
+            it.fetch_sessions = it.fetch_sessions.clone().with_slots(1).unwrap();
         }),
     ];
     for (field, change) in cases {

@@ -71,11 +71,11 @@ fn a_topic_that_is_being_deleted_refuses_batches_and_its_successor_has_none_of_t
     let mut host = Host::with_orders(config());
     let producer = host.start_producer(None);
     host.hold_writes();
-    let [early, deleter, creator, client] = [(); 4].map(|()| host.connect());
+    let [early, first_admin, second_admin, client] = [(); 4].map(|()| host.connect());
     host.send(early, PRODUCE, produce("orders", 0, batch(&["in flight"])));
     host.send(early, PRODUCE, produce("orders", 0, batch(&["queued"])));
-    let deleted = host.send(deleter, DELETE_TOPICS, delete_topics("orders"));
-    let created = host.send(creator, CREATE_TOPICS, create_topics("orders", 1, &[]));
+    let deleted = host.send(first_admin, DELETE_TOPICS, delete_topics("orders"));
+    let created = host.send(second_admin, CREATE_TOPICS, create_topics("orders", 1, &[]));
     let response = host.call(client, PRODUCE, producer.produce("orders", 0, 0, "a"));
     assert!(produced(&response).unwrap_err().is_retriable());
     host.release();
@@ -101,9 +101,9 @@ fn a_transaction_ends_though_one_of_its_topics_is_deleted() {
             host.end_transaction(&mut producer, true);
         } else {
             host.hold_writes();
-            let [client, deleter] = [host.connect(), host.connect()];
+            let [client, first_admin] = [host.connect(), host.connect()];
             let ended = host.send(client, TRANSACTIONS, producer.end(true));
-            host.send(deleter, DELETE_TOPICS, delete_topics("doomed"));
+            host.send(first_admin, DELETE_TOPICS, delete_topics("doomed"));
             host.release();
             producer.epoch = host.response(ended).producer_epoch;
         }
