@@ -1,4 +1,4 @@
-"""Bugs in the storage of the two programs, and of the whole broker under `diskless`. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs and of `diskless`. Edits with the same name are one bug."""
 
 from typing import NamedTuple
 
