@@ -179,6 +179,8 @@ async fn kill_at(world: Rc<World>, lifetime: usize) -> bool {
     })
     .await;
     let was_killed = matches!(exit.try_recv(), Ok(None));
+    // After a late kill a successor may still be starting, and either of two such starts may win.
+    sleep(Duration::from_secs(10)).await;
     world.start().await;
     orders.check(&mut Client::new(&world)).await;
     was_killed
