@@ -109,7 +109,7 @@ async fn delay_beside(world: &Rc<World>, reads: impl Future<Output = ()>) -> Dur
 }
 
 #[test]
-fn a_fetch_of_many_partitions_gets_each_entry_a_few_times_and_delays_nobody() {
+fn a_fetch_of_many_partitions_gets_each_entry_a_few_times_and_delays_no_client() {
     const PARTITIONS: i32 = 1_000;
     const ENTRIES: usize = 32;
     run(0, async |world| {

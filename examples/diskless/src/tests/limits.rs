@@ -145,7 +145,7 @@ fn a_fetch_that_waits_keeps_no_memory_from_producers() {
 
         let mut large = send_each(&world, 2, &waiting_fetch(value.len())).await;
         sleep(Duration::from_secs(10)).await;
-        assert!(!is_closed(&mut large[0]).await, "nobody needs its memory yet");
+        assert!(!is_closed(&mut large[0]).await, "no client needs its memory yet");
         assert!(duration(client.produce([0], &value)).await < Duration::from_secs(1));
     });
 }
