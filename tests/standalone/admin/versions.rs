@@ -8,7 +8,7 @@ use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::fields::IntendedNodeFields as _;
 use kafka_coordination::wire::kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, DeleteTopicsRequest, DescribeAclsRequest,
-    DescribeClusterRequest, ShareGroupDescribeRequest,
+    DescribeClusterRequest,
 };
 
 fn software(name: &str, version: &str) -> ApiVersionsRequest {
@@ -105,7 +105,8 @@ fn another_api_or_version_closes_the_connection() {
     let acls = DescribeAclsRequest::default().with_resource_type_filter(1);
     for frame in [
         frame(3, 1, acls.with_operation(1).with_permission_type(1)),
-        frame(1, 1, ShareGroupDescribeRequest::default().with_group_ids(vec![text("group")])),
+        // ShareGroupDescribe (77) version 1, which the crate encodes only with the feature `share`.
+        Bytes::from_static(b"\0\x4d\0\x01\0\0\0\x01\xff\xff\0\x02\x06group\0\0"),
         frame(0, 1, DescribeClusterRequest::default()),
         with_version(&frame(13, 1, metadata("orders")), 14),
         with_version(&frame(2, 1, create([topic("orders", 1)])), 1),
