@@ -220,6 +220,13 @@ impl OwnedBatch {
         Self { partition: log.partition().clone(), header: *header, records, is_produced }
     }
 
+    /// The same batch at another offset.
+    pub(super) fn at(&self, base_offset: i64) -> Self {
+        let mut batch = self.clone();
+        batch.header.set_offset_and_epoch(base_offset, self.header().partition_leader_epoch);
+        batch
+    }
+
     /// The partition.
     pub const fn partition(&self) -> &TopicPartition {
         &self.partition

@@ -54,7 +54,7 @@ pub(super) enum Writes {
     Direct,
     /// The log was opened in a `WriteQueue`.
     Queued,
-    /// A `PendingWrite` has this token, unless it was dropped.
+    /// A `PendingWrite` or a `CombinedWrite` has this token, unless it was dropped.
     Pending(Weak<()>),
     /// It is not known which batches the storage has.
     Unknown,

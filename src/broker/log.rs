@@ -22,8 +22,8 @@ pub use crate::log::AbortedTransaction;
 #[cfg(feature = "cluster")]
 use crate::metadata::CoordinatorType;
 use crate::producer::{
-    Append, Content, EndMarker, MarkerKind, Origin, ProducerAppendError, ProducerBatch,
-    ProducerConfig, ProducerStates, ProducerVerdict, Verify, encode_marker,
+    Append, CachedBatch, Content, EndMarker, Guard, MarkerKind, Origin, ProducerAppendError,
+    ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict, Verify, encode_marker,
 };
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
@@ -486,7 +486,7 @@ impl PartitionLog {
         self.append_control_batch(marker, now, store)
     }
 
-    fn reject_coordinator_topic(&self) -> Result<(), LogError> {
+    pub(super) fn reject_coordinator_topic(&self) -> Result<(), LogError> {
         if self.is_coordinators() {
             let reason = "only its coordinator writes to this topic";
             return Err(LogError::Invalid { code: ErrorCode::InvalidTopicException, reason });
@@ -510,11 +510,21 @@ impl PartitionLog {
             return Err(LogError::Storage { code: ErrorCode::NotEnoughReplicas });
         }
         let header = &batch.0.fields;
-        let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
-        let guard = admitted.and_then(|admitted| self.verification_guard(&admitted, producer));
+        let guard = self.batch_guard(admitted, header);
         let content = data_content(header);
         let append = self.producers.begin(origin).with_guard(guard);
         self.append_as_leader(append, batch, content, now, store)
+    }
+
+    /// The verification guard, if `admitted` is for the producer of this batch.
+    #[inline]
+    pub(super) fn batch_guard(
+        &self,
+        admitted: Option<Admitted>,
+        header: &BatchHeader,
+    ) -> Option<Guard> {
+        let producer = ProducerKey::new(header.producer_id, header.producer_epoch);
+        admitted.and_then(|admitted| self.verification_guard(&admitted, producer))
     }
 
     pub(super) fn append_control_batch(
@@ -539,6 +549,47 @@ impl PartitionLog {
             .inspect(|_| self.marker_written(marker))
     }
 
+    /// Gives a batch the offsets after those of `append`, and pushes it.
+    #[inline(always)]
+    #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "as with `cluster`"))]
+    pub(super) fn check_as_leader(
+        &mut self,
+        append: &mut Append,
+        encoded_header: &mut EncodedHeader,
+        records: &[u8],
+        content: Content,
+        now: Timestamp,
+    ) -> Result<ProducerVerdict, LogError> {
+        if matches!(self.writes, Writes::Pending(_)) {
+            return Err(self.refuse_during_write());
+        }
+        let base_offset = append.end_offset().unwrap_or(self.end_offset);
+        encoded_header
+            .set_offset_and_epoch(base_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
+        #[cfg(feature = "cluster")]
+        if let Some(segment_bytes) = self.segment_bytes() {
+            super::validation::check_fits_segment(records, segment_bytes)?;
+        }
+        let incoming = producer_batch(&encoded_header.fields, content);
+        self.producers.check_order_in(append, &incoming, now)?;
+        let mut verdict = self.producers.push(append, &incoming);
+        // The coordinator has verified the new transaction, so it sends no marker for the open one
+        // any more: this log has lost it, or has a successor. As in Kafka, the next marker ends both.
+        if let Err(ProducerAppendError::EpochInTransaction { producer_id, .. }) = verdict {
+            info!(partition = %self.partition, producer_id, "a transaction joins one without a marker");
+            verdict = self.producers.push_as_follower(append, &incoming);
+        }
+        Ok(verdict?)
+    }
+
+    /// The result of a batch that repeats `original`.
+    #[inline]
+    pub(super) fn duplicate(&mut self, header: &BatchHeader, original: &CachedBatch) -> Appended {
+        self.check_duplicate(header, original);
+        let offsets = original.first_offset()..original.last_offset.saturating_add(1);
+        self.appended(offsets, original.timestamp, true)
+    }
+
     fn append_as_leader(
         &mut self,
         mut append: Append,
@@ -547,30 +598,11 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        if matches!(self.writes, Writes::Pending(_)) {
-            return Err(self.refuse_during_write());
-        }
-        encoded_header
-            .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
-        #[cfg(feature = "cluster")]
-        if let Some(segment_bytes) = self.segment_bytes() {
-            super::validation::check_fits_segment(records, segment_bytes)?;
-        }
+        let verdict =
+            self.check_as_leader(&mut append, &mut encoded_header, records, content, now)?;
         let header = &encoded_header.fields;
-        let incoming = producer_batch(header, content);
-        self.producers.check_order(&incoming, now)?;
-        let mut verdict = self.producers.push(&mut append, &incoming);
-        // The coordinator has verified the new transaction, so it sends no marker for the open one
-        // any more: this log has lost it, or has a successor. As in Kafka, the next marker ends both.
-        if let Err(ProducerAppendError::EpochInTransaction { producer_id, .. }) = verdict {
-            info!(partition = %self.partition, producer_id, "a transaction joins one without a marker");
-            append = self.producers.begin(Origin::Replication);
-            verdict = self.producers.push(&mut append, &incoming);
-        }
-        if let ProducerVerdict::Duplicate(original) = verdict? {
-            self.check_duplicate(header, &original);
-            let offsets = original.first_offset()..original.last_offset.saturating_add(1);
-            return Ok(self.appended(offsets, original.timestamp, true));
+        if let ProducerVerdict::Duplicate(original) = verdict {
+            return Ok(self.duplicate(header, &original));
         }
         let batch = LogBatch {
             header: &encoded_header,

@@ -125,7 +125,7 @@
 //! | the broker restarts | [`replay`](PartitionLog::replay) each log, and load each shard as for a new leader. A single broker then [recovers](LocalProducerIds::recover) its producer ids |
 //! | topics change; a marker has its result | [`image_changed`](GroupShard::image_changed); [`marked`](TransactionShard::marked). Then poll the shard |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
-//! | the storage is asynchronous | the calls of [`WriteQueue`], or [`begin_write`](PartitionLog::begin_write) if it assigns the offsets. A [checkpoint](PendingCheckpoint) bounds what a takeover reads |
+//! | the storage is asynchronous | the calls of [`WriteQueue`], or [`begin_write`](PartitionLog::begin_write) or a [`CombinedWrite`] if it assigns the offsets. A [checkpoint](PendingCheckpoint) bounds what a takeover reads |
 //! | every ten minutes | [`expire_producers`](PartitionLog::expire_producers) on each log |
 //! | a config is built | `with_hash_seed` with a random seed, on those of producers, groups, transactions, topologies and fetch sessions: clients choose the keys |
 //! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard |
@@ -148,6 +148,7 @@ mod admission;
 mod batch;
 mod checkpoint;
 mod cleaning;
+mod combined_write;
 mod commit;
 mod groups;
 mod identity;
@@ -188,6 +189,9 @@ pub use crate::share_state::{
 pub use admission::{Admission, AdmissionOutcome, Admitted};
 pub use batch::{LogBatch, LogError, OwnedBatch, RecordError};
 pub use checkpoint::{Checkpoint, CheckpointError, PendingCheckpoint};
+pub use combined_write::CombinedWrite;
+#[cfg(feature = "wire")]
+pub(crate) use combined_write::{Checked, Provisional, WriteBuilder};
 pub use commit::Appended;
 pub use groups::GroupShard;
 #[cfg(feature = "wire")]

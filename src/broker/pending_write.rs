@@ -9,11 +9,15 @@ use super::commit::{Appended, Writes};
 use super::identity::LogEpoch;
 use super::log::{PartitionLog, producer_batch};
 use super::validation::ValidBatch;
+use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
 use crate::events::error;
 use crate::producer::{Content, Origin};
 use crate::time::Timestamp;
 use crate::transaction::TransactionMarker;
+
+/// The error of a batch whose write is refused.
+pub(super) const NOT_STORED: LogError = LogError::Storage { code: ErrorCode::KafkaStorageError };
 
 /// The result of [`PartitionLog::begin_write`].
 #[derive(Debug)]
@@ -31,7 +35,8 @@ pub enum WriteStart {
 /// Write the [batch](Self::batch), and call [`written`](Self::written). Until then the log refuses
 /// other appends with `NOT_ENOUGH_REPLICAS`, so let them wait, as behind an asynchronous mutex. So a
 /// partition stores one batch for each round trip, for all its producers together: 20 a second at
-/// 50 ms. The storage must give the records of a batch consecutive offsets.
+/// 50 ms. A [`CombinedWrite`](super::CombinedWrite) carries all that wait. The storage must give the
+/// records of a batch consecutive offsets.
 ///
 /// If the outcome of the write is unknown, drop this value, as a cancelled future does. The log then
 /// [needs recovery](PartitionLog::needs_recovery), and refuses all appends. Recover it once the
@@ -63,9 +68,7 @@ pub enum WriteStart {
 #[derive(Debug)]
 #[must_use = "a log whose write is dropped needs recovery"]
 pub struct PendingWrite {
-    /// The log watches it, to notice that the write was dropped.
-    token: Arc<()>,
-    epoch: LogEpoch,
+    claim: WriteClaim,
     batch: OwnedBatch,
     content: Content,
     began: Timestamp,
@@ -94,28 +97,12 @@ impl PendingWrite {
         base_offset: i64,
         now: Timestamp,
     ) -> Result<Appended, LogError> {
-        if !self.epoch.is_current(log) {
-            return Err(LogError::NotLeader);
-        }
-        let mut header = *self.batch.header();
-        header.base_offset = base_offset;
-        let mut append = log.producers.begin(Origin::Replication);
-        if base_offset < log.end_offset
-            || header.last_offset() == i64::MAX
-            || log.producers.push(&mut append, &producer_batch(&header, self.content)).is_err()
-        {
-            let (partition, log_end_offset) = (log.partition(), log.end_offset);
-            error!(%partition, base_offset, log_end_offset, "the storage assigned a wrong offset");
-            log.require_recovery();
-            return Err(LogError::NotLeader);
-        }
-        log.writes = Writes::Direct;
-        log.stored_batches.add_assigned_gap(log.end_offset..base_offset);
-        log.apply_append(append, &header, now);
+        self.claim.check_epoch(log)?;
+        let header = *self.batch.header();
+        log.apply_write([(header, self.content)], base_offset, now)?;
         if let Some(marker) = &self.marker {
             log.marker_written(marker);
         }
-        log.raise_high_watermark(log.end_offset);
         Ok(log.appended(base_offset..log.end_offset, header.max_timestamp, false))
     }
 
@@ -128,12 +115,44 @@ impl PendingWrite {
 
     /// Like [`refused`](Self::refused). Returns the error for the response.
     pub(crate) fn into_refusal(self, log: &mut PartitionLog) -> LogError {
-        let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
-        if !matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token)) {
-            return error;
+        if !self.claim.release(log) {
+            return NOT_STORED;
         }
-        log.writes = Writes::Direct;
-        log.refused(self.batch.header(), error, self.began)
+        log.refused(self.batch.header(), NOT_STORED, self.began)
+    }
+}
+
+/// Keeps a log from taking other appends during a write. If it is dropped before the log has the
+/// outcome, the log needs recovery.
+#[derive(Debug)]
+pub(super) struct WriteClaim {
+    /// The log watches it, to notice that the write was dropped.
+    token: Arc<()>,
+    epoch: LogEpoch,
+}
+
+impl WriteClaim {
+    pub(super) fn new(log: &mut PartitionLog) -> Self {
+        let token = Arc::new(());
+        log.writes = Writes::Pending(Arc::downgrade(&token));
+        Self { token, epoch: LogEpoch::of(log) }
+    }
+
+    pub(super) fn check_epoch(&self, log: &PartitionLog) -> Result<(), LogError> {
+        if self.epoch.is_current(log) { Ok(()) } else { Err(LogError::NotLeader) }
+    }
+
+    pub(super) fn is_held_in(&self, log: &PartitionLog) -> bool {
+        matches!(&log.writes, Writes::Pending(it) if it.as_ptr() == Arc::as_ptr(&self.token))
+    }
+
+    /// Ends a write that has stored nothing. Returns false if it is not this log's.
+    pub(super) fn release(self, log: &mut PartitionLog) -> bool {
+        let is_held = self.is_held_in(log);
+        if is_held {
+            log.writes = Writes::Direct;
+        }
+        is_held
     }
 }
 
@@ -179,31 +198,65 @@ impl PartitionLog {
         &mut self,
         append: impl FnOnce(&mut Self, Store<'_>) -> Result<Appended, LogError>,
     ) -> Result<WriteStart, LogError> {
-        if matches!(self.writes, Writes::Queued) || self.is_replicated() {
-            return Err(LogError::misuse("this log assigns its offsets itself"));
-        }
+        self.check_takes_assigned_offsets()?;
         let mut checked = None;
         let result = append(self, &mut |batch| {
             checked = Some((OwnedBatch::new(batch), batch.content, batch.now));
             Err(ErrorCode::KafkaStorageError)
         });
         if checked.is_some() || result.is_ok() {
-            // These batches are stored, and the retry of one would wait for good.
-            self.raise_high_watermark(self.replayed_end_offset);
+            self.commit_replayed();
         }
         let Some((batch, content, began)) = checked else {
             return result.map(WriteStart::Duplicate);
         };
-        let token = Arc::new(());
-        self.writes = Writes::Pending(Arc::downgrade(&token));
-        Ok(WriteStart::New(PendingWrite {
-            token,
-            epoch: LogEpoch::of(self),
-            batch,
-            content,
-            began,
-            marker: None,
-        }))
+        let claim = WriteClaim::new(self);
+        Ok(WriteStart::New(PendingWrite { claim, batch, content, began, marker: None }))
+    }
+
+    pub(super) const fn check_takes_assigned_offsets(&self) -> Result<(), LogError> {
+        if matches!(self.writes, Writes::Queued) || self.is_replicated() {
+            return Err(LogError::misuse("this log assigns its offsets itself"));
+        }
+        Ok(())
+    }
+
+    /// The replayed batches are stored, and the retry of one would wait for good.
+    pub(super) fn commit_replayed(&mut self) {
+        self.raise_high_watermark(self.replayed_end_offset);
+    }
+
+    /// Ends the log's write, and commits its batches at consecutive offsets from `base_offset` on.
+    /// They are applied as a replay would, so that a recovered log has the same producers.
+    pub(super) fn apply_write(
+        &mut self,
+        batches: impl IntoIterator<Item = (BatchHeader, Content)>,
+        mut base_offset: i64,
+        now: Timestamp,
+    ) -> Result<(), LogError> {
+        for (mut header, content) in batches {
+            header.base_offset = base_offset;
+            let mut append = self.producers.begin(Origin::Replication);
+            if base_offset < self.end_offset
+                || header.last_offset() == i64::MAX
+                || self.producers.push(&mut append, &producer_batch(&header, content)).is_err()
+            {
+                return Err(self.reject_assigned_offset(base_offset));
+            }
+            self.stored_batches.add_assigned_gap(self.end_offset..base_offset);
+            self.apply_append(append, &header, now);
+            base_offset = self.end_offset;
+        }
+        self.writes = Writes::Direct;
+        self.raise_high_watermark(self.end_offset);
+        Ok(())
+    }
+
+    pub(super) fn reject_assigned_offset(&mut self, base_offset: i64) -> LogError {
+        let (partition, log_end_offset) = (self.partition(), self.end_offset);
+        error!(%partition, base_offset, log_end_offset, "the storage assigned a wrong offset");
+        self.require_recovery();
+        LogError::NotLeader
     }
 }
 

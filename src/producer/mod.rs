@@ -363,6 +363,7 @@ mod states;
 
 mod append;
 mod batch;
+mod combined;
 mod config;
 #[cfg(any(feature = "cluster", test))]
 mod earlier_batches;

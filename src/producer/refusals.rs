@@ -5,6 +5,7 @@ use core::cmp::Ordering;
 
 use arrayvec::ArrayVec;
 
+use super::append::Append;
 use super::batch::{Content, Origin, ProducerBatch, compare};
 use super::entry::ProducerEntry;
 use super::states::ProducerStates;
@@ -248,17 +249,32 @@ impl ProducerStates {
         batch: &ProducerBatch,
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
-        if self.refusals.is_empty() { Ok(()) } else { self.check_refusals(batch, now) }
+        if self.refusals.is_empty() { Ok(()) } else { self.check_refusals(batch, None, now) }
+    }
+
+    /// Like [`check_order`](Self::check_order), after the batches of a combined append.
+    #[inline]
+    pub(crate) fn check_order_in(
+        &mut self,
+        append: &Append,
+        batch: &ProducerBatch,
+        now: Timestamp,
+    ) -> Result<(), ProducerAppendError> {
+        if self.refusals.is_empty() {
+            return Ok(());
+        }
+        self.check_refusals(batch, append.staged_entry(batch.producer_id), now)
     }
 
     #[cold]
     fn check_refusals(
         &mut self,
         batch: &ProducerBatch,
+        staged: Option<&ProducerEntry>,
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
-        let entry = self.table.get(batch.producer_id);
+        let entry = staged.or_else(|| self.table.get(batch.producer_id));
         let holds = |it: &mut Refusal| it.holds_at(now) && it.outlasts(sequence);
         if let Some(refused) = self.refusals.retain_of(&batch.producer_id, holds) {
             let order = refused.check(sequence, entry);
@@ -339,6 +355,13 @@ impl ProducerStates {
             let entry = self.table.get(producer_id);
             self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
         }
+    }
+
+    /// Forgets a producer's refusals that a combined append settles, since they would take the place
+    /// of later ones. If its write is refused, the caller reports each batch again.
+    pub(crate) fn forget_staged_refusals(&mut self, append: &Append, producer_id: i64) {
+        let entry = append.staged_entry(producer_id);
+        self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
     }
 
     pub(super) fn expire_refusals(&mut self, now: Timestamp) {

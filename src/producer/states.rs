@@ -293,7 +293,7 @@ impl ProducerStates {
 
     /// Checks that another new producer fits within the limit, or that a producer can be evicted
     /// for it.
-    fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
+    pub(super) fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
         let (new_producers, open_transactions) = append
             .buffer()
             .map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_transactions_delta));

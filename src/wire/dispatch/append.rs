@@ -7,8 +7,9 @@ use bytes::Bytes;
 use super::call::{ReplyKind, check_log};
 use super::{CallId, Reply};
 use crate::broker::{
-    Admission, AdmissionOutcome, Admitted, Appended, Decompress, DetachedBatch, LogBatch, LogError,
-    LogValidator, OwnedBatch, PartitionLog, PendingWrite, RecordCodec, ValidBatch, WriteStart,
+    Admission, AdmissionOutcome, Admitted, Appended, Checked, Decompress, DetachedBatch, LogBatch,
+    LogError, LogValidator, OwnedBatch, PartitionLog, PendingWrite, Provisional, RecordCodec,
+    ValidBatch, WriteBuilder, WriteStart,
 };
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
@@ -83,6 +84,14 @@ pub(super) struct Rejection {
     pub(super) log_start_offset: i64,
     /// Whether the log may not remember this for the producer's next batch.
     pub(super) is_forgotten: bool,
+}
+
+impl Rejection {
+    /// The outcome is unknown, so another log will replace this one.
+    fn of_unknown_outcome() -> Self {
+        let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
+        Self { is_forgotten: true, ..error.into() }
+    }
 }
 
 impl From<LogError> for Rejection {
@@ -171,7 +180,8 @@ impl AppendCall {
 /// out, or gets the log of another partition, an error is logged and the partition fails.
 ///
 /// With storage that assigns the offsets, [`begin_write`](Self::begin_write) and
-/// [`written`](Self::written) take the place of `append`.
+/// [`written`](Self::written) take the place of `append`. A
+/// [`CombinedAppend`](super::CombinedAppend) stores many appends in one write.
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 pub struct PreparedAppend {
@@ -188,6 +198,8 @@ pub struct PreparedAppend {
 enum Progress {
     Appended(Appended),
     Writing(Box<PendingWrite>),
+    /// A `CombinedAppend` has the result.
+    Combined,
     Unverified(Admission),
 }
 
@@ -210,7 +222,7 @@ impl PreparedAppend {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<Appended> {
         if self.progress.is_none() {
-            self.progress = Some(self.try_append(log, now, |log, batch, admitted| {
+            self.progress = Some(self.try_append(log, now, false, |log, batch, admitted| {
                 log.append(batch, admitted, now, store).map(Progress::Appended)
             }));
         }
@@ -228,7 +240,7 @@ impl PreparedAppend {
         if self.progress.is_some() {
             return None;
         }
-        let progress = self.try_append(log, now, |log, batch, admitted| {
+        let progress = self.try_append(log, now, false, |log, batch, admitted| {
             Ok(match log.begin_write(batch, admitted, now)? {
                 WriteStart::Duplicate(appended) => Progress::Appended(appended),
                 WriteStart::New(write) => Progress::Writing(Box::new(write)),
@@ -259,6 +271,51 @@ impl PreparedAppend {
         if let Some(write) = self.take_write() {
             self.progress = Some(Err(write.into_refusal(log).into()));
         }
+    }
+
+    /// Checks the batch after those of `write`. Returns its result, if that depends on the write.
+    pub(super) fn join<T>(
+        &mut self,
+        write: &mut WriteBuilder<T>,
+        log: &mut PartitionLog,
+        now: Timestamp,
+    ) -> Option<Provisional> {
+        if self.progress.is_some() {
+            return None;
+        }
+        // A second verification would let the producer's next batch overtake this one.
+        let is_verified = self
+            .batch
+            .as_ref()
+            .is_ok_and(|it| write.has_transaction_of(it.attach(&self.call.records).header()));
+        let mut provisional = None;
+        self.progress = Some(self.try_append(log, now, is_verified, |log, batch, admitted| {
+            Ok(match write.check(log, batch, admitted)? {
+                Checked::Duplicate(appended) => Progress::Appended(appended),
+                Checked::Provisional(result) => {
+                    provisional = Some(result);
+                    Progress::Combined
+                }
+            })
+        }));
+        provisional
+    }
+
+    /// Builds the reply after the write that the batch has [joined](Self::join).
+    pub(super) fn finish_with(
+        mut self,
+        result: Result<Appended, LogError>,
+        log: &PartitionLog,
+    ) -> Reply {
+        let progress = result.map(Progress::Appended).map_err(|it| self.call.reject(it, log));
+        self.progress = Some(progress);
+        self.finish(log)
+    }
+
+    /// Builds the reply after a write whose outcome is unknown.
+    pub(super) fn abandon(self) -> Reply {
+        let result = AppendResult::Rejected(Rejection::of_unknown_outcome());
+        Reply(ReplyKind::Append(self.call.id, result))
     }
 
     fn take_write(&mut self) -> Option<Box<PendingWrite>> {
@@ -303,18 +360,20 @@ impl PreparedAppend {
         None
     }
 
-    /// Also has the log remember the refusals that come before its append.
+    /// Also has the log remember the refusals that come before its append. `is_verified` tells that
+    /// the batch's transaction is open, though the log may not have it yet.
     fn try_append(
         &mut self,
         log: &mut PartitionLog,
         now: Timestamp,
+        is_verified: bool,
         append: impl FnOnce(
             &mut PartitionLog,
             &ValidBatch<'_>,
             Option<Admitted>,
         ) -> Result<Progress, LogError>,
     ) -> Result<Progress, Rejection> {
-        self.check_and_append(log, now, append).map_err(|mut rejection| {
+        self.check_and_append(log, now, is_verified, append).map_err(|mut rejection| {
             if let Ok(batch) = &self.batch {
                 let batch = batch.attach(&self.call.records);
                 rejection.error = log.refused(batch.header(), rejection.error, now);
@@ -327,6 +386,7 @@ impl PreparedAppend {
         &mut self,
         log: &mut PartitionLog,
         now: Timestamp,
+        is_verified: bool,
         append: impl FnOnce(
             &mut PartitionLog,
             &ValidBatch<'_>,
@@ -358,6 +418,7 @@ impl PreparedAppend {
             order.map_err(|error| call.reject(error, log))?;
         }
         if admitted.is_none()
+            && !is_verified
             && let Some(admission) = log.admission(&batch, now)?
         {
             return Ok(Progress::Unverified(admission));
@@ -391,10 +452,8 @@ impl PreparedAppend {
                 call.verification = Some(Box::new(Verification { batch, ended: None }));
                 AppendResult::Unverified(Box::new((call, admission)))
             }
-            // The outcome is unknown, so another log will replace this one.
-            Some(Ok(Progress::Writing(_))) => {
-                let error = LogError::Storage { code: ErrorCode::KafkaStorageError };
-                AppendResult::Rejected(Rejection { is_forgotten: true, ..error.into() })
+            Some(Ok(Progress::Writing(_) | Progress::Combined)) => {
+                AppendResult::Rejected(Rejection::of_unknown_outcome())
             }
             Some(Err(mut rejection)) => {
                 let is_replaced = log.needs_recovery() && rejection.error.code().is_retriable();

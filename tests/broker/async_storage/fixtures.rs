@@ -2,9 +2,9 @@
 
 use crate::replica::{NOW, batch};
 use kafka_coordination::TopicPartition;
-use kafka_coordination::broker::PartitionLog;
+use kafka_coordination::broker::{Admitted, PartitionLog, ValidBatch};
 use kafka_coordination::producer::{BatchHeader, ProducerConfig, encode_records};
-use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
 
 pub(super) const ORDERS: &str = "orders";
 pub(super) const OFFSETS: &str = "__consumer_offsets";
@@ -28,6 +28,13 @@ pub(super) fn orders() -> TopicPartition {
 
 pub(super) fn new_log() -> PartitionLog {
     PartitionLog::new(orders(), ProducerConfig::default())
+}
+
+pub(super) fn verify(log: &mut PartitionLog, batch: &ValidBatch<'_>) -> Option<Admitted> {
+    let admission = log.admission(batch, NOW).ok()??;
+    Some(
+        log.finish_admission(admission, TransactionResponse::AddPartitions(Ok(())).into()).unwrap(),
+    )
 }
 
 pub(super) fn from_checkpoint(log: &PartitionLog) -> PartitionLog {

@@ -14,7 +14,7 @@ use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupRespons
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::producer::{ProducerConfig, RecordBatch};
 use kafka_coordination::wire::dispatch::{
-    Call, CallId, CommitCall, Context, PreparedAppend, ProduceExchange, ProduceOutcome,
+    Call, CallId, CommitCall, Context, PreparedAppend, ProduceExchange, ProduceOutcome, Reply,
 };
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, TopicId, TopicPartition};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -87,7 +87,15 @@ impl Produce {
         log: &PartitionLog,
         outcome: AdmissionOutcome,
     ) -> PreparedAppend {
-        self.exchange.complete(self.append_id, append.finish(log));
+        self.verify_after(append.finish(log), outcome)
+    }
+
+    pub(super) fn verify_after(
+        &mut self,
+        reply: Reply,
+        outcome: AdmissionOutcome,
+    ) -> PreparedAppend {
+        self.exchange.complete(self.append_id, reply);
         let Some((id, Call::Admission(call))) = self.exchange.next_call() else { panic!() };
         self.exchange.complete(id, call.finish_remote([outcome]));
         let Some((id, Call::Append(call))) = self.exchange.next_call() else { panic!() };
@@ -95,8 +103,12 @@ impl Produce {
         call.validate(&LogValidator::default(), NOW, &mut |_, _| None)
     }
 
-    pub(super) fn finish(mut self, append: PreparedAppend, log: &PartitionLog) -> Self {
-        self.exchange.complete(self.append_id, append.finish(log));
+    pub(super) fn finish(self, append: PreparedAppend, log: &PartitionLog) -> Self {
+        self.complete(append.finish(log))
+    }
+
+    pub(super) fn complete(mut self, reply: Reply) -> Self {
+        self.exchange.complete(self.append_id, reply);
         self.commit = self.exchange.next_call().map(|(id, call)| match call {
             Call::Commit(call) => (id, call),
             other => panic!("{other:?}"),

@@ -5,6 +5,9 @@ mod boundaries;
 mod checkpoint_format;
 #[cfg(feature = "wire")]
 mod checkpoints;
+#[cfg(feature = "wire")]
+mod combined_appends;
+mod combined_writes;
 mod fixtures;
 #[cfg(feature = "wire")]
 mod host;

@@ -4,6 +4,7 @@
 //! result of each call, also of a late or mistaken one.
 
 mod checkpoints;
+mod combined;
 mod queue;
 mod queue_reference;
 mod two_steps;

@@ -2,24 +2,16 @@
 //! replays it once it is stored.
 
 use super::{Choices, assert_equal_logs, for_each_seed};
-use crate::async_storage::fixtures::{ROOM, at, new_log};
+use crate::async_storage::fixtures::{ROOM, at, new_log, verify};
 use crate::replica::{NOW, validated};
 use kafka_coordination::broker::{
-    Admitted, Appended, LogBatch, LogError, PartitionLog, PendingWrite, ValidBatch, WriteQueue,
-    WriteStart,
+    Appended, LogBatch, LogError, PartitionLog, PendingWrite, WriteQueue, WriteStart,
 };
 use kafka_coordination::producer::{BatchHeader, ProducerEntry, RecordBatch, encode_records};
-use kafka_coordination::transaction::{ProducerKey, TransactionMarker, TransactionResponse};
+use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
 const BUSY: ErrorCode = ErrorCode::NotEnoughReplicas;
-
-fn verify(log: &mut PartitionLog, batch: &ValidBatch<'_>) -> Option<Admitted> {
-    let admission = log.admission(batch, NOW).ok()??;
-    Some(
-        log.finish_admission(admission, TransactionResponse::AddPartitions(Ok(())).into()).unwrap(),
-    )
-}
 
 /// How an append begins.
 #[derive(Debug, PartialEq)]

@@ -1,4 +1,4 @@
-//! Exhaustive searches over the real write queue and the real `begin_write`, on two logs.
+//! Exhaustive searches over the real write queue, `begin_write` and `CombinedWrite`, on two logs.
 //!
 //! In each state that a host can reach within the bounds:
 //!

@@ -1,17 +1,23 @@
 //! Two logs whose storage assigns the offsets. Writes are refused, dropped and given up, and their
-//! results come late or go to the wrong log.
+//! results come late or go to the wrong log. A write of several batches may be stored in part.
 
 use super::partition::{Batch, Partition, Verdict, ensure};
 use super::{World, explore};
+use crate::async_storage::fixtures::at;
 use crate::replica::NOW;
 use core::hash::{Hash, Hasher};
+use core::ops::Range;
 use kafka_coordination::ErrorCode::{KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower};
-use kafka_coordination::broker::{PendingWrite, WriteStart};
+use kafka_coordination::broker::{
+    Appended, CombinedWrite, LogError, OwnedBatch, PendingWrite, WriteStart,
+};
 
 #[derive(Clone, Copy)]
 struct Bounds {
     /// What the clients send to each log.
     batches: [&'static [Batch]; 2],
+    /// Which batches may wait together, for a combined write.
+    combinations: &'static [&'static [Batch]],
     faults: usize,
 }
 
@@ -19,12 +25,14 @@ struct Bounds {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Send(usize, Batch),
-    /// The storage takes the batch, after leaving out `gap` offsets.
+    SendAll(usize, &'static [Batch]),
+    /// The storage takes all but the last `lost` batches, after leaving out `gap` offsets.
     Store {
         write: usize,
         gap: i64,
+        lost: usize,
     },
-    /// Passes the result to a log: `written` if the batch is stored, else `refused`.
+    /// Passes the result to a log: `written` if any batch is stored, else `refused`.
     Report {
         write: usize,
         log: usize,
@@ -34,10 +42,27 @@ enum Action {
     Recover(usize),
 }
 
+enum Pending {
+    Single(PendingWrite),
+    /// With the batches that wait for it.
+    Combined(CombinedWrite<Batch>, Vec<Batch>),
+}
+
+impl Pending {
+    fn batches(&self) -> &[OwnedBatch] {
+        match self {
+            Self::Single(write) => core::slice::from_ref(write.batch()),
+            Self::Combined(write, _) => write.batches(),
+        }
+    }
+}
+
 struct Write {
     log: usize,
-    pending: PendingWrite,
-    base_offset: Option<i64>,
+    pending: Pending,
+    /// Where the storage has put its records.
+    offsets: Option<Range<i64>>,
+    is_partial: bool,
     /// Whether its log was replaced.
     is_fenced: bool,
 }
@@ -45,14 +70,20 @@ struct Write {
 struct Host {
     partitions: [Partition; 2],
     writes: Vec<Write>,
+    combinations: &'static [&'static [Batch]],
     faults: usize,
 }
 
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (&self.partitions, self.faults).hash(state);
-        for Write { log, pending, base_offset, is_fenced } in &self.writes {
-            (log, Batch::of(pending.batch().header()), base_offset, is_fenced).hash(state);
+        for Write { log, pending, offsets, is_partial, is_fenced } in &self.writes {
+            let batches: Vec<_> =
+                pending.batches().iter().map(|it| Batch::of(it.header())).collect();
+            (log, batches, offsets, is_partial, is_fenced).hash(state);
+            if let Pending::Combined(_, waiting) = pending {
+                waiting.hash(state);
+            }
         }
     }
 }
@@ -62,48 +93,109 @@ impl Host {
         let partition = &mut self.partitions[log];
         partition.got(batch);
         match partition.log.begin_write(batch.valid(), None, NOW) {
-            Ok(WriteStart::Duplicate(appended)) => {
+            Ok(WriteStart::Duplicate(appended)) => self.respond(log, batch, Ok(appended)),
+            Ok(WriteStart::New(write)) => self.add_write(log, Pending::Single(write)),
+            Err(error) => self.respond(log, batch, Err(error)),
+        }
+    }
+
+    fn send_all(&mut self, log: usize, batches: &[Batch]) -> Verdict {
+        let partition = &mut self.partitions[log];
+        for batch in batches {
+            partition.got(*batch);
+        }
+        let requests = batches.iter().map(|it| (*it, it.valid(), None));
+        let (results, write) = CombinedWrite::begin(&mut partition.log, requests, NOW);
+        let mut waiting = batches.to_vec();
+        for (batch, result) in results {
+            waiting.remove(waiting.iter().position(|it| *it == batch).unwrap());
+            self.respond(log, batch, result)?;
+        }
+        match write {
+            Some(write) => self.add_write(log, Pending::Combined(write, waiting)),
+            None => ensure(waiting.is_empty(), "a batch gets no result"),
+        }
+    }
+
+    /// The batches of a producer arrive in their order, unless they are retries.
+    fn can_send_all(&self, log: usize, batches: &[Batch]) -> bool {
+        let sendable = self.partitions[log].sendable();
+        batches.iter().enumerate().all(|(index, batch)| {
+            sendable.contains(batch)
+                || *batch == Batch::Second && batches[..index].contains(&Batch::First)
+        })
+    }
+
+    fn respond(&mut self, log: usize, batch: Batch, result: Result<Appended, LogError>) -> Verdict {
+        let partition = &mut self.partitions[log];
+        match result {
+            Ok(appended) => {
                 let is_committed = appended.poll(&partition.log) == Some(Ok(()));
-                ensure(is_committed, "the retry of a stored batch waits")?;
                 partition.wait_for(batch, appended);
-            }
-            Ok(WriteStart::New(pending)) => {
-                let is_alone = self.writes.iter().all(|it| it.log != log || it.is_fenced);
-                ensure(is_alone, "a log has two writes")?;
-                self.writes.push(Write { log, pending, base_offset: None, is_fenced: false });
-                self.writes.sort_by_key(|it| it.log);
+                ensure(is_committed, "a stored batch waits")
             }
             Err(error) => {
                 let retriable = [KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower];
                 let is_retriable = retriable.contains(&error.code());
-                ensure(is_retriable, "a client gets an error that it does not simply retry")?;
+                ensure(is_retriable, "a client gets an error that it does not simply retry")
             }
         }
-        Ok(())
     }
 
-    fn store(&mut self, index: usize, gap: i64) -> Verdict {
+    fn add_write(&mut self, log: usize, pending: Pending) -> Verdict {
+        let is_alone = self.writes.iter().all(|it| it.log != log || it.is_fenced);
+        self.writes.push(Write {
+            log,
+            pending,
+            offsets: None,
+            is_partial: false,
+            is_fenced: false,
+        });
+        self.writes.sort_by_key(|it| it.log);
+        ensure(is_alone, "a log has two writes")
+    }
+
+    fn store(&mut self, index: usize, gap: i64, lost: usize) -> Verdict {
         let write = &mut self.writes[index];
         let partition = &mut self.partitions[write.log];
         let base_offset = partition.stored_end_offset() + gap;
-        let mut bytes = write.pending.batch().parts().concat();
-        bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
-        write.base_offset = Some(base_offset);
-        partition.store(bytes)
+        let batches = match &write.pending {
+            Pending::Single(write) => vec![at(base_offset, &write.batch().parts().concat())],
+            Pending::Combined(write, _) => {
+                write.batches_at(base_offset).map(|it| it.parts().concat()).collect()
+            }
+        };
+        let count = batches.len() - lost;
+        batches.into_iter().take(count).try_for_each(|it| partition.store(it))?;
+        write.offsets = Some(base_offset..partition.stored_end_offset());
+        write.is_partial = lost > 0;
+        Ok(())
     }
 
     fn report(&mut self, index: usize, to: usize) -> Verdict {
-        let Write { log, pending, base_offset, is_fenced } = self.writes.remove(index);
-        let partition = &mut self.partitions[to];
-        let Some(base_offset) = base_offset else {
-            pending.refused(&mut partition.log);
-            return Ok(());
+        let Write { log, pending, offsets, is_partial, is_fenced } = self.writes.remove(index);
+        let succeeds = offsets.is_some() && !is_partial && to == log && !is_fenced;
+        let target = &mut self.partitions[to].log;
+        let results = match (pending, offsets) {
+            (Pending::Single(write), None) => {
+                write.refused(target);
+                Vec::new()
+            }
+            (Pending::Single(write), Some(offsets)) => {
+                vec![(Batch::of(write.batch().header()), write.written(target, offsets.start, NOW))]
+            }
+            (Pending::Combined(write, waiting), offsets) => {
+                let results = match offsets {
+                    Some(offsets) => write.written(target, offsets, NOW),
+                    None => write.refused(target),
+                };
+                ensure(results.len() == waiting.len(), "a batch gets no result")?;
+                results
+            }
         };
-        let batch = Batch::of(pending.batch().header());
-        let written = pending.written(&mut partition.log, base_offset, NOW);
-        ensure(written.is_ok() == (to == log && !is_fenced), "the wrong log takes a result")?;
-        if let Ok(appended) = written {
-            partition.wait_for(batch, appended);
+        for (batch, result) in results {
+            ensure(result.is_ok() == succeeds, "a result does not match the outcome of its write")?;
+            self.respond(to, batch, result)?;
         }
         Ok(())
     }
@@ -120,13 +212,13 @@ impl Host {
 
     fn is_fault(&self, action: Action) -> bool {
         match action {
-            Action::Send(..) => false,
-            Action::Store { gap, .. } => gap > 0,
+            Action::Send(..) | Action::SendAll(..) => false,
+            Action::Store { gap, lost, .. } => gap > 0 || lost > 0,
             Action::Report { write, log } => {
                 let write = &self.writes[write];
-                log != write.log || write.base_offset.is_none() && !write.is_fenced
+                log != write.log || write.offsets.is_none() && !write.is_fenced
             }
-            Action::Drop(write) => !self.writes[write].is_fenced,
+            Action::Drop(write) => !self.writes[write].is_fenced && !self.writes[write].is_partial,
             Action::Recover(log) => !self.partitions[log].log.needs_recovery(),
         }
     }
@@ -141,17 +233,22 @@ impl World for Host {
         for partition in &mut partitions {
             partition.log.set_leader_epoch(Some(0));
         }
-        Self { partitions, writes: Vec::new(), faults: bounds.faults }
+        let Bounds { combinations, faults, .. } = bounds;
+        Self { partitions, writes: Vec::new(), combinations, faults }
     }
 
     fn actions(&self) -> Vec<Action> {
         let mut actions = vec![Action::Recover(0), Action::Recover(1)];
         for (log, partition) in self.partitions.iter().enumerate() {
             actions.extend(partition.sendable().into_iter().map(|it| Action::Send(log, it)));
+            let combinations = self.combinations.iter().filter(|it| self.can_send_all(log, it));
+            actions.extend(combinations.map(|it| Action::SendAll(log, it)));
         }
         for (write, state) in self.writes.iter().enumerate() {
-            if state.base_offset.is_none() && !state.is_fenced {
-                actions.extend([0, 1].map(|gap| Action::Store { write, gap }));
+            if state.offsets.is_none() && !state.is_fenced {
+                for lost in 0..state.pending.batches().len() {
+                    actions.extend([0, 1].map(|gap| Action::Store { write, gap, lost }));
+                }
             }
             actions.extend([0, 1].map(|log| Action::Report { write, log }));
             actions.push(Action::Drop(write));
@@ -164,7 +261,8 @@ impl World for Host {
         self.faults -= usize::from(self.is_fault(action));
         match action {
             Action::Send(log, batch) => self.send(log, batch)?,
-            Action::Store { write, gap } => self.store(write, gap)?,
+            Action::SendAll(log, batches) => self.send_all(log, batches)?,
+            Action::Store { write, gap, lost } => self.store(write, gap, lost)?,
             Action::Report { write, log } => self.report(write, log)?,
             Action::Drop(write) => drop(self.writes.remove(write)),
             Action::Recover(log) => self.recover(log),
@@ -177,13 +275,18 @@ impl World for Host {
             if self.partitions[log].log.needs_recovery() {
                 self.step(Action::Recover(log))?;
             }
-            for batch in self.partitions[log].sendable() {
-                self.step(Action::Send(log, batch))?;
+            let batches = self.partitions[log].sendable();
+            if self.combinations.is_empty() {
+                batches.into_iter().try_for_each(|it| self.step(Action::Send(log, it)))?;
+            } else {
+                self.send_all(log, &batches)?;
+                self.partitions[log].poll()?;
             }
         }
-        while let Some(&Write { log, base_offset, is_fenced, .. }) = self.writes.first() {
-            if base_offset.is_none() && !is_fenced {
-                self.step(Action::Store { write: 0, gap: 0 })?;
+        while let Some(write) = self.writes.first() {
+            let log = write.log;
+            if write.offsets.is_none() && !write.is_fenced {
+                self.step(Action::Store { write: 0, gap: 0, lost: 0 })?;
             }
             self.step(Action::Report { write: 0, log })?;
         }
@@ -198,11 +301,28 @@ impl World for Host {
 #[test]
 fn two_logs_through_two_faults() {
     let batches = [&[Batch::First, Batch::Second][..], &[Batch::Other]];
-    explore::<Host>(Bounds { batches, faults: 2 }, 1000);
+    explore::<Host>(Bounds { batches, combinations: &[], faults: 2 }, 1000);
 }
 
 #[test]
 fn a_producer_through_three_faults() {
     let batches = [&[Batch::First, Batch::Second][..], &[]];
-    explore::<Host>(Bounds { batches, faults: 3 }, 300);
+    explore::<Host>(Bounds { batches, combinations: &[], faults: 3 }, 300);
+}
+
+#[test]
+fn combined_writes_of_a_producer_with_two_faults() {
+    use Batch::{First, Second};
+    let combinations: &[&[_]] =
+        &[&[First, Second], &[First, Second, First], &[Second, First, Second]];
+    explore::<Host>(Bounds { batches: [&[First, Second], &[]], combinations, faults: 2 }, 300);
+}
+
+#[test]
+fn combined_writes_of_two_producers_through_two_faults() {
+    use Batch::{First, Other, Second};
+    let combinations: &[&[_]] =
+        &[&[First, Other, Second, Other], &[Other, Second], &[Other, First]];
+    let batches = [&[First, Second, Other][..], &[]];
+    explore::<Host>(Bounds { batches, combinations, faults: 2 }, 1000);
 }
