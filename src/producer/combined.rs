@@ -58,3 +58,58 @@ impl ProducerStates {
         verdict
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error_code::ErrorCode;
+    use crate::producer::batch::Content;
+    use crate::producer::fixtures::{NOW, batch, replicated};
+    use crate::producer::{EpochBump, ProducerConfig};
+
+    const fn transactional(producer_id: i64, base_sequence: i32, offset: i64) -> ProducerBatch {
+        let content = Content::Data { base_sequence, max_timestamp: NOW, is_transactional: true };
+        ProducerBatch { content, ..batch(producer_id, base_sequence, offset) }
+    }
+
+    #[test]
+    fn a_settled_refusal_makes_room_for_a_later_one() {
+        let mut states = ProducerStates::default();
+        let _ = states.refuse(&batch(7, 0, 0), ErrorCode::KafkaStorageError, NOW);
+        let mut append = states.begin_combined();
+        assert_eq!(states.push(&mut append, &batch(7, 0, 0)), Ok(ProducerVerdict::New));
+        states.forget_staged_refusals(&append, 7);
+        assert_eq!(states.check_order_in(&append, &batch(7, 1, 1), NOW), Ok(()));
+
+        let _ = states.refuse(&batch(7, 1, 1), ErrorCode::NotEnoughReplicas, NOW);
+        for _ in 0..2 {
+            let error = states.check_order_in(&append, &batch(7, 2, 1), NOW).unwrap_err();
+            assert_eq!(error.code(), ErrorCode::NotEnoughReplicas);
+        }
+    }
+
+    #[test]
+    fn each_batch_has_its_own_guard_and_origin() {
+        let mut states = ProducerStates::default();
+        let guard = states.start_verification(7, 0, 0, EpochBump::Supported, NOW).unwrap();
+        let mut append = states.begin_combined();
+        let unverified = states.push_as_follower(&mut append, &transactional(8, 0, 0));
+        assert_eq!(unverified, Ok(ProducerVerdict::New));
+        assert!(states.push(&mut append, &transactional(7, 0, 1)).is_err());
+        append.set_guard(guard);
+        assert_eq!(states.push(&mut append, &transactional(7, 0, 1)), Ok(ProducerVerdict::New));
+    }
+
+    #[test]
+    fn only_a_producer_that_may_be_evicted_needs_room() {
+        let mut states = replicated(&[batch(1, 0, 0), batch(2, 0, 1)]);
+        states.reconfigure(ProducerConfig::default().with_producers_max(1).unwrap());
+        let mut append = states.begin_combined();
+        let mut room_after = |batch| {
+            assert_eq!(states.push_as_follower(&mut append, &batch), Ok(ProducerVerdict::New));
+            [1, 2].map(|producer_id| states.check_room(&append, producer_id).is_ok())
+        };
+        assert_eq!(room_after(transactional(1, 1, 2)), [true, true]);
+        assert_eq!(room_after(batch(3, 0, 3)), [true, false]);
+    }
+}
