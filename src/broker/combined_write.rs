@@ -35,7 +35,9 @@ type Results<T> = Vec<(T, Result<Appended, LogError>)>;
 ///
 /// In the last case the log [needs recovery](PartitionLog::needs_recovery). Close the connections of
 /// the partition's producers, and **discard the batches that wait for the next write**: the new log
-/// would store them ahead of the lost ones.
+/// would store them ahead of the lost ones. Do the same after an error that is
+/// [`TooManyRefusals`](crate::producer::ProducerAppendError::TooManyRefusals). A host whose connections
+/// each have a `wire::dispatch::ProduceOrder` need not.
 ///
 /// A [marker](PartitionLog::begin_marker_write) takes a write of its own.
 ///
@@ -230,11 +232,10 @@ impl<T> WriteBuilder<T> {
         Self { append, batches: Vec::new(), waiting: Vec::new(), now }
     }
 
-    /// Whether the transaction of this batch has an earlier batch in the write.
+    /// The producers as they are after the batches so far.
     #[cfg(feature = "wire")]
-    pub(crate) fn has_transaction_of(&self, header: &BatchHeader) -> bool {
-        let entry = self.append.staged_entry(header.producer_id);
-        entry.is_some_and(|it| it.is_in_transaction(header.producer_epoch))
+    pub(crate) const fn staged(&self) -> &Append {
+        &self.append
     }
 
     /// Adds a batch to the write, if it is new. The log remembers a refusal.

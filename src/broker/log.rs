@@ -571,7 +571,7 @@ impl PartitionLog {
             super::validation::check_fits_segment(records, segment_bytes)?;
         }
         let incoming = producer_batch(&encoded_header.fields, content);
-        self.producers.check_order_in(append, &incoming, now)?;
+        self.producers.check_order_in(Some(append), &incoming, now)?;
         let mut verdict = self.producers.push(append, &incoming);
         // The coordinator has verified the new transaction, so it sends no marker for the open one
         // any more: this log has lost it, or has a successor. As in Kafka, the next marker ends both.

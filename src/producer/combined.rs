@@ -79,11 +79,11 @@ mod tests {
         let mut append = states.begin_combined();
         assert_eq!(states.push(&mut append, &batch(7, 0, 0)), Ok(ProducerVerdict::New));
         states.forget_staged_refusals(&append, 7);
-        assert_eq!(states.check_order_in(&append, &batch(7, 1, 1), NOW), Ok(()));
+        assert_eq!(states.check_order_in(Some(&append), &batch(7, 1, 1), NOW), Ok(()));
 
         let _ = states.refuse(&batch(7, 1, 1), ErrorCode::NotEnoughReplicas, NOW);
         for _ in 0..2 {
-            let error = states.check_order_in(&append, &batch(7, 2, 1), NOW).unwrap_err();
+            let error = states.check_order_in(Some(&append), &batch(7, 2, 1), NOW).unwrap_err();
             assert_eq!(error.code(), ErrorCode::NotEnoughReplicas);
         }
     }

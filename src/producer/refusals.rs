@@ -51,7 +51,7 @@ impl BatchSequence {
     }
 
     /// A batch of a later epoch does not wait: its producer has given up the earlier epoch.
-    fn precedes(self, other: Self) -> bool {
+    pub(crate) fn precedes(self, other: Self) -> bool {
         self.epoch == other.epoch && compare(self.sequence, other.sequence) == Ordering::Less
     }
 
@@ -60,7 +60,7 @@ impl BatchSequence {
         self.epoch < stored.epoch || self == stored || self.precedes(stored)
     }
 
-    fn is_settled_in(self, entry: Option<&ProducerEntry>) -> bool {
+    pub(crate) fn is_settled_in(self, entry: Option<&ProducerEntry>) -> bool {
         entry.is_some_and(|entry| {
             let sequence = entry.window().last_sequence();
             self.is_settled_by(Self { epoch: entry.epoch(), sequence, ..self })
@@ -249,31 +249,29 @@ impl ProducerStates {
         batch: &ProducerBatch,
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
-        if self.refusals.is_empty() { Ok(()) } else { self.check_refusals(batch, None, now) }
+        self.check_order_in(None, batch, now)
     }
 
     /// Like [`check_order`](Self::check_order), after the batches of a combined append.
     #[inline]
     pub(crate) fn check_order_in(
         &mut self,
-        append: &Append,
+        append: Option<&Append>,
         batch: &ProducerBatch,
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
-        if self.refusals.is_empty() {
-            return Ok(());
-        }
-        self.check_refusals(batch, append.staged_entry(batch.producer_id), now)
+        if self.refusals.is_empty() { Ok(()) } else { self.check_refusals(append, batch, now) }
     }
 
     #[cold]
     fn check_refusals(
         &mut self,
+        append: Option<&Append>,
         batch: &ProducerBatch,
-        staged: Option<&ProducerEntry>,
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
+        let staged = append.and_then(|it| it.staged_entry(batch.producer_id));
         let entry = staged.or_else(|| self.table.get(batch.producer_id));
         let holds = |it: &mut Refusal| it.holds_at(now) && it.outlasts(sequence);
         if let Some(refused) = self.refusals.retain_of(&batch.producer_id, holds) {

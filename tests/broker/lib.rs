@@ -29,6 +29,10 @@ mod coordinator_compaction;
 #[path = "../support/events.rs"]
 mod events;
 mod host_mistakes;
+#[cfg(feature = "wire")]
+#[allow(dead_code, reason = "other simulations use the rest")]
+#[path = "../support/idempotent_producer.rs"]
+mod idempotent_producer;
 mod internal_topics;
 mod log;
 mod replica;

@@ -14,7 +14,7 @@ use crate::broker::{
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::RefusedBatches;
+use crate::producer::{Append, BatchSequence, RefusedBatches};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -44,6 +44,8 @@ pub struct AppendCall {
     pub(super) verification: Option<Box<Verification>>,
     /// The producer's batches for this partition that were refused on the same connection.
     pub(super) refused: Option<Box<RefusedBatches>>,
+    /// The latest of its earlier batches whose requests had not ended when this one began.
+    pub(super) predecessor: Option<BatchSequence>,
 }
 
 /// What a batch keeps while its transaction coordinator is asked.
@@ -203,6 +205,12 @@ enum Progress {
     Unverified(Admission),
 }
 
+/// What follows the checks of a [`PreparedAppend`].
+enum Clearance {
+    Cleared(Option<Admitted>),
+    Unverified(Admission),
+}
+
 impl PreparedAppend {
     /// The partition.
     pub const fn partition(&self) -> &TopicPartition {
@@ -222,7 +230,8 @@ impl PreparedAppend {
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Option<Appended> {
         if self.progress.is_none() {
-            self.progress = Some(self.try_append(log, now, false, |log, batch, admitted| {
+            let checked = self.check(log, None, now);
+            self.progress = Some(self.try_append(log, checked, now, |log, batch, admitted| {
                 log.append(batch, admitted, now, store).map(Progress::Appended)
             }));
         }
@@ -240,7 +249,8 @@ impl PreparedAppend {
         if self.progress.is_some() {
             return None;
         }
-        let progress = self.try_append(log, now, false, |log, batch, admitted| {
+        let checked = self.check(log, None, now);
+        let progress = self.try_append(log, checked, now, |log, batch, admitted| {
             Ok(match log.begin_write(batch, admitted, now)? {
                 WriteStart::Duplicate(appended) => Progress::Appended(appended),
                 WriteStart::New(write) => Progress::Writing(Box::new(write)),
@@ -283,13 +293,9 @@ impl PreparedAppend {
         if self.progress.is_some() {
             return None;
         }
-        // A second verification would let the producer's next batch overtake this one.
-        let is_verified = self
-            .batch
-            .as_ref()
-            .is_ok_and(|it| write.has_transaction_of(it.attach(&self.call.records).header()));
+        let checked = self.check(log, Some(write.staged()), now);
         let mut provisional = None;
-        self.progress = Some(self.try_append(log, now, is_verified, |log, batch, admitted| {
+        self.progress = Some(self.try_append(log, checked, now, |log, batch, admitted| {
             Ok(match write.check(log, batch, admitted)? {
                 Checked::Duplicate(appended) => Progress::Appended(appended),
                 Checked::Provisional(result) => {
@@ -360,39 +366,42 @@ impl PreparedAppend {
         None
     }
 
-    /// Also has the log remember the refusals that come before its append. `is_verified` tells that
-    /// the batch's transaction is open, though the log may not have it yet.
+    /// Calls `append` if the batch is cleared for it. The log remembers any refusal.
     fn try_append(
-        &mut self,
+        &self,
         log: &mut PartitionLog,
+        checked: Result<Clearance, Rejection>,
         now: Timestamp,
-        is_verified: bool,
         append: impl FnOnce(
             &mut PartitionLog,
             &ValidBatch<'_>,
             Option<Admitted>,
         ) -> Result<Progress, LogError>,
     ) -> Result<Progress, Rejection> {
-        self.check_and_append(log, now, is_verified, append).map_err(|mut rejection| {
-            if let Ok(batch) = &self.batch {
-                let batch = batch.attach(&self.call.records);
+        let batch = self.batch.as_ref().map(|it| it.attach(&self.call.records));
+        let progress = checked.and_then(|clearance| match clearance {
+            Clearance::Unverified(admission) => Ok(Progress::Unverified(admission)),
+            Clearance::Cleared(admitted) => {
+                let batch = batch.as_ref().map_err(|error| (*error).clone());
+                let progress = batch.and_then(|batch| append(log, batch, admitted));
+                progress.map_err(|error| self.call.reject(error, log))
+            }
+        });
+        progress.map_err(|mut rejection| {
+            if let Ok(batch) = &batch {
                 rejection.error = log.refused(batch.header(), rejection.error, now);
             }
             rejection
         })
     }
 
-    fn check_and_append(
+    /// The checks before the log's own. `staged` has the batches before this one in a combined write.
+    fn check(
         &mut self,
         log: &mut PartitionLog,
+        staged: Option<&Append>,
         now: Timestamp,
-        is_verified: bool,
-        append: impl FnOnce(
-            &mut PartitionLog,
-            &ValidBatch<'_>,
-            Option<Admitted>,
-        ) -> Result<Progress, LogError>,
-    ) -> Result<Progress, Rejection> {
+    ) -> Result<Clearance, Rejection> {
         let not_stored = |code| LogError::Storage { code };
         let replication_check = self.replication_check();
         check_log(log, self.partition(), replication_check.is_some()).map_err(not_stored)?;
@@ -413,18 +422,26 @@ impl PreparedAppend {
                 return Err(call.reject(leader_error.unwrap_or_else(|| error.clone()), log));
             }
         };
+        let header = batch.header();
         if let Some(refused) = call.refused.as_ref().filter(|_| leader_check.is_ok()) {
-            let order = log.check_order(batch.header(), refused, now);
+            let order = log.check_order(header, refused, staged, now);
             order.map_err(|error| call.reject(error, log))?;
         }
+        // The log does not have the transaction yet if its first batch is in the same write.
+        let entry = staged.and_then(|it| it.staged_entry(header.producer_id));
         if admitted.is_none()
-            && !is_verified
+            && !entry.is_some_and(|it| it.is_in_transaction(header.producer_epoch))
             && let Some(admission) = log.admission(&batch, now)?
         {
-            return Ok(Progress::Unverified(admission));
+            return Ok(Clearance::Unverified(admission));
         }
-        let progress = leader_check.and_then(|()| append(log, &batch, admitted));
-        progress.map_err(|error| call.reject(error, log))
+        leader_check.map_err(|error| call.reject(error, log))?;
+        // This comes after the verification, since the predecessor may be waiting for its own.
+        if let Some(predecessor) = call.predecessor {
+            let order = log.check_predecessor(header, predecessor, staged, now);
+            order.map_err(|error| call.reject(error, log))?;
+        }
+        Ok(Clearance::Cleared(admitted))
     }
 
     /// The appended batch, if the response has to wait for the high watermark.

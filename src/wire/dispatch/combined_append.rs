@@ -14,14 +14,9 @@ use crate::time::Timestamp;
 /// Each append comes with a `T` of the host's, which is returned once, with the reply for its
 /// exchange. That takes the place of [`finish`](PreparedAppend::finish).
 ///
-/// A connection that has a [`ProduceOrder`](super::ProduceOrder) runs one request at a time, so a
-/// write has one of its batches. A host that runs several, each from
-/// [`ProduceExchange::new`](super::ProduceExchange::new), keeps their order itself:
-///
-/// - Once a request ends with [`Close`](super::ProduceOutcome::Close), discard the connection's
-///   later appends. Do so before the next write begins.
-/// - An append that needs a transaction verification comes back as a new call. Keep its place among
-///   the connection's appends to the partition, and let the later ones wait for it.
+/// Give each connection a [pipelined `ProduceOrder`](super::ProduceOrder::pipelined), so that all the
+/// requests that its client has in flight share a write. That also keeps the appends that wait from
+/// overtaking those of a failed write, in a recovered log too.
 ///
 /// ```
 /// use core::ops::Range;

@@ -16,6 +16,8 @@ mod inherited_refusals;
 mod metadata;
 mod model;
 #[cfg(feature = "wire")]
+mod pipelined_requests;
+#[cfg(feature = "wire")]
 mod reads;
 #[cfg(feature = "wire")]
 mod recoveries;

@@ -312,6 +312,7 @@ impl ProduceExchange {
                         timeout_ms,
                         verification: None,
                         refused: None,
+                        predecessor: None,
                     };
                     let (position, state) =
                         ((self.topics.len(), responses.len()), State::New(call));

@@ -1,6 +1,7 @@
 //! The order of the batches on one connection, also where no log remembers a refusal.
 
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
@@ -27,6 +28,7 @@ use crate::wire::dispatch::Context;
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
 /// after the end, but a host with replicas should end the request after it: only then does this value
 /// remember a batch that is truncated before the next one is read. [`ProduceExchange`] has an example.
+/// With storage that assigns the offsets, a [pipelined](Self::pipelined) value runs several requests.
 ///
 /// It holds the refusals of 1,024 partitions and producers. After one more, the next request stores
 /// nothing, and [closes](super::ProduceOutcome::Close) the connection. So does a batch that follows a
@@ -34,12 +36,21 @@ use crate::wire::dispatch::Context;
 #[derive(Debug, Default)]
 pub struct ProduceOrder {
     refusals: Refusals<Key>,
-    /// The batches of the current request that have a producer, in the order of the response.
-    batches: Vec<Batch>,
-    /// The fingerprint of the request that has begun, and not ended.
-    current: Option<u64>,
+    /// The requests that have begun and not ended, oldest first.
+    requests: VecDeque<Request>,
+    /// How many of these there may be when a further one begins.
+    earlier_requests_max: usize,
+    /// Empty. The next request takes its capacity.
+    spare_batches: Vec<Batch>,
     /// Whether a refusal may have been missed, so that no later batch is safe to store.
     is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Request {
+    fingerprint: u64,
+    /// Those that have a producer, ordered by their keys.
+    batches: Vec<Batch>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,70 +73,91 @@ struct Batch {
 }
 
 impl ProduceOrder {
+    /// Creates the value for a connection that runs up to `requests_max` requests at a time, and at
+    /// least one. Clients keep five in flight, which can then share a
+    /// [write](crate::wire::dispatch::CombinedAppend).
+    ///
+    /// [Begin](Self::begin) and [end](Self::end) the requests in the order of their arrival. A batch
+    /// of an idempotent producer is stored only after the one that has begun before it, whatever
+    /// becomes of that one and of the log. If it reaches the log first, it gets
+    /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Nothing here orders the batches of other
+    /// producers, so pass all to their log in the order of their requests.
+    pub fn pipelined(requests_max: usize) -> Self {
+        Self { earlier_requests_max: requests_max.saturating_sub(1), ..Self::default() }
+    }
+
     /// Begins a request, as [`ProduceExchange::new`] does. If the previous request has not
-    /// [ended](Self::end), it logs an error, stores nothing, and closes the connection.
-    /// O(n log n) in the partitions.
+    /// [ended](Self::end), or a [pipelined](Self::pipelined) value is at its limit, it logs an error,
+    /// stores nothing, and closes the connection. O(n log n) in the partitions, times the requests
+    /// that have not ended.
     pub fn begin(
         &mut self,
         request: ProduceRequest,
         context: &Context<'_>,
         now: Timestamp,
     ) -> ProduceExchange {
-        if self.current.replace(context.request_fingerprint()).is_some() {
+        if self.requests.len() > self.earlier_requests_max {
             error!("a Produce has begun before ProduceOrder::end of the previous one");
+            self.requests.pop_front();
             self.is_closed = true;
         }
+        let mut batches = core::mem::take(&mut self.spare_batches);
         let mut exchange =
-            ProduceExchange::inspecting(request, context, |it| self.list_batches(it));
+            ProduceExchange::inspecting(request, context, |it| list_batches(it, &mut batches));
         if self.is_closed {
             exchange.close();
-        } else if !self.refusals.is_empty() {
-            self.attach_refusals(&mut exchange, now);
+        } else if !self.refusals.is_empty() || !self.requests.is_empty() {
+            self.attach_earlier_batches(&mut batches, &mut exchange, now);
         }
+        self.requests.push_back(Request { fingerprint: exchange.request_fingerprint, batches });
         exchange
     }
 
-    fn list_batches(&mut self, topics: &[TopicProduceData]) {
-        self.batches.clear();
-        for (topic_index, data) in topics.iter().enumerate() {
-            let topic = FixedState::default().hash_one((&data.name, data.topic_id));
-            for (index, partition) in data.partition_data.iter().enumerate() {
-                let Some(sequence) = batch_sequence(partition.records.as_ref()) else { continue };
-                let producer_id = sequence.producer_id;
-                let key = Key { topic, partition: partition.index, producer_id };
-                let position = (topic_index, index);
-                self.batches.push(Batch { position, key, sequence, has_old_refusal: false });
-            }
-        }
-    }
-
     /// Only the log can tell whether a refused batch is still missing: it may have come by
-    /// replication, or on another connection.
-    fn attach_refusals(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
-        for Batch { position, key, sequence, has_old_refusal } in &mut self.batches {
+    /// replication, or on another connection. The same holds for one whose request has not ended.
+    fn attach_earlier_batches(
+        &mut self,
+        batches: &mut [Batch],
+        exchange: &mut ProduceExchange,
+        now: Timestamp,
+    ) {
+        for Batch { position, key, sequence, has_old_refusal } in batches {
             let refused = self.refusals.retain_of(key, |it| {
                 *has_old_refusal |= !it.holds_at(now);
                 it.outlasts(*sequence)
             });
-            if let Some(refused) = refused
-                && let Some(write) = exchange.write_at(*position)
+            if let Some(write) = exchange.write_at(*position)
                 && let State::New(call) = &mut write.state
             {
-                call.refused = Some(Box::new(refused));
+                call.refused = refused.map(Box::new);
+                call.predecessor = self.predecessor(key, *sequence);
             }
         }
     }
 
-    /// Ends a request whose batches are appended or refused, and remembers its errors. A batch that
-    /// has not got that far counts as refused. O(n log n) in the partitions.
+    /// The latest batch before `sequence` in the requests that have not ended. It is not stored
+    /// before those that precede it.
+    fn predecessor(&self, key: &Key, sequence: BatchSequence) -> Option<BatchSequence> {
+        let batches = self.requests.iter().filter_map(|Request { batches, .. }| {
+            batches.get(batches.binary_search_by_key(key, |it| it.key).ok()?)
+        });
+        let earlier = batches.map(|it| it.sequence).filter(|it| it.precedes(sequence));
+        earlier.reduce(|latest, it| if latest.precedes(it) { it } else { latest })
+    }
+
+    /// Ends the oldest request, whose batches are appended or refused, and remembers its errors. A
+    /// batch that has not got that far counts as refused. O(n log n) in the partitions.
     pub fn end(&mut self, exchange: &mut ProduceExchange, now: Timestamp) {
         /// Limits the capacity that an idle connection retains after a large request.
         const MAX_RETAINED_BATCHES: usize = 64;
-        if self.current.take() != Some(exchange.request_fingerprint) {
+        let request = self.requests.pop_front();
+        let request = request.filter(|it| it.fingerprint == exchange.request_fingerprint);
+        if request.is_none() {
             error!("ProduceOrder::end has got a request that is not the current one");
             self.is_closed = true;
         }
-        for Batch { position, key, sequence, has_old_refusal } in self.batches.drain(..) {
+        let mut batches = request.map(|it| it.batches).unwrap_or_default();
+        for Batch { position, key, sequence, has_old_refusal } in batches.drain(..) {
             // Nothing is stored any more, and each further refusal would search for room again.
             if self.is_closed {
                 break;
@@ -148,10 +180,25 @@ impl ProduceOrder {
                 self.is_closed = true;
             }
         }
-        self.batches.shrink_to(MAX_RETAINED_BATCHES);
+        batches.shrink_to(MAX_RETAINED_BATCHES);
+        self.spare_batches = batches;
         // This connection now keeps later batches from being stored, whatever the logs remember.
         exchange.must_close &= self.is_closed;
     }
+}
+
+fn list_batches(topics: &[TopicProduceData], batches: &mut Vec<Batch>) {
+    for (topic_index, data) in topics.iter().enumerate() {
+        let topic = FixedState::default().hash_one((&data.name, data.topic_id));
+        for (index, partition) in data.partition_data.iter().enumerate() {
+            let Some(sequence) = batch_sequence(partition.records.as_ref()) else { continue };
+            let producer_id = sequence.producer_id;
+            let key = Key { topic, partition: partition.index, producer_id };
+            let position = (topic_index, index);
+            batches.push(Batch { position, key, sequence, has_old_refusal: false });
+        }
+    }
+    batches.sort_unstable_by_key(|it| it.key);
 }
 
 impl ProduceExchange {

@@ -1,0 +1,367 @@
+//! Clients that behave as the real ones do, on connections that run all their requests at once. The
+//! storage assigns the offsets.
+
+use super::fixtures::{ORDERS, new_log};
+use super::host::image;
+use crate::assert_logs;
+use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
+use crate::replica::{NOW, batch};
+use crate::seed::cases;
+use alloc::collections::{BTreeMap, VecDeque};
+use kafka_coordination::broker::{AdmissionOutcome, LogValidator, PartitionLog};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
+use kafka_coordination::wire::dispatch::{
+    Call, CallId, CombinedAppend, Context, PreparedAppend, ProduceExchange, ProduceOrder,
+    ProduceOutcome, Reply,
+};
+use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName, TransactionalId};
+use proptest::prelude::*;
+
+const IN_FLIGHT: usize = 5;
+const BROKER: i32 = 1;
+/// The index of a client, the correlation id of its request, and the call.
+type Caller = (usize, i32, CallId);
+
+struct Connection {
+    order: ProduceOrder,
+    /// By correlation id, oldest first.
+    requests: VecDeque<(i32, ProduceExchange)>,
+}
+
+impl Default for Connection {
+    fn default() -> Self {
+        Self { order: ProduceOrder::pipelined(IN_FLIGHT), requests: VecDeque::new() }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Outcome {
+    Stored,
+    Refused,
+    /// The storage keeps up to this many batches, and the log is recovered.
+    Unknown(usize),
+}
+
+struct Host {
+    image: ClusterImage,
+    log: PartitionLog,
+    stored: Vec<Vec<u8>>,
+    connections: BTreeMap<usize, Connection>,
+    /// The appends of closed connections stay here too.
+    waiting: Vec<(Caller, PreparedAppend)>,
+    write: Option<CombinedAppend<Caller>>,
+    writes: usize,
+    last_request: i32,
+    now: Timestamp,
+}
+
+impl Host {
+    fn new() -> Self {
+        let mut host = Self {
+            image: image(),
+            log: new_log(),
+            stored: Vec::new(),
+            connections: BTreeMap::new(),
+            waiting: Vec::new(),
+            write: None,
+            writes: 0,
+            last_request: 0,
+            now: NOW,
+        };
+        host.recover();
+        host
+    }
+
+    fn recover(&mut self) {
+        self.log = new_log();
+        for bytes in &self.stored {
+            self.log.replay(&RecordBatch::read(bytes).unwrap(), self.now).unwrap();
+        }
+        self.log.set_leader_epoch(Some(0));
+    }
+
+    fn receive(&mut self, client: usize, records: Vec<u8>) {
+        let data = PartitionProduceData::default().with_records(Some(records.into()));
+        let topic = TopicProduceData::default().with_name(TopicName(ORDERS.into()));
+        let topics = vec![topic.with_partition_data(vec![data])];
+        let request = ProduceRequest::default().with_acks(-1).with_topic_data(topics);
+        let request = request.with_transactional_id(Some(TransactionalId("id".into())));
+        self.last_request += 1;
+        let connection = self.connections.entry(client).or_default();
+        let exchange = with_context(&self.image, self.last_request, |context| {
+            connection.order.begin(request, context, self.now)
+        });
+        connection.requests.push_back((self.last_request, exchange));
+        self.run_calls(client, self.last_request);
+    }
+
+    fn run_calls(&mut self, client: usize, request: i32) {
+        let Some(exchange) = find(&mut self.connections, client, request) else { return };
+        while let Some((id, call)) = exchange.next_call() {
+            match call {
+                Call::Append(call) => {
+                    let append =
+                        call.validate(&LogValidator::default(), self.now, &mut |_, _| None);
+                    self.waiting.push(((client, request, id), append));
+                }
+                Call::Admission(call) => {
+                    let added = AdmissionOutcome::from(TransactionResponse::AddPartitions(Ok(())));
+                    exchange.complete(id, call.finish_remote([added]));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn complete(&mut self, replies: Vec<(Caller, Reply)>) {
+        for ((client, request, id), reply) in replies {
+            if let Some(exchange) = find(&mut self.connections, client, request) {
+                exchange.complete(id, reply);
+            }
+            self.run_calls(client, request);
+        }
+    }
+
+    fn begin_write(&mut self, max_appends: usize) {
+        if self.write.is_none() {
+            let appends = self.waiting.drain(..max_appends.min(self.waiting.len()));
+            let (replies, write) = CombinedAppend::begin(&mut self.log, appends, self.now);
+            self.writes += usize::from(write.is_some());
+            self.write = write;
+            self.complete(replies);
+        }
+    }
+
+    fn end_write(&mut self, outcome: Outcome) {
+        let Some(write) = self.write.take() else { return };
+        let base_offset = self.log.end_offset() + 10;
+        let offsets = base_offset..base_offset + write.record_count();
+        let batches: Vec<_> = write.batches_at(base_offset).map(|it| it.parts().concat()).collect();
+        let replies = match outcome {
+            Outcome::Stored => {
+                self.stored.extend(batches);
+                write.written(&mut self.log, offsets, self.now)
+            }
+            Outcome::Refused => write.refused(&mut self.log),
+            Outcome::Unknown(count) => {
+                self.stored.extend(batches.into_iter().take(count));
+                self.recover();
+                write.abandon()
+            }
+        };
+        self.complete(replies);
+    }
+
+    /// Ends a connection's oldest request, if it is complete.
+    fn respond(&mut self, client: usize) -> Option<ProduceOutcome> {
+        let connection = self.connections.get_mut(&client)?;
+        connection.requests.front().filter(|(_, exchange)| exchange.is_complete())?;
+        let (request, mut exchange) = connection.requests.pop_front()?;
+        connection.order.end(&mut exchange, self.now);
+        Some(with_context(&self.image, request, |context| exchange.into_response(context, 0)))
+    }
+
+    fn errors(&mut self, client: usize) -> Vec<ErrorCode> {
+        core::iter::from_fn(|| self.respond(client)).map(|it| error(&it).unwrap()).collect()
+    }
+
+    /// The values of a producer's stored records.
+    fn values(&self, producer_id: usize) -> Vec<usize> {
+        let batches = self.stored.iter().map(|it| RecordBatch::read(it).unwrap());
+        let own = batches.filter(|it| it.header().producer_id == producer_id as i64);
+        let records = own.flat_map(|it| it.records().unwrap());
+        let values = records.map(|it| it.unwrap().value.unwrap().try_into().unwrap());
+        values.map(|it| i64::from_be_bytes(it) as usize).collect()
+    }
+}
+
+fn with_context<T>(image: &ClusterImage, request: i32, call: impl FnOnce(&Context<'_>) -> T) -> T {
+    let header = RequestHeader::default().with_request_api_version(12).with_correlation_id(request);
+    call(&Context::new(&header, [10, 0, 0, 1].into(), image, 1, 1))
+}
+
+fn find(
+    connections: &mut BTreeMap<usize, Connection>,
+    client: usize,
+    request: i32,
+) -> Option<&mut ProduceExchange> {
+    let mut requests = connections.get_mut(&client)?.requests.iter_mut();
+    requests.find(|(id, _)| *id == request).map(|(_, exchange)| exchange)
+}
+
+/// `None` if the connection is closed.
+fn error(outcome: &ProduceOutcome) -> Option<ErrorCode> {
+    let ProduceOutcome::Respond(response) = outcome else { return None };
+    ErrorCode::from_code(response.responses[0].partition_responses[0].error_code)
+}
+
+fn record(producer_id: usize, sequence: i32, is_transactional: bool) -> Vec<u8> {
+    batch(ProducerKey::new(producer_id as i64, 0), sequence, is_transactional, sequence.into())
+}
+
+#[test]
+fn a_hundred_connections_with_five_requests_in_flight_take_two_writes() {
+    let mut host = Host::new();
+    for sequence in 0..5 {
+        for client in 0..100 {
+            host.receive(client, record(client, sequence, false));
+            // The first request has a write to itself.
+            host.begin_write(usize::MAX);
+        }
+    }
+    while host.write.is_some() {
+        host.end_write(Outcome::Stored);
+        host.begin_write(usize::MAX);
+    }
+    assert_eq!(host.writes, 2);
+    for client in 0..100 {
+        assert_eq!(host.errors(client), [ErrorCode::None; 5]);
+        assert_eq!(host.values(client), [0, 1, 2, 3, 4]);
+    }
+}
+
+#[test]
+fn a_recovered_log_stores_no_waiting_batch_ahead_of_a_lost_one() {
+    use ErrorCode::{KafkaStorageError, NotEnoughReplicas};
+    for (kept, error, values) in [(0, NotEnoughReplicas, &[][..]), (1, ErrorCode::None, &[0, 1, 2])]
+    {
+        let mut host = Host::new();
+        (0..3).for_each(|sequence| host.receive(7, record(7, sequence, false)));
+        host.begin_write(1);
+        host.end_write(Outcome::Unknown(kept));
+        host.begin_write(usize::MAX);
+        host.end_write(Outcome::Stored);
+        assert_eq!(host.errors(7), [KafkaStorageError, error, error]);
+        assert_eq!(host.values(7), values);
+    }
+}
+
+#[test]
+fn the_retries_of_a_connection_share_a_write() {
+    let mut host = Host::new();
+    for (outcome, error) in
+        [(Outcome::Refused, ErrorCode::KafkaStorageError), (Outcome::Stored, ErrorCode::None)]
+    {
+        (0..5).for_each(|sequence| host.receive(7, record(7, sequence, false)));
+        host.begin_write(usize::MAX);
+        host.end_write(outcome);
+        assert_eq!(host.errors(7), [error; 5]);
+    }
+    assert_eq!(host.values(7), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn the_first_batches_of_a_transaction_share_a_write_after_their_verifications() {
+    let mut host = Host::new();
+    (0..5).for_each(|sequence| host.receive(7, record(7, sequence, true)));
+    host.begin_write(usize::MAX);
+    assert!(host.write.is_none());
+    host.begin_write(usize::MAX);
+    host.end_write(Outcome::Stored);
+    assert_eq!(host.errors(7), [ErrorCode::None; 5]);
+    assert_eq!(host.values(7), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn a_request_beyond_the_limit_stores_nothing() {
+    let mut host = Host::new();
+    (0..5).for_each(|sequence| host.receive(7, record(7, sequence, false)));
+    assert_logs(&["ERROR a Produce has begun before"], || host.receive(7, record(7, 5, false)));
+    assert_eq!(host.waiting.len(), 5);
+}
+
+const CLIENTS: usize = 3;
+const BATCHES: usize = 12;
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Send(usize),
+    Respond(usize),
+    Disconnect(usize),
+    /// The broker has no log for the newest waiting append.
+    NoLog,
+    /// The newest waiting append overtakes the others.
+    Overtake,
+    BeginWrite(usize),
+    EndWrite(Outcome),
+    /// A log without a write in progress is replaced.
+    Recover,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    prop_oneof![
+        12 => (0..CLIENTS).prop_map(Event::Send),
+        8 => (0..CLIENTS).prop_map(Event::Respond),
+        1 => (0..CLIENTS).prop_map(Event::Disconnect),
+        1 => Just(Event::NoLog),
+        1 => Just(Event::Overtake),
+        4 => (1..8_usize).prop_map(Event::BeginWrite),
+        2 => Just(Event::EndWrite(Outcome::Stored)),
+        1 => Just(Event::EndWrite(Outcome::Refused)),
+        1 => (0..4_usize).prop_map(|it| Event::EndWrite(Outcome::Unknown(it))),
+        1 => Just(Event::Recover),
+    ]
+}
+
+fn apply(event: Event, host: &mut Host, clients: &mut [IdempotentProducer]) {
+    host.now = host.now.saturating_add(20);
+    let now = host.now.millis_since(NOW);
+    match event {
+        Event::Send(client) => {
+            if let Some((_, attempts)) = clients[client].next_request(&[Some(BROKER)], now) {
+                let Attempt { records, epoch, sequence, .. } = &attempts[0];
+                let producer = ProducerKey::new(client as i64, *epoch);
+                host.receive(client, batch(producer, *sequence, false, records.start as i64));
+            }
+        }
+        Event::Respond(client) => match host.respond(client).as_ref().map(error) {
+            Some(Some(code)) => clients[client].handle_response(BROKER, |_| code, now),
+            Some(None) => apply(Event::Disconnect(client), host, clients),
+            None => {}
+        },
+        Event::Disconnect(client) => {
+            host.connections.remove(&client);
+            clients[client].handle_disconnect(BROKER, now);
+        }
+        Event::NoLog => {
+            let reply = |(caller, _)| (caller, ErrorCode::NotLeaderOrFollower.into());
+            let replies = host.waiting.pop().map(reply).into_iter().collect();
+            host.complete(replies);
+        }
+        Event::Overtake if !host.waiting.is_empty() => host.waiting.rotate_right(1),
+        Event::BeginWrite(max_appends) => host.begin_write(max_appends),
+        Event::EndWrite(outcome) => host.end_write(outcome),
+        Event::Recover if host.write.is_none() => host.recover(),
+        Event::Overtake | Event::Recover => {}
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(200))]
+
+    #[test]
+    fn what_a_client_reports_as_delivered_is_stored_once_and_in_order(
+        events in prop::collection::vec(event(), 0..200),
+    ) {
+        let mut host = Host::new();
+        let libraries: [_; CLIENTS] = [Library::Librdkafka, Library::Librdkafka, Library::Java];
+        let mut clients = libraries.map(|library| IdempotentProducer::new(library, 1));
+        for client in &mut clients {
+            (0..BATCHES).for_each(|_| client.send(0, 1, i64::MAX, false));
+        }
+        let turns = (0..CLIENTS).flat_map(|it| [Event::Send(it), Event::Respond(it)]);
+        let round = turns.chain([Event::BeginWrite(usize::MAX), Event::EndWrite(Outcome::Stored)]);
+        for event in events.into_iter().chain(round.cycle().take(40 * BATCHES)) {
+            apply(event, &mut host, &mut clients);
+        }
+        for (index, client) in clients.iter().enumerate() {
+            prop_assert!(client.is_flushed());
+            prop_assert_eq!(client.check(0, &host.values(index)), Ok(()));
+            prop_assert_eq!(client.new_epochs(), 0);
+        }
+    }
+}
