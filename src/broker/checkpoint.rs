@@ -188,8 +188,20 @@ impl PartitionLog {
     /// [`LogError::Invalid`], for a coordinator's log that does not come
     /// [from a checkpoint](Self::from_checkpoint), or whose replay has skipped offsets.
     pub fn begin_checkpoint(&self) -> Result<PendingCheckpoint, LogError> {
+        let mut body = self.checkpoint_without_records()?;
+        for (offset, record) in self.live_records.iter().flat_map(|it| it.iter()) {
+            put_live_record(offset, record, &mut body);
+        }
+        let bytes = [checkpoint_prefix(crc32c(&[&body])), body].concat();
+        let (epoch, offset) = (LogEpoch::of(self), self.end_offset);
+        Ok(PendingCheckpoint { epoch, offset, bytes: bytes.into() })
+    }
+
+    /// What follows the checksum, up to the count of the live records.
+    pub(super) fn checkpoint_without_records(&self) -> Result<Vec<u8>, LogError> {
         let live_records = self.is_coordinators().then(|| self.live_records()).transpose()?;
-        let body = &mut Vec::new();
+        let mut bytes = Vec::new();
+        let body = &mut bytes;
         put_bytes(Some(self.partition().topic.as_bytes()), body);
         body.extend(self.partition().partition.to_be_bytes());
         body.extend([self.start_offset(), self.end_offset].map(i64::to_be_bytes).as_flattened());
@@ -202,15 +214,7 @@ impl PartitionLog {
         put_count(self.aborted.len(), body);
         body.extend(self.aborted.iter().flat_map(AbortedTransaction::to_bytes));
         put_count(live_records.map_or(0, |it| it.iter().len()), body);
-        for (offset, record) in live_records.into_iter().flat_map(LiveRecords::iter) {
-            let producer_id = record.producer_id.unwrap_or(-1);
-            body.extend([offset, producer_id].map(i64::to_be_bytes).as_flattened());
-            put_bytes(Some(&record.key), body);
-            put_bytes(record.value.as_deref(), body);
-        }
-        let bytes = [&VERSION.to_be_bytes()[..], &crc32c(&[body]).to_be_bytes(), body].concat();
-        let (epoch, offset) = (LogEpoch::of(self), self.end_offset);
-        Ok(PendingCheckpoint { epoch, offset, bytes: bytes.into() })
+        Ok(bytes)
     }
 
     /// All that a load of this log's coordinator needs.
@@ -353,6 +357,18 @@ impl PartitionLog {
             }
         })
     }
+}
+
+/// The version, and the checksum of the rest.
+pub(super) fn checkpoint_prefix(checksum: u32) -> Vec<u8> {
+    [&VERSION.to_be_bytes()[..], &checksum.to_be_bytes()].concat()
+}
+
+pub(super) fn put_live_record(offset: i64, record: &LiveRecord, out: &mut Vec<u8>) {
+    let producer_id = record.producer_id.unwrap_or(-1);
+    out.extend([offset, producer_id].map(i64::to_be_bytes).as_flattened());
+    put_bytes(Some(&record.key), out);
+    put_bytes(record.value.as_deref(), out);
 }
 
 /// An entry that neither a snapshot file nor a checkpoint at offset 0 may have.

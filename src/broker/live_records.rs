@@ -26,9 +26,20 @@ pub(super) struct LiveRecords {
     /// The producer id and the offset of each pending record.
     pending: BTreeSet<(i64, i64)>,
     last_tombstone: Option<(i64, LiveRecord)>,
+    #[cfg(feature = "wire")]
+    snapshot: Option<Snapshot>,
 }
 
+/// The records as they were at one time, for a reader that takes several steps.
+#[cfg(feature = "wire")]
 #[derive(Debug)]
+struct Snapshot {
+    unread: core::ops::Range<i64>,
+    /// What each unread offset had at that time, if it has changed since.
+    originals: BTreeMap<i64, Option<LiveRecord>>,
+}
+
+#[derive(Clone, Debug)]
 pub(super) struct LiveRecord {
     pub(super) key: Arc<[u8]>,
     pub(super) value: Option<Box<[u8]>>,
@@ -132,7 +143,10 @@ impl LiveRecords {
             let is_downgrade = |(at, tombstone): &(i64, LiveRecord)| {
                 at.checked_add(1) == Some(offset) && tombstone.key.get(2..) == record.key.get(2..)
             };
-            self.records.extend(self.last_tombstone.take().filter(is_downgrade));
+            if let Some((at, tombstone)) = self.last_tombstone.take().filter(is_downgrade) {
+                self.keep_original(at);
+                self.records.insert(at, tombstone);
+            }
             self.put(offset, record);
         }
     }
@@ -169,13 +183,61 @@ impl LiveRecords {
     fn remove(&mut self, offset: i64) -> Option<LiveRecord> {
         let before = offset.saturating_sub(1);
         if self.records.get(&before).is_some_and(|it| it.value.is_none()) {
+            self.keep_original(before);
             self.records.remove(&before);
         }
+        self.keep_original(offset);
         let record = self.records.remove(&offset)?;
         self.offsets.remove(&(record.key.clone(), record.producer_id));
         if let Some(producer_id) = record.producer_id {
             self.pending.remove(&(producer_id, offset));
         }
         Some(record)
+    }
+
+    /// Comes before each change of an offset below the log end offset.
+    #[cfg_attr(
+        not(feature = "wire"),
+        allow(unused_variables, clippy::unused_self, reason = "as with `wire`")
+    )]
+    fn keep_original(&mut self, offset: i64) {
+        #[cfg(feature = "wire")]
+        if let Some(snapshot) = self.snapshot.as_mut().filter(|it| it.unread.contains(&offset)) {
+            snapshot.originals.entry(offset).or_insert_with(|| self.records.get(&offset).cloned());
+        }
+    }
+}
+
+#[cfg(feature = "wire")]
+impl LiveRecords {
+    /// Begins a snapshot of the current records, which are below `end_offset`. It does not keep those
+    /// that are pruned. O(1).
+    pub(super) fn begin_snapshot(&mut self, end_offset: i64) {
+        self.snapshot = Some(Snapshot { unread: i64::MIN..end_offset, originals: BTreeMap::new() });
+    }
+
+    /// Passes the snapshot's next records to `read`, until that returns false. Returns whether it has
+    /// found the end instead.
+    pub(super) fn read_snapshot(&mut self, mut read: impl FnMut(i64, &LiveRecord) -> bool) -> bool {
+        let Some(Snapshot { unread, originals }) = &mut self.snapshot else { return true };
+        let mut records = self.records.range(unread.clone()).peekable();
+        loop {
+            let next_offset = records.peek().map_or(i64::MAX, |(offset, _)| **offset);
+            let original = originals.first_entry().filter(|it| *it.key() <= next_offset);
+            let original = original.map(alloc::collections::btree_map::OccupiedEntry::remove_entry);
+            let (offset, record) = if let Some((offset, record)) = &original {
+                records.next_if(|(at, _)| *at == offset);
+                (*offset, record.as_ref())
+            } else if let Some((offset, record)) = records.next() {
+                (*offset, Some(record))
+            } else {
+                self.snapshot = None;
+                return true;
+            };
+            unread.start = offset + 1;
+            if record.is_some_and(|record| !read(offset, record)) {
+                return false;
+            }
+        }
     }
 }

@@ -167,6 +167,8 @@ mod shard;
 mod share_groups;
 #[cfg(feature = "share")]
 mod share_shard;
+#[cfg(feature = "wire")]
+mod stepwise_checkpoint;
 mod stored_batches;
 mod topic_config;
 mod topology;
@@ -200,6 +202,8 @@ pub use internal_topics::InternalTopics;
 pub use log::{AbortedTransaction, Fetched, IsolationLevel, PartitionLog};
 pub use pending_write::{PendingWrite, WriteStart};
 pub use producer_ids::LocalProducerIds;
+#[cfg(feature = "wire")]
+pub(crate) use stepwise_checkpoint::StepwiseCheckpoint;
 // The released paths. If they were hidden, the API check would no longer follow these items.
 #[cfg(feature = "wire")]
 pub(crate) use read::{ReadLimits, Selection};

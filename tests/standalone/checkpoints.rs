@@ -1,14 +1,16 @@
 //! When checkpoints are taken, and changes between their steps.
 
-use crate::client::{PRODUCE, batch, produce};
+use crate::client::{PRODUCE, batch, produce, text};
+use crate::coordinator_client::{OFFSET_COMMIT, offset_commit};
 use crate::events::events;
-use crate::host::{Host, config};
+use crate::host::{Host, config, execute};
 use crate::topic_client::{
     CREATE_PARTITIONS, CREATE_TOPICS, DELETE_RECORDS, DELETE_TOPICS, create_partitions,
     create_topics, delete_records, delete_topics,
 };
+use allocation_counter::measure;
 use kafka_coordination::ErrorCode;
-use kafka_coordination::wire::standalone::StorageRequest;
+use kafka_coordination::wire::standalone::{Output, StorageRequest};
 
 fn with_checkpoint_writes(writes: u64) -> Host {
     let mut config = config();
@@ -125,5 +127,63 @@ fn topics_change_between_the_steps_of_a_checkpoint() {
         assert_eq!(host.log_range(trimmed, LAST), 1..2);
         assert_eq!(host.fetch(trimmed, LAST, 1).unwrap(), ["new"]);
         assert_eq!(host.broker.stats().indexed_batches, 6);
+    }
+}
+
+#[test]
+fn no_poll_copies_more_than_a_part_of_a_coordinator() {
+    const GROUPS: i64 = 16;
+    const PARTITIONS: i32 = 100;
+    let mut first = Host::new(config());
+    first.add_topic("orders", PARTITIONS, &[]);
+    for group in 0..GROUPS {
+        let mut request = offset_commit(&group.to_string(), "orders", 0, 7);
+        let metadata = Some(text(&"m".repeat(4_000)));
+        let partition = request.topics[0].partitions.remove(0).with_committed_metadata(metadata);
+        let partitions = (0..PARTITIONS).map(|it| partition.clone().with_partition_index(it));
+        request.topics[0].partitions.extend(partitions);
+        first.request(OFFSET_COMMIT, request);
+    }
+    let mut config = config();
+    config.checkpoint_writes = 1;
+    let mut host = Host::unloaded(config, first.store.clone());
+    while !host.is_ready {
+        host.poll_once().unwrap();
+    }
+    // These change records that are encoded already, and records that are not.
+    let client = host.broker.connect([127, 0, 0, 1].into()).unwrap();
+    let mut commits = (0..GROUPS).map(|group| offset_commit(&group.to_string(), "orders", 0, 8));
+    host.receive(client, OFFSET_COMMIT, commits.next_back().unwrap());
+    let mut largest_bytes = 0;
+    let mut checkpoint_bytes = None;
+    for _ in 0..1_000 {
+        let mut output = None;
+        let counts = measure(|| output = host.broker.poll(&host.clock).unwrap());
+        largest_bytes = largest_bytes.max(counts.bytes_max);
+        match output {
+            Some(Output::Storage { id, request, .. }) => {
+                if let StorageRequest::Create { name, buffers, .. } = &request
+                    && name.starts_with("checkpoints/")
+                {
+                    checkpoint_bytes = Some(buffers.concat().len() as u64);
+                }
+                host.broker.complete(id, execute(&mut host.store, &request)).unwrap();
+            }
+            Some(_) => {
+                host.broker.sent(client).unwrap();
+                if let Some(commit) = commits.next_back() {
+                    host.receive(client, OFFSET_COMMIT, commit);
+                }
+            }
+            None => {}
+        }
+    }
+    assert!(checkpoint_bytes.unwrap() > 5 * largest_bytes, "{checkpoint_bytes:?} {largest_bytes}");
+
+    let events = events(|| host.reload());
+    assert!(!events.iter().any(|it| it.starts_with("WARN")), "{events:?}");
+    for group in 0..GROUPS {
+        let offsets = [0, 1].map(|it| host.stored_offset(&group.to_string(), "orders", it));
+        assert_eq!(offsets, [8, 7]);
     }
 }

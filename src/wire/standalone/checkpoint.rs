@@ -3,25 +3,27 @@
 //! A checkpoint has the topics and the index as they were at its number. Its logs are taken later, one
 //! after the other, so they may have batches of later writes. It is stored only after those writes.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::format::{
-    self, Damage, Kind, LogKey, Object, Row, TopicChange, array, ensure, number, put_number,
-    put_rows, seal,
+    self, Damage, Kind, LogKey, Object, Row, Sealer, TopicChange, array, ensure, number,
+    put_number, put_rows, seal,
 };
 use super::journal::Position;
 use super::logs::Logs;
 use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerError};
-use crate::broker::{LogError, PartitionLog};
+use crate::broker::{LogError, PartitionLog, StepwiseCheckpoint};
 use crate::codec::{Reader, put_compact_bytes, put_compact_count, put_compact_string, put_varlong};
 use crate::events::info;
 use crate::topic::{TopicId, TopicIdPartition};
 
 /// How many partitions one step of a checkpoint or of retention visits.
 pub(super) const STEP_PARTITIONS: usize = 1024;
+/// After how many bytes a step of a checkpoint begins no further log, record or buffer.
+const STEP_BYTES: usize = 256 << 10;
 /// By how many times the size of a checkpoint the journal grows before the next.
 const GROWTH_FACTOR: u64 = 3;
 /// The growth that is enough, however few writes it took.
@@ -43,17 +45,20 @@ pub(super) struct Checkpoints {
 
 #[derive(Debug)]
 struct Current {
+    /// The objects of the index that are not encoded yet.
+    parts: VecDeque<Part>,
     encoder: Encoder,
     stage: Stage,
-    /// How many of its objects are being created.
+    /// How many of its objects are not stored yet.
     unstored: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum Stage {
     Encoding,
     /// It waits for its parts of the index, and for the batches that its logs have.
     Waiting(Position),
+    Sealing(Sealer),
     Storing,
 }
 
@@ -64,7 +69,8 @@ impl Checkpoints {
     }
 
     pub(super) fn has_step(&self) -> bool {
-        self.current.as_ref().is_some_and(|it| it.stage == Stage::Encoding)
+        let stage = self.current.as_ref().map(|it| &it.stage);
+        matches!(stage, Some(Stage::Encoding | Stage::Sealing(_)))
     }
 
     const fn is_due(&self, writes: u64) -> bool {
@@ -83,8 +89,16 @@ impl Broker {
         }
         let Some(current) = &mut self.checkpoints.current else { return Ok(()) };
         let object = Object(Kind::Checkpoint, current.encoder.number);
-        if current.stage == Stage::Encoding
-            && current.encoder.step(&self.logs).map_err(|error| Damage::from(error).of(&object))?
+        if let Some(part) = current.parts.pop_front() {
+            let request = StorageRequest::create(part.object, [part.encode()].into());
+            self.storage.submit(request, Purpose::Checkpoint);
+        }
+        if matches!(current.stage, Stage::Encoding)
+            && current.parts.is_empty()
+            && current
+                .encoder
+                .step(&mut self.logs)
+                .map_err(|error| Damage::from(error).of(&object))?
         {
             self.logs.deleted_topics = None;
             current.stage = Stage::Waiting(self.journal.end());
@@ -94,10 +108,13 @@ impl Broker {
             && self.journal.is_committed(position)
             && current.unstored == 0
         {
-            let bytes = current.encoder.finish(&self.logs);
-            self.checkpoints.last_size = bytes.len() as u64;
-            self.storage
-                .submit(StorageRequest::create(object, [bytes].into()), Purpose::Checkpoint);
+            current.stage = Stage::Sealing(current.encoder.finish(&self.logs));
+        }
+        if let Stage::Sealing(sealer) = &mut current.stage
+            && let Some(buffers) = sealer.step(STEP_BYTES)
+        {
+            self.checkpoints.last_size = buffers.iter().map(|it| it.len() as u64).sum();
+            self.storage.submit(StorageRequest::create(object, buffers), Purpose::Checkpoint);
             current.stage = Stage::Storing;
             current.unstored = 1;
         }
@@ -113,13 +130,10 @@ impl Broker {
         let min_rows = writes.saturating_mul(PART_ROWS_PER_WRITE);
         let parts = take_parts(&mut self.logs, min_rows, &mut self.checkpoints.part_count);
         let unstored = parts.len();
-        for (object, bytes) in parts {
-            self.storage
-                .submit(StorageRequest::create(object, [bytes].into()), Purpose::Checkpoint);
-        }
         self.logs.deleted_topics = Some(BTreeMap::new());
         let encoder = Encoder::new(&self.logs);
-        self.checkpoints.current = Some(Current { encoder, stage: Stage::Encoding, unstored });
+        self.checkpoints.current =
+            Some(Current { parts, encoder, stage: Stage::Encoding, unstored });
         self.checkpoints.writes = 0;
         self.checkpoints.bytes = 0;
         self.checkpoints.is_requested = false;
@@ -128,7 +142,9 @@ impl Broker {
     pub(super) fn checkpoint_object_stored(&mut self) {
         let Some(current) = &mut self.checkpoints.current else { return };
         current.unstored -= 1;
-        let Some(stored) = self.checkpoints.current.take_if(|it| it.stage == Stage::Storing) else {
+        let Some(stored) =
+            self.checkpoints.current.take_if(|it| matches!(it.stage, Stage::Storing))
+        else {
             return;
         };
         let Encoder { number, coordinator_offsets: [groups, transactions], .. } = stored.encoder;
@@ -140,29 +156,37 @@ impl Broker {
     }
 }
 
-/// Encodes the new objects of the index. `part_count` counts those of the current epoch.
-pub(super) fn take_parts(
-    logs: &mut Logs,
-    min_rows: usize,
-    part_count: &mut u32,
-) -> Vec<(Object, Bytes)> {
+/// An object of the index.
+#[derive(Debug)]
+pub(super) struct Part {
+    pub(super) object: Object,
+    rows: Vec<Row>,
+}
+
+impl Part {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut header = Vec::new();
+        put_rows(&self.rows, &mut header);
+        seal(self.object, &header).into()
+    }
+}
+
+/// Takes the new objects of the index. `part_count` counts those of the current epoch.
+pub(super) fn take_parts(logs: &mut Logs, min_rows: usize, part_count: &mut u32) -> VecDeque<Part> {
     let next_part = || {
         *part_count = part_count.wrapping_add(1);
         u64::from(logs.epoch.unsigned_abs()) << 32 | u64::from(*part_count)
     };
-    let encode = |(number, rows): (u64, Vec<Row>)| {
-        let object = Object(Kind::Index, number);
-        let mut header = Vec::new();
-        put_rows(&rows, &mut header);
-        (object, seal(object, &[&header]).into())
-    };
-    logs.objects.take_parts(min_rows, next_part).into_iter().map(encode).collect()
+    let parts = logs.objects.take_parts(min_rows, next_part).into_iter();
+    parts.map(|(number, rows)| Part { object: Object(Kind::Index, number), rows }).collect()
 }
 
 /// An array whose count is not known yet.
 #[derive(Debug, Default)]
 struct Section {
     count: usize,
+    buffers: Vec<Bytes>,
+    /// What follows these.
     bytes: Vec<u8>,
 }
 
@@ -172,10 +196,18 @@ impl Section {
         &mut self.bytes
     }
 
-    fn count_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        put_compact_count(Some(self.count), &mut bytes);
-        bytes
+    fn end_buffer(&mut self) {
+        if !self.bytes.is_empty() {
+            self.buffers.push(core::mem::take(&mut self.bytes).into());
+        }
+    }
+
+    fn move_to(&mut self, out: &mut Vec<Bytes>) {
+        let mut count = Vec::new();
+        put_compact_count(Some(self.count), &mut count);
+        out.push(count.into());
+        self.end_buffer();
+        out.append(&mut self.buffers);
     }
 }
 
@@ -189,6 +221,9 @@ pub(super) struct Encoder {
     topics: Section,
     logs: Section,
     index: Vec<u8>,
+    /// How many coordinators' logs are encoded, and the next one.
+    encoded_coordinators: usize,
+    coordinator: Option<StepwiseCheckpoint>,
     coordinator_offsets: [i64; 2],
 }
 
@@ -210,20 +245,26 @@ impl Encoder {
             topics: Section::default(),
             logs: Section::default(),
             index,
+            encoded_coordinators: 0,
+            coordinator: None,
             coordinator_offsets: [0; 2],
         }
     }
 
-    /// Encodes some logs. Returns whether these were the last.
-    pub(super) fn step(&mut self, logs: &Logs) -> Result<bool, LogError> {
+    /// Encodes some logs, or a part of a coordinator's. Returns whether that was the last.
+    pub(super) fn step(&mut self, logs: &mut Logs) -> Result<bool, LogError> {
+        let is_complete = self.add_partitions(logs)? && self.add_coordinators(logs)?;
+        self.topics.end_buffer();
+        self.logs.end_buffer();
+        Ok(is_complete)
+    }
+
+    fn add_partitions(&mut self, logs: &Logs) -> Result<bool, LogError> {
         for _ in 0..STEP_PARTITIONS {
-            let Some(&(id, partitions)) = self.topics_left.last() else {
-                self.add_log(LogKey::Groups, &logs.groups)?;
-                self.add_log(LogKey::Transactions, &logs.transactions)?;
-                self.coordinator_offsets =
-                    [logs.groups.end_offset(), logs.transactions.end_offset()];
-                return Ok(true);
-            };
+            if self.topics.bytes.len() + self.logs.bytes.len() >= STEP_BYTES {
+                break;
+            }
+            let Some(&(id, partitions)) = self.topics_left.last() else { return Ok(true) };
             let topic = logs.topics.0.get(&id).or_else(|| logs.deleted_topics.as_ref()?.get(&id));
             let found = topic.and_then(|it| Some((it, it.partition(self.next_partition)?)));
             let (topic, partition) = found.ok_or(LogError::NotLeader)?;
@@ -254,12 +295,35 @@ impl Encoder {
         Ok(())
     }
 
-    /// Returns the object. All that the logs had at the last step must be committed.
-    pub(super) fn finish(&mut self, logs: &Logs) -> Bytes {
-        let start = &mut Vec::new();
-        put_varlong(logs.epoch.into(), start);
-        put_compact_string(Some(&logs.cluster_id), start);
-        let end = &mut core::mem::take(&mut self.index);
+    fn add_coordinators(&mut self, logs: &mut Logs) -> Result<bool, LogError> {
+        let coordinators =
+            [(LogKey::Groups, &mut logs.groups), (LogKey::Transactions, &mut logs.transactions)];
+        let coordinators = coordinators.into_iter().zip(&mut self.coordinator_offsets);
+        for ((key, log), offset) in coordinators.skip(self.encoded_coordinators) {
+            if self.coordinator.is_none() && log.end_offset() > 0 {
+                *offset = log.end_offset();
+                self.coordinator = Some(StepwiseCheckpoint::begin(log)?);
+            }
+            if let Some(checkpoint) = &mut self.coordinator {
+                let Some(buffers) = checkpoint.step(log, STEP_BYTES) else { return Ok(false) };
+                let out = self.logs.next_element();
+                key.encode(out);
+                put_compact_count(Some(buffers.iter().map(Bytes::len).sum()), out);
+                self.logs.end_buffer();
+                self.logs.buffers.extend(buffers);
+            }
+            self.coordinator = None;
+            self.encoded_coordinators += 1;
+        }
+        Ok(true)
+    }
+
+    /// Ends the header. All that the logs had at the last step must be committed.
+    pub(super) fn finish(&mut self, logs: &Logs) -> Sealer {
+        let mut start = Vec::new();
+        put_varlong(logs.epoch.into(), &mut start);
+        put_compact_string(Some(&logs.cluster_id), &mut start);
+        let end = &mut self.index;
         put_number(logs.next_write, end);
         // These are taken last, so that they include the writes below the start offset of each log.
         let obsolete = logs.objects.obsolete_writes();
@@ -269,17 +333,11 @@ impl Encoder {
             put_number(write - previous, end);
             previous = write;
         }
-        let topics = core::mem::take(&mut self.topics);
-        let states = core::mem::take(&mut self.logs);
-        let header: [&[u8]; 6] = [
-            start,
-            &topics.count_bytes(),
-            &topics.bytes,
-            &states.count_bytes(),
-            &states.bytes,
-            end,
-        ];
-        seal(Object(Kind::Checkpoint, self.number), &header).into()
+        let mut header = Vec::from([start.into()]);
+        self.topics.move_to(&mut header);
+        self.logs.move_to(&mut header);
+        header.push(core::mem::take(end).into());
+        Sealer::new(Object(Kind::Checkpoint, self.number), header)
     }
 }
 

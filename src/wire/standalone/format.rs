@@ -27,6 +27,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::fmt::{self, Write as _};
 
 use super::BrokerError;
@@ -41,6 +42,8 @@ use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 const MAGIC: &[u8; 4] = b"KCDL";
 const VERSION: u16 = 2;
+const CHECKSUM_POSITION: usize = 6;
+const LENGTH_POSITION: usize = 10;
 
 /// A broker starts a write only once the write this far before it is stored. So the first write after a
 /// fence has a number this much higher, and the names in between belong to the fenced broker.
@@ -132,27 +135,73 @@ pub(super) fn ensure(condition: bool, reason: &'static str) -> Result<(), Damage
     if condition { Ok(()) } else { Err(reason.into()) }
 }
 
-/// Puts the frame of an object around its header, without the body.
-pub(super) fn seal(object: Object, header: &[&[u8]]) -> Vec<u8> {
+/// The start of an object, up to its number, with the place for its checksum. `header_bytes` follow
+/// it, and it has room for `capacity` of them.
+fn frame(object: Object, header_bytes: usize, capacity: usize) -> Vec<u8> {
     /// The frame, the kind and the longest number.
     const MAX_ADDED_BYTES: usize = 25;
-    let header_bytes: usize = header.iter().map(|it| it.len()).sum();
-    let mut bytes = Vec::with_capacity(MAX_ADDED_BYTES + header_bytes);
+    let mut bytes = Vec::with_capacity(MAX_ADDED_BYTES + capacity);
     bytes.extend(MAGIC);
     bytes.extend(VERSION.to_be_bytes());
-    let checksum_position = bytes.len();
     // The places of the checksum and the length.
     bytes.extend([0; 8]);
+    let header_position = bytes.len();
     bytes.push(object.0 as u8);
     put_number(object.1, &mut bytes);
-    for part in header {
-        bytes.extend_from_slice(part);
-    }
-    let (checksum, checked) = bytes.split_at_mut(checksum_position).1.split_at_mut(4);
-    let (length, header) = checked.split_at_mut(4);
-    length.copy_from_slice(&u32::try_from(header.len()).unwrap_or(u32::MAX).to_be_bytes());
-    checksum.copy_from_slice(&crc32c(&[checked]).to_be_bytes());
+    let length = bytes.len() - header_position + header_bytes;
+    set_field(&mut bytes, LENGTH_POSITION, u32::try_from(length).unwrap_or(u32::MAX));
     bytes
+}
+
+fn set_field(frame: &mut [u8], position: usize, value: u32) {
+    if let Some(field) = frame.get_mut(position..).and_then(<[u8]>::first_chunk_mut) {
+        *field = value.to_be_bytes();
+    }
+}
+
+fn checksum_of(object: &[u8]) -> u32 {
+    crc32c(&[object.get(LENGTH_POSITION..).unwrap_or_default()])
+}
+
+/// Puts the frame of an object around its header, without the body.
+pub(super) fn seal(object: Object, header: &[u8]) -> Vec<u8> {
+    let mut bytes = frame(object, header.len(), header.len());
+    bytes.extend_from_slice(header);
+    let checksum = checksum_of(&bytes);
+    set_field(&mut bytes, CHECKSUM_POSITION, checksum);
+    bytes
+}
+
+/// Does what [`seal`] does, in steps and without a copy.
+#[derive(Debug)]
+pub(super) struct Sealer {
+    frame: Vec<u8>,
+    header: Vec<Bytes>,
+    /// How many buffers of the header the checksum has.
+    checked: usize,
+    checksum: u32,
+}
+
+impl Sealer {
+    pub(super) fn new(object: Object, header: Vec<Bytes>) -> Self {
+        let frame = frame(object, header.iter().map(Bytes::len).sum(), 0);
+        Self { checksum: checksum_of(&frame), frame, header, checked: 0 }
+    }
+
+    /// Reads buffers until they have `bytes`. After the last, it returns those of the object.
+    pub(super) fn step(&mut self, mut bytes: usize) -> Option<Vec<Bytes>> {
+        while let Some(buffer) = self.header.get(self.checked) {
+            if bytes == 0 {
+                return None;
+            }
+            bytes = bytes.saturating_sub(buffer.len());
+            self.checksum = crc32c::crc32c_append(self.checksum, buffer);
+            self.checked += 1;
+        }
+        set_field(&mut self.frame, CHECKSUM_POSITION, self.checksum);
+        self.header.insert(0, core::mem::take(&mut self.frame).into());
+        Some(core::mem::take(&mut self.header))
+    }
 }
 
 /// The header and the body of an object whose checksum is right.
@@ -380,7 +429,7 @@ impl WriteHeader {
                 out.extend(nonce.to_be_bytes());
             }
         }
-        seal(Object(Kind::Write, number), &[out])
+        seal(Object(Kind::Write, number), out)
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {

@@ -153,10 +153,12 @@ impl Import {
         // With this gap, a load that cannot use the checkpoint fails, even if there is no write.
         self.logs.next_write += 1;
         let object = Object(Kind::Checkpoint, self.logs.next_write);
-        self.objects.extend(take_parts(&mut self.logs, 1, &mut 0));
+        let parts = take_parts(&mut self.logs, 1, &mut 0);
+        self.objects.extend(parts.iter().map(|part| (part.object, part.encode())));
         let mut encoder = Encoder::new(&self.logs);
-        while !encoder.step(&self.logs).map_err(|error| Damage::from(error).of(&object))? {}
-        self.objects.push((object, encoder.finish(&self.logs)));
+        while !encoder.step(&mut self.logs).map_err(|error| Damage::from(error).of(&object))? {}
+        let buffers = encoder.finish(&self.logs).step(usize::MAX);
+        self.objects.extend(buffers.map(|it| (object, it.concat().into())));
         Ok(self.objects.into_iter().map(|(object, bytes)| (object.to_string(), bytes)).collect())
     }
 }

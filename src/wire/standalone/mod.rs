@@ -440,8 +440,9 @@ impl Broker {
     /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
     ///
     /// It costs what these requests cost. Decompression goes in steps of about 32 MiB, in which producers
-    /// take turns. Checkpoints and retention go in steps of 1,024 partitions, though one step
-    /// copies all live records of a coordinator.
+    /// take turns. Checkpoints and retention go in steps of 1,024 partitions, and checkpoints also in steps
+    /// of about 256 KiB. No step splits the producers of one partition, and a checkpoint's first step lists the
+    /// topics and the batches since the last checkpoint.
     ///
     /// # Errors
     /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its
