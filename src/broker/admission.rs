@@ -128,6 +128,13 @@ impl Admission {
     }
 }
 
+impl Admitted {
+    /// Whether it is of another log, or of another leader epoch.
+    pub(super) fn is_stale(&self, log: &PartitionLog) -> bool {
+        !self.epoch.is_current(log)
+    }
+}
+
 impl PartitionLog {
     /// Whether the log is open in a `Replication`.
     #[cfg_attr(not(feature = "cluster"), allow(clippy::unused_self, reason = "as with `cluster`"))]
@@ -248,7 +255,7 @@ impl PartitionLog {
         admitted: &Admitted,
         producer: ProducerKey,
     ) -> Option<Guard> {
-        let is_match = admitted.producer == producer && admitted.epoch.is_current(self);
+        let is_match = admitted.producer == producer && !admitted.is_stale(self);
         is_match.then_some(admitted.guard)
     }
 }

@@ -220,6 +220,12 @@ impl OwnedBatch {
         Self { partition: log.partition().clone(), header: *header, records, is_produced }
     }
 
+    /// The [parts](Self::parts), without a copy.
+    #[cfg(feature = "wire")]
+    pub(crate) const fn borrowed_parts(&self) -> (&[u8; BATCH_HEADER_SIZE], &Bytes) {
+        (&self.header.bytes, &self.records)
+    }
+
     /// The same batch at another offset.
     pub(super) fn at(&self, base_offset: i64) -> Self {
         let mut batch = self.clone();

@@ -10,6 +10,7 @@ use super::log::{PartitionLog, data_content};
 use super::pending_write::{NOT_STORED, WriteClaim};
 use super::validation::ValidBatch;
 use crate::codec::BatchHeader;
+use crate::error_code::ErrorCode;
 use crate::producer::{Append, ProducerVerdict};
 use crate::time::Timestamp;
 
@@ -33,13 +34,15 @@ type Results<T> = Vec<(T, Result<Appended, LogError>)>;
 /// | none, and never will | [`refused`](Self::refused) |
 /// | only some, or that is not known | [`abandon`](Self::abandon), or drop this value |
 ///
-/// In the last case the log [needs recovery](PartitionLog::needs_recovery). Close the connections of
-/// the partition's producers, and **discard the batches that wait for the next write**: the new log
-/// would store them ahead of the lost ones. Do the same after an error that is
+/// In the last case, and if `written` fails, the log [needs recovery](PartitionLog::needs_recovery).
+/// Whenever a log is replaced, close the connections of the partition's producers, and **discard the
+/// batches that wait for the next write**: the new log would store them ahead of the lost ones. Do
+/// the same after an error that is
 /// [`TooManyRefusals`](crate::producer::ProducerAppendError::TooManyRefusals). A host whose connections
 /// each have a `wire::dispatch::ProduceOrder` need not.
 ///
-/// A [marker](PartitionLog::begin_marker_write) takes a write of its own.
+/// The log serves fetches during a write. A [marker](PartitionLog::begin_marker_write) takes a write
+/// of its own, so give it a turn between two of these.
 ///
 /// ```
 /// use kafka_coordination::broker::{CombinedWrite, LogValidator, PartitionLog};
@@ -86,8 +89,8 @@ pub struct CombinedWrite<T> {
 
 impl<T> CombinedWrite<T> {
     /// Checks each batch as [`PartitionLog::begin_write`] does, as if those before it were stored.
-    /// Pass each connection's batches in the order of their arrival, and as many as fit into one
-    /// write. Of a transaction that begins, only the first batch needs its
+    /// Pass each connection's batches in the order of their arrival, and as many as
+    /// [fit](ValidBatch::size_bytes) into one write. Of a transaction that begins, only the first batch needs its
     /// [`Admitted`](PartitionLog::admission). O(batches), plus a copy of records that [lack their
     /// buffer](ValidBatch::with_buffer), and their checksums with `LogAppendTime`.
     ///
@@ -168,7 +171,8 @@ impl<T> CombinedWrite<T> {
 
     /// Reports that no batch is in the storage, or ever will be, as
     /// [`PendingWrite::refused`](super::PendingWrite::refused). Returns the remaining results, which
-    /// have the code `KAFKA_STORAGE_ERROR`. O(batches × log refusals).
+    /// have the code `KAFKA_STORAGE_ERROR`. O(batches × log refusals), and
+    /// O(refusals) for each batch beyond [their limit](crate::producer#refusals).
     #[must_use = "the requests wait for their results"]
     pub fn refused(self, log: &mut PartitionLog) -> Results<T> {
         let is_released = self.claim.release(log);
@@ -271,6 +275,10 @@ impl<T> WriteBuilder<T> {
     ) -> Result<Appended, LogError> {
         log.check_takes_assigned_offsets()?;
         log.reject_coordinator_topic()?;
+        // The batch has waited through a recovery. `INVALID_TXN_STATE` would abort its transaction.
+        if admitted.as_ref().is_some_and(|it| it.is_stale(log)) {
+            return Err(LogError::Storage { code: ErrorCode::NotEnoughReplicas });
+        }
         let now = self.now;
         let (mut header, records) = batch.appended_at(now);
         let content = data_content(&header.fields);

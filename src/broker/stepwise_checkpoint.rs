@@ -44,8 +44,11 @@ impl StepwiseCheckpoint {
     }
 
     fn push(&mut self, buffer: Vec<u8>) {
-        self.checksum = crc32c::crc32c_append(self.checksum, &buffer);
-        self.body.push(buffer.into());
+        // A host may take a write of no bytes for a failure.
+        if !buffer.is_empty() {
+            self.checksum = crc32c::crc32c_append(self.checksum, &buffer);
+            self.body.push(buffer.into());
+        }
     }
 }
 
@@ -104,6 +107,7 @@ mod tests {
         fn changes_between_the_steps_are_not_in_the_checkpoint(
             before in prop::collection::vec(change(), 0..30),
             between in prop::collection::vec(prop::collection::vec(change(), 0..4), 30),
+            step_bytes in 1..100_usize,
         ) {
             let partition = TopicPartition::new("__consumer_offsets", 0);
             let log = &mut PartitionLog::with_live_records(partition, ProducerConfig::default());
@@ -111,15 +115,17 @@ mod tests {
                 apply(log, change);
             }
             let expected = log.begin_checkpoint().unwrap().into_uncommitted_bytes();
-            let record_count = log.live_records().unwrap().iter().len();
             let mut checkpoint = StepwiseCheckpoint::begin(log).unwrap();
-            for changes in between.iter().take(record_count) {
+            let buffers = between.into_iter().find_map(|changes| {
                 for change in changes {
-                    apply(log, *change);
+                    apply(log, change);
                 }
-                prop_assert_eq!(checkpoint.step(log, 1), None);
-            }
-            prop_assert_eq!(checkpoint.step(log, 1).unwrap().concat(), expected);
+                checkpoint.step(log, step_bytes)
+            });
+            let buffers = buffers.unwrap();
+            // After the checksum and the producers, each buffer ends with the record that fills it.
+            prop_assert!(buffers.iter().skip(2).all(|it| (1..step_bytes + 35).contains(&it.len())));
+            prop_assert_eq!(buffers.concat(), expected);
         }
     }
 }

@@ -217,6 +217,11 @@ impl<'a> ValidBatch<'a> {
         &self.header.fields
     }
 
+    /// The size of the batch as it is stored.
+    pub fn size_bytes(&self) -> usize {
+        BATCH_HEADER_SIZE + self.records.len()
+    }
+
     /// Whether the records were re-encoded, so that the batch owns them instead of borrowing them
     /// from the request.
     pub const fn is_reencoded(&self) -> bool {

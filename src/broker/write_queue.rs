@@ -409,12 +409,19 @@ impl WriteQueue {
         };
         in_flight.is_stored = true;
         let count = self.in_flight.iter().take_while(|it| it.is_stored).count();
-        let mut end_offsets = BTreeMap::new();
-        for committed in self.in_flight.drain(..count) {
+        let mut end_offsets = Vec::new();
+        for mut committed in self.in_flight.drain(..count).rev() {
             self.size.produced_bytes -= committed.size.produced_bytes;
             self.size.coordinator_bytes -= committed.size.coordinator_bytes;
-            end_offsets.extend(committed.end_offsets);
+            if end_offsets.is_empty() {
+                end_offsets = committed.end_offsets;
+            } else {
+                end_offsets.append(&mut committed.end_offsets);
+            }
         }
+        // Each log gets one update, with the offset of the latest write.
+        sort_by(&mut end_offsets, |a, b| a.0.cmp(&b.0));
+        end_offsets.dedup_by(|a, b| a.0 == b.0);
         updates.extend(end_offsets.into_iter().filter_map(|(it, offset)| self.commit(it, offset)));
         if self.in_flight.front().is_some_and(|it| it.token.strong_count() == 0) {
             updates.extend(self.discard_dropped());

@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A zigzag varlong.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn varlong(&mut self, field: &'static str) -> Result<i64, Malformed> {
         let mut value = 0;
         for shift in (0..u64::BITS).step_by(7) {

@@ -331,7 +331,7 @@ impl<'a> Records<'a> {
         Ok((offset_delta, timestamp))
     }
 
-    #[inline]
+    #[inline(always)]
     fn read(&mut self) -> Result<Record<'a>, RecordBatchError> {
         let bytes = read_bytes(&mut self.rest, "record length")?;
         let mut rest = Reader::new(bytes);
@@ -358,7 +358,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordBatchError>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         let next = match self.remaining_count {
             0 => check_consumed(&self.rest, "records").err().map(Err),
@@ -373,7 +373,7 @@ impl<'a> Iterator for Records<'a> {
 }
 
 /// Reads a varint length, which must be at least `min_length`.
-#[inline]
+#[inline(always)]
 fn read_length(
     reader: &mut Reader<'_>,
     field: &'static str,
@@ -387,7 +387,7 @@ fn read_length(
 }
 
 /// Reads length-prefixed bytes.
-#[inline]
+#[inline(always)]
 fn read_bytes<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,
@@ -397,7 +397,7 @@ fn read_bytes<'a>(
 }
 
 /// Reads length-prefixed bytes, or null, whose length is -1.
-#[inline]
+#[inline(always)]
 fn read_nullable_bytes<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,

@@ -107,21 +107,44 @@ impl Preamble {
 /// ```
 #[allow(clippy::needless_pass_by_value, reason = "the decoded message shares the buffer")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), WireError> {
-    let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
-    let checked = validation::check_request(&request, api_key, version)?;
-    let key = ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })?;
-    let (header, mut body) = checked.decode(
-        &request,
-        |bytes, version| RequestHeader::decode(bytes, key.request_header_version(version)),
-        |bytes, version| RequestKind::decode(key, bytes, version),
-    )?;
-    move_topic_ids_from_tags(&mut body);
-    if let RequestKind::DescribeAcls(filter) = &body
-        && has_unknown_element(filter)
-    {
-        return Err(malformed(api_key, version)("the filter has an UNKNOWN element"));
+    CheckedRequest::new(&request)?.decode()
+}
+
+/// A request whose lengths and counts are validated.
+pub(super) struct CheckedRequest<'a> {
+    bytes: &'a Bytes,
+    preamble: Preamble,
+    checked: validation::CheckedMessage,
+}
+
+impl<'a> CheckedRequest<'a> {
+    pub(super) fn new(bytes: &'a Bytes) -> Result<Self, WireError> {
+        let preamble = Preamble::read(bytes)?;
+        let checked = validation::check_request(bytes, preamble.api_key, preamble.api_version)?;
+        Ok(Self { bytes, preamble, checked })
     }
-    Ok((header, body))
+
+    /// As [`request_elements`].
+    pub(super) const fn elements(&self) -> usize {
+        self.checked.elements()
+    }
+
+    pub(super) fn decode(&self) -> Result<(RequestHeader, RequestKind), WireError> {
+        let Preamble { api_key, api_version: version, .. } = self.preamble;
+        let key = ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })?;
+        let (header, mut body) = self.checked.decode(
+            self.bytes,
+            |bytes, version| RequestHeader::decode(bytes, key.request_header_version(version)),
+            |bytes, version| RequestKind::decode(key, bytes, version),
+        )?;
+        move_topic_ids_from_tags(&mut body);
+        if let RequestKind::DescribeAcls(filter) = &body
+            && has_unknown_element(filter)
+        {
+            return Err(malformed(api_key, version)("the filter has an UNKNOWN element"));
+        }
+        Ok((header, body))
+    }
 }
 
 /// Whether an enum field of the filter has the code 0, `UNKNOWN`. Kafka rejects such a filter while

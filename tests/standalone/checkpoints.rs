@@ -9,8 +9,8 @@ use crate::topic_client::{
     create_topics, delete_records, delete_topics,
 };
 use allocation_counter::measure;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::standalone::{Output, StorageRequest};
+use kafka_coordination::{Clock as _, ErrorCode};
 
 fn with_checkpoint_writes(writes: u64) -> Host {
     let mut config = config();
@@ -156,7 +156,7 @@ fn no_poll_copies_more_than_a_part_of_a_coordinator() {
     host.receive(client, OFFSET_COMMIT, commits.next_back().unwrap());
     let mut largest_bytes = 0;
     let mut checkpoint_bytes = None;
-    for _ in 0..1_000 {
+    loop {
         let mut output = None;
         let counts = measure(|| output = host.broker.poll(&host.clock).unwrap());
         largest_bytes = largest_bytes.max(counts.bytes_max);
@@ -175,6 +175,7 @@ fn no_poll_copies_more_than_a_part_of_a_coordinator() {
                     host.receive(client, OFFSET_COMMIT, commit);
                 }
             }
+            None if host.broker.next_deadline() > Some(host.clock.monotonic()) => break,
             None => {}
         }
     }
@@ -186,4 +187,24 @@ fn no_poll_copies_more_than_a_part_of_a_coordinator() {
         let offsets = [0, 1].map(|it| host.stored_offset(&group.to_string(), "orders", it));
         assert_eq!(offsets, [8, 7]);
     }
+}
+
+#[test]
+fn the_objects_of_a_large_index_take_a_step_each() {
+    const PARTITIONS: i32 = 1_000;
+    const WRITES: usize = 67;
+    let mut config = config();
+    config.checkpoint_writes = WRITES as u64 + 1;
+    let mut host = Host::new(config);
+    host.add_topic("orders", PARTITIONS, &[]);
+    let mut request = produce("orders", 0, batch(&["a"]));
+    let data = request.topic_data[0].partition_data.remove(0);
+    let partitions = (0..PARTITIONS).map(|index| data.clone().with_index(index));
+    request.topic_data[0].partition_data.extend(partitions);
+    for _ in 0..WRITES {
+        host.request(PRODUCE, request.clone());
+    }
+    assert_eq!(["index/", "checkpoints/"].map(|it| host.created(it).len()), [2, 1]);
+    host.reload();
+    assert_eq!(host.fetch("orders", PARTITIONS - 1, 0).unwrap().len(), WRITES);
 }

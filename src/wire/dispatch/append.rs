@@ -217,6 +217,11 @@ impl PreparedAppend {
         &self.call.partition
     }
 
+    /// The size of the batch as it is stored, or 0 if it is invalid.
+    pub fn size_bytes(&self) -> usize {
+        self.batch.as_ref().map_or(0, |it| it.attach(&self.call.records).size_bytes())
+    }
+
     /// Appends the batch with [`PartitionLog::append`], which calls `store` at most once. Returns
     /// its result, for the host's metrics and to wake fetches. Read `now` while the log is locked:
     /// it is the batch's `LogAppendTime`, which costs O(bytes). Otherwise O(1).

@@ -14,8 +14,8 @@ use crate::time::Timestamp;
 /// Each append comes with a `T` of the host's, which is returned once, with the reply for its
 /// exchange. That takes the place of [`finish`](PreparedAppend::finish).
 ///
-/// Give each connection a [pipelined `ProduceOrder`](super::ProduceOrder::pipelined), so that all the
-/// requests that its client has in flight share a write. That also keeps the appends that wait from
+/// Give each connection a [pipelined `ProduceOrder`](super::ProduceOrder::pipelined), so that
+/// several of its requests share a write. That also keeps the appends that wait from
 /// overtaking those of a failed write, in a recovered log too.
 ///
 /// ```
@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 /// use kafka_coordination::Timestamp;
 /// use kafka_coordination::broker::{OwnedBatch, PartitionLog};
 /// use kafka_coordination::wire::dispatch::{CombinedAppend, PreparedAppend, Reply};
-/// use std::sync::mpsc::Sender;
+/// use std::sync::{Mutex, mpsc::Sender};
 ///
 /// enum Stored {
 ///     At(Range<i64>),
@@ -31,9 +31,9 @@ use crate::time::Timestamp;
 ///     Unknown,
 /// }
 ///
-/// /// One round of the task that owns the log. `waiting` has arrived during the previous round.
+/// /// One write. `waiting` has arrived during the previous one.
 /// async fn write_all(
-///     log: &mut PartitionLog,
+///     log: &Mutex<PartitionLog>,
 ///     waiting: Vec<(Sender<Reply>, PreparedAppend)>,
 ///     store: impl AsyncFnOnce(&[OwnedBatch]) -> Stored,
 ///     clock: impl Fn() -> Timestamp,
@@ -44,10 +44,12 @@ use crate::time::Timestamp;
 ///             let _ = request.send(reply);
 ///         }
 ///     };
-///     let (replies, write) = CombinedAppend::begin(log, waiting, clock());
+///     let (replies, write) = CombinedAppend::begin(&mut log.lock().unwrap(), waiting, clock());
 ///     send(replies);
 ///     let Some(write) = write else { return };
+///     // The log is free for fetches meanwhile.
 ///     let stored = store(write.batches()).await;
+///     let log = &mut log.lock().unwrap();
 ///     send(match stored {
 ///         Stored::At(offsets) => write.written(log, offsets, clock()),
 ///         Stored::Never => write.refused(log),
@@ -62,7 +64,8 @@ pub struct CombinedAppend<T>(CombinedWrite<(T, PreparedAppend)>);
 
 impl<T> CombinedAppend<T> {
     /// Checks the appends in their order, as [`CombinedWrite::begin`]. Returns the replies that do
-    /// not depend on the write, and the write if any batch is new. O(appends).
+    /// not depend on the write, and the write if any batch is new. Pass as many as
+    /// [fit](PreparedAppend::size_bytes) into one write. O(appends).
     #[must_use = "a log whose write is dropped needs recovery"]
     pub fn begin(
         log: &mut PartitionLog,
@@ -108,15 +111,15 @@ impl<T> CombinedAppend<T> {
     }
 
     /// Reports that no batch is in the storage, or ever will be, as [`CombinedWrite::refused`].
-    /// Returns the remaining replies, which are `KAFKA_STORAGE_ERROR`. O(appends × log refusals).
+    /// Returns the remaining replies, which are `KAFKA_STORAGE_ERROR`.
     #[must_use = "the requests wait for their replies"]
     pub fn refused(self, log: &mut PartitionLog) -> Vec<(T, Reply)> {
         self.end(log, CombinedWrite::refused)
     }
 
     /// Drops a write whose outcome is unknown, so that its log needs recovery. Returns the remaining
-    /// replies, which [close](super::ProduceOutcome::Close) the connections of idempotent producers.
-    /// O(appends).
+    /// replies, which are `KAFKA_STORAGE_ERROR`. Without a `ProduceOrder` they
+    /// [close](super::ProduceOutcome::Close) the connections of idempotent producers. O(appends).
     #[must_use = "the requests wait for their replies"]
     pub fn abandon(self) -> Vec<(T, Reply)> {
         let appends = self.0.abandon().into_iter();

@@ -167,7 +167,7 @@ impl Part {
     pub(super) fn encode(&self) -> Bytes {
         let mut header = Vec::new();
         put_rows(&self.rows, &mut header);
-        seal(self.object, &header).into()
+        seal(self.object, &header, 0).into()
     }
 }
 

@@ -345,6 +345,7 @@ impl Broker {
     fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
         let Some(mut connection) = self.connections.take(id) else { return };
         dequeue(&mut connection);
+        let earlier_response_bytes = self.connections.response_bytes;
         let last_activity = *connection.last_activity.get_or_insert(self.now);
         let idle_deadline = last_activity.saturating_add(self.config.connection_idle_ms);
         match self.advance_connection(&mut connection) {
@@ -381,7 +382,10 @@ impl Broker {
         reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, awaited);
         self.connections.open.insert(id, Some(connection));
         self.limit_elements();
-        if self.connections.response_bytes / 2 >= self.config.response_bytes_max {
+        // One response can stay above the limit, and the other requests must not each look for more.
+        if self.connections.response_bytes > earlier_response_bytes
+            && self.connections.response_bytes / 2 >= self.config.response_bytes_max
+        {
             self.close_slow_readers(self.config.response_bytes_max.saturating_mul(2), 0);
         }
     }
@@ -413,7 +417,7 @@ impl Broker {
                 return Ok(());
             }
             let frame = connection.unstarted.pop_front().unwrap_or_default();
-            self.start_request(connection, frame)?;
+            self.start_request(connection, &frame)?;
         }
     }
 

@@ -27,6 +27,10 @@ use crate::wire::dispatch::{AdmissionCall, Call, CallId, Operation, Reply, Resou
 /// The limit on the regular expressions of a group times the topics. Matching them stops all else.
 const MAX_REGEX_MATCHES: usize = 10_000_000;
 
+/// How many timeouts of each coordinator one poll handles. An expiry of all offsets or transactional ids
+/// comes as many of them.
+const MAX_TIMEOUTS: usize = 16;
+
 /// The receiver of a call's reply.
 #[derive(Debug)]
 pub(super) enum Caller {
@@ -50,6 +54,8 @@ pub(super) struct Coordinators {
     /// The verifications that wait to be repeated. All have the same backoff.
     backoffs: VecDeque<(Monotonic, ConnectionId, CallId, AdmissionCall)>,
     pub(super) replies: VecDeque<(ConnectionId, CallId, Reply)>,
+    /// Whether a shard or its log has changed since the last poll.
+    pub(super) needs_poll: bool,
 }
 
 impl Coordinators {
@@ -64,6 +70,7 @@ impl Coordinators {
             markers: VecDeque::new(),
             backoffs: VecDeque::new(),
             replies: VecDeque::new(),
+            needs_poll: true,
         }
     }
 
@@ -90,6 +97,7 @@ impl Broker {
         &mut self,
         call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut GroupEnv<'_>, &mut WriteQueue) -> T,
     ) -> T {
+        self.coordinators.needs_poll = true;
         let Logs { image, groups: log, .. } = &mut self.logs;
         let env =
             &mut GroupEnv { now: self.now, time: self.time, image, random: &mut *self.random };
@@ -105,6 +113,7 @@ impl Broker {
             &mut WriteQueue,
         ) -> T,
     ) -> T {
+        self.coordinators.needs_poll = true;
         if self.coordinators.spare_producer_id.is_none() {
             self.coordinators.spare_producer_id = Some(self.coordinators.new_producer_id());
         }
@@ -235,9 +244,10 @@ impl Broker {
                     self.start_call(Call::write_marker(marker, partition), caller);
                 }
                 Some(_) => {}
-                None => return,
+                None => break,
             }
         }
+        self.coordinators.needs_poll = false;
     }
 
     /// Without the client it is not known which topics may be seen, and the group tries again.
@@ -265,14 +275,22 @@ impl Broker {
     }
 
     pub(super) fn handle_coordinator_timeouts(&mut self) {
-        // This also passes on what the stored writes have committed.
-        self.poll_coordinators(None);
+        // This passes on what the stored writes have committed.
+        if self.coordinators.needs_poll {
+            self.poll_coordinators(None);
+        }
         let now = self.now;
-        while self.coordinators.groups.next_deadline().is_some_and(|at| at <= now) {
+        for _ in 0..MAX_TIMEOUTS {
+            if self.coordinators.groups.next_deadline().is_none_or(|at| at > now) {
+                break;
+            }
             self.with_groups(|shard, _, env, _| shard.handle_timeout(env));
             self.poll_coordinators(None);
         }
-        while self.coordinators.transactions.next_deadline().is_some_and(|at| at <= now) {
+        for _ in 0..MAX_TIMEOUTS {
+            if self.coordinators.transactions.next_deadline().is_none_or(|at| at > now) {
+                break;
+            }
             self.with_transactions(|shard, _, env, _| shard.handle_timeout(env));
             self.poll_coordinators(None);
         }

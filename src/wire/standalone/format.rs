@@ -95,7 +95,10 @@ impl Object {
 
 impl fmt::Display for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{:020}", self.0.prefix(), self.1)
+        // The formatter would pad one character at a time.
+        const ZEROS: &str = "0000000000000000000";
+        let zeros = ZEROS.get(self.1.checked_ilog10().unwrap_or(0) as usize..).unwrap_or_default();
+        write!(f, "{}{zeros}{}", self.0.prefix(), self.1)
     }
 }
 
@@ -163,9 +166,9 @@ fn checksum_of(object: &[u8]) -> u32 {
     crc32c(&[object.get(LENGTH_POSITION..).unwrap_or_default()])
 }
 
-/// Puts the frame of an object around its header, without the body.
-pub(super) fn seal(object: Object, header: &[u8]) -> Vec<u8> {
-    let mut bytes = frame(object, header.len(), header.len());
+/// Puts the frame of an object around its header, without the body. There is room for `spare_bytes` more.
+pub(super) fn seal(object: Object, header: &[u8], spare_bytes: usize) -> Vec<u8> {
+    let mut bytes = frame(object, header.len(), header.len() + spare_bytes);
     bytes.extend_from_slice(header);
     let checksum = checksum_of(&bytes);
     set_field(&mut bytes, CHECKSUM_POSITION, checksum);
@@ -403,7 +406,12 @@ pub(super) enum WriteContent {
 }
 
 impl WriteHeader {
-    pub(super) fn encode(&self, number: u64) -> Vec<u8> {
+    pub(super) fn runs(&self) -> &[Run] {
+        if let WriteContent::Batches { runs, .. } = &self.content { runs } else { &[] }
+    }
+
+    /// There is room for `spare_bytes` more.
+    pub(super) fn encode(&self, number: u64, spare_bytes: usize) -> Vec<u8> {
         /// Enough for a few runs.
         const CAPACITY: usize = 128;
         let out = &mut Vec::with_capacity(CAPACITY);
@@ -429,7 +437,7 @@ impl WriteHeader {
                 out.extend(nonce.to_be_bytes());
             }
         }
-        seal(Object(Kind::Write, number), out)
+        seal(Object(Kind::Write, number), out, spare_bytes)
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
@@ -512,4 +520,25 @@ pub(super) fn rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, Damage> {
         };
         Ok((TopicIdPartition::new(topic, convert(partition)?), batch))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_is_sealed_in_steps_as_it_is_at_once() {
+        let object = Object(Kind::Checkpoint, 300);
+        let header: Vec<_> = (0..5).map(|byte| Bytes::from([byte; 10].to_vec())).collect();
+        let mut sealer = Sealer::new(object, header.clone());
+        let steps = [(); 3].map(|()| sealer.step(20).map(|it| it.concat()));
+        assert_eq!(steps, [None, None, Some(seal(object, &header.concat(), 0))]);
+    }
+
+    #[test]
+    fn each_name_has_twenty_digits() {
+        for number in [0, 1, 9, 10, 12_345, u64::MAX] {
+            assert_eq!(Object(Kind::Write, number).name(), format!("journal/{number:020}"));
+        }
+    }
 }

@@ -128,7 +128,8 @@ impl Import {
         let runs = [Run { log, base_offset, batches: batches.len() }].into();
         let content = WriteContent::Batches { runs, changes: Vec::new() };
         // No replay accepts the epoch 0: only the checkpoint has the topics and the coordinators.
-        let mut object = WriteHeader { epoch: 0, first_unstored: number, content }.encode(number);
+        let mut object =
+            WriteHeader { epoch: 0, first_unstored: number, content }.encode(number, 0);
         for batch in batches {
             let position = object.len();
             object.extend_from_slice(batch.bytes());

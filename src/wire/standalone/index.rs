@@ -149,7 +149,7 @@ impl BatchIndex {
     }
 
     /// The log start offset after retention, if a batch has expired. It stops at the first batch that
-    /// stays, as Kafka does at the first segment. O(expired batches).
+    /// stays, as Kafka does at the first segment. O(expired batches, and those without a time after them).
     pub(super) fn expired_offset(&self, config: &LogConfig, now: Timestamp) -> Option<i64> {
         let total_bytes = self.batches.back()?.1;
         let mut offset = None;

@@ -12,6 +12,7 @@ use super::logs::Logs;
 use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerConfig, BrokerError};
 use crate::broker::{OwnedBatch, QueuedWrite, WriteQueue};
+use crate::codec::BATCH_HEADER_SIZE;
 use crate::events::info;
 use crate::fetch::Change;
 use crate::metadata::{ImageChanges, MetadataImage as _, TopicView};
@@ -125,25 +126,23 @@ impl Journal {
             debug_assert!(log.is_some(), "a topic is deleted only after its batches are stored");
             Some(Run { log: log?, base_offset: first.offsets().start, batches: batches.len() })
         };
-        let runs: Vec<_> = by_log().filter_map(run).collect();
-        let content = WriteContent::Batches { runs: runs.clone(), changes: changes.clone() };
+        let runs = by_log().filter_map(run).collect();
+        let content = WriteContent::Batches { runs, changes: changes.clone() };
         let header = WriteHeader { epoch: logs.epoch, first_unstored: logs.next_write, content };
-        let header = header.encode(number);
+        let encoded = header.encode(number, batches.len() * BATCH_HEADER_SIZE);
 
-        let mut object_bytes = header.len();
+        let mut object_bytes = encoded.len();
         let mut rows = Vec::new();
-        let mut buffers = Vec::with_capacity(1 + 2 * batches.len());
-        buffers.push(header.into());
-        for (run, batches) in runs.iter().zip(by_log()) {
+        for (run, batches) in header.runs().iter().zip(by_log()) {
             for batch in batches {
                 let bytes = object_bytes..object_bytes + batch.size_bytes();
                 object_bytes = bytes.end;
                 if let LogKey::Partition(partition) = run.log {
                     rows.push((partition, StoredBatch::new(batch.header(), number, bytes)));
                 }
-                buffers.extend(batch.parts());
             }
         }
+        let buffers = buffers_of(encoded, batches);
         self.in_flight.push_back(InFlight {
             batches: write,
             batch_bytes,
@@ -156,6 +155,22 @@ impl Journal {
         self.needs_write = false;
         (number, buffers)
     }
+}
+
+/// The bytes of a write. The headers of its batches share the allocation of its own.
+fn buffers_of(mut headers: Vec<u8>, batches: &[OwnedBatch]) -> Vec<Bytes> {
+    let write_header_bytes = headers.len();
+    for batch in batches {
+        headers.extend_from_slice(batch.borrowed_parts().0);
+    }
+    let mut headers = Bytes::from(headers);
+    let mut buffers = Vec::with_capacity(1 + 2 * batches.len());
+    buffers.push(headers.split_to(write_header_bytes));
+    for batch in batches {
+        buffers.push(headers.split_to(BATCH_HEADER_SIZE));
+        buffers.push(batch.borrowed_parts().1.clone());
+    }
+    buffers
 }
 
 impl Broker {
@@ -197,6 +212,8 @@ impl Broker {
             update.apply(self.logs.log(key).ok_or("its log is gone")?);
             if let LogKey::Partition(partition) = key {
                 self.mark_changed(partition, Change::Unspecified);
+            } else {
+                self.coordinators.needs_poll = true;
             }
         }
         self.journal.committed_bytes += write.batch_bytes;

@@ -400,7 +400,7 @@ impl Broker {
         }
         let nonce = random_id(&mut *self.random);
         let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
-        let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number);
+        let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number, 0);
         load.fence = (number, fence.into());
         load.request(Step::Fence { epoch, cluster_id }, load.fence_request(), &mut self.storage);
         Ok(())

@@ -440,9 +440,13 @@ impl Broker {
     /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
     ///
     /// It costs what these requests cost. Decompression goes in steps of about 32 MiB, in which producers
-    /// take turns. Checkpoints and retention go in steps of 1,024 partitions, and checkpoints also in steps
-    /// of about 256 KiB. No step splits the producers of one partition, and a checkpoint's first step lists the
-    /// topics and the batches since the last checkpoint.
+    /// take turns. Timeouts, retention and checkpoints go in steps too: of 1,024 partitions, and about 1 MiB
+    /// of a checkpoint. These are not split:
+    ///
+    /// - the producers and aborted transactions of one partition;
+    /// - a checkpoint's lists of the topics, of the writes to delete, and of the batches that no object of
+    ///   the index has yet;
+    /// - the removal of the batches and committed offsets that a deletion leaves behind.
     ///
     /// # Errors
     /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its

@@ -15,11 +15,12 @@ use super::{Broker, NODE_ID, admin};
 use crate::error_code::ErrorCode;
 use crate::events::{debug, warn};
 use crate::time::Monotonic;
+use crate::wire::decode::CheckedRequest;
 use crate::wire::dispatch::{
     AppendCall, Call, CallId, CommitCall, Context, Exchange, ProduceExchange, ProduceOutcome,
     Reply, find_coordinator,
 };
-use crate::wire::{Preamble, WireError, decode_request, encode_response, request_elements};
+use crate::wire::{Preamble, WireError, encode_response};
 
 /// Why a connection is closed.
 #[derive(Debug)]
@@ -117,15 +118,16 @@ impl Broker {
     pub(super) fn start_request(
         &mut self,
         connection: &mut Connection,
-        frame: Bytes,
+        frame: &Bytes,
     ) -> Result<(), Closed> {
-        let preamble = Preamble::read(&frame).map_err(malformed)?;
+        let preamble = Preamble::read(frame).map_err(malformed)?;
         if let Some(response) = admin::check_version(preamble)? {
             self.send(connection, encode(preamble, &response)?);
             return Ok(());
         }
-        let elements = self.count_elements(&frame)?;
-        let (header, request) = decode_request(frame).map_err(malformed)?;
+        let checked = CheckedRequest::new(frame).map_err(malformed)?;
+        let elements = self.limit_request(frame.len(), checked.elements())?;
+        let (header, request) = checked.decode().map_err(malformed)?;
         let client = &connection.client;
         let state = match request {
             RequestKind::Produce(request) => {
@@ -178,13 +180,12 @@ impl Broker {
         Ok(())
     }
 
-    /// Fails for a request that is too large to decode. A small one counts as empty.
-    fn count_elements(&mut self, frame: &[u8]) -> Result<usize, Closed> {
+    /// Fails for a request that is too large to decode. Returns its elements, but none for a small one.
+    fn limit_request(&mut self, frame_bytes: usize, elements: usize) -> Result<usize, Closed> {
         const SMALL_FRAME_BYTES: usize = 4 << 10;
-        if frame.len() <= SMALL_FRAME_BYTES {
+        if frame_bytes <= SMALL_FRAME_BYTES {
             return Ok(0);
         }
-        let elements = request_elements(frame).map_err(malformed)?;
         if elements > self.config.request_elements_max() {
             self.limits.reached("elements of requests", self.now);
             return Err(Closed("a request has too many elements"));

@@ -272,6 +272,52 @@ fn a_request_beyond_the_limit_stores_nothing() {
     (0..5).for_each(|sequence| host.receive(7, record(7, sequence, false)));
     assert_logs(&["ERROR a Produce has begun before"], || host.receive(7, record(7, 5, false)));
     assert_eq!(host.waiting.len(), 5);
+    let (request, exchange) = host.connections.get_mut(&7).unwrap().requests.pop_back().unwrap();
+    let outcome = with_context(&host.image, request, |it| exchange.into_response(it, 0));
+    assert_eq!(error(&outcome), None);
+}
+
+#[test]
+fn a_verified_batch_that_has_waited_through_a_recovery_is_sent_again() {
+    let mut host = Host::new();
+    for error in [ErrorCode::NotEnoughReplicas, ErrorCode::None] {
+        host.receive(7, record(7, 0, true));
+        host.begin_write(usize::MAX);
+        if error != ErrorCode::None {
+            host.recover();
+        }
+        host.begin_write(usize::MAX);
+        host.end_write(Outcome::Stored);
+        assert_eq!(host.errors(7), [error]);
+    }
+}
+
+#[test]
+fn a_batch_that_began_behind_an_invalid_one_is_sent_again() {
+    let mut host = Host::new();
+    let mut corrupt = record(7, 0, false);
+    *corrupt.last_mut().unwrap() ^= 1;
+    let valid = record(7, 1, false);
+    let valid_bytes = valid.len();
+    host.receive(7, corrupt);
+    host.receive(7, valid);
+    assert!(host.waiting.iter().map(|(_, it)| it.size_bytes()).eq([0, valid_bytes]));
+    host.begin_write(usize::MAX);
+    assert_eq!(host.errors(7), [ErrorCode::CorruptMessage, ErrorCode::NotEnoughReplicas]);
+}
+
+#[test]
+fn a_batch_follows_its_predecessor_across_the_last_sequence_but_not_into_a_new_epoch() {
+    for (epoch, error) in [(0, ErrorCode::NotEnoughReplicas), (1, ErrorCode::None)] {
+        let mut host = Host::new();
+        host.receive(7, record(7, i32::MAX, false));
+        host.receive(7, batch(ProducerKey::new(7, epoch), 0, false, 0));
+        let (first, _) = host.waiting.remove(0);
+        host.complete(vec![(first, ErrorCode::NotLeaderOrFollower.into())]);
+        host.begin_write(usize::MAX);
+        host.end_write(Outcome::Stored);
+        assert_eq!(host.errors(7), [ErrorCode::NotLeaderOrFollower, error]);
+    }
 }
 
 const CLIENTS: usize = 3;

@@ -5,7 +5,8 @@ use super::data_host::{DataHost, NOW, batch, batch_with, idempotent, request, re
 use super::host::log;
 use super::produce::next_append;
 use kafka_coordination::ErrorCode::{
-    self, NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut, UnknownTopicOrPartition,
+    self, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut,
+    UnknownTopicOrPartition,
 };
 use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::metadata::ImageDelta;
@@ -91,6 +92,23 @@ fn each_partition_of_a_request_has_its_own_order() {
     ]);
     let expected = [(UnknownTopicOrPartition, -1), (OK, 0), (NotLeaderOrFollower, -1)];
     assert_eq!(results(connection.send(mixed)), expected);
+}
+
+#[test]
+fn each_partition_of_a_pipelined_request_waits_for_its_own_predecessor() {
+    let batch_at = |sequence| batch_with(idempotent(ProducerKey::new(7, 0), sequence), 1);
+    for (earlier, expected) in [(0, [OK, NotEnoughReplicas]), (1, [NotEnoughReplicas, OK])] {
+        let mut connection = Connection { order: ProduceOrder::pipelined(2), ..Connection::new() };
+        let partitions = [("orders", earlier), ("orders", 9), ("orders", -2), ("orders", -1)];
+        let first = partitions.map(|(topic, index)| (topic, index, batch_at(0)));
+        let _first = connection.begin(request(first));
+        let second = request([("orders", 1, batch_at(1)), ("orders", 0, batch_at(1))]);
+        let mut second = connection.begin(second);
+        while let Some((id, call)) = second.next_call() {
+            second.complete(id, connection.host.run(call));
+        }
+        assert!(results(connection.host.outcome(second)).iter().map(|it| it.0).eq(expected));
+    }
 }
 
 #[test]

@@ -74,14 +74,19 @@ struct Batch {
 
 impl ProduceOrder {
     /// Creates the value for a connection that runs up to `requests_max` requests at a time, and at
-    /// least one. Clients keep five in flight, which can then share a
-    /// [write](crate::wire::dispatch::CombinedAppend).
+    /// least one. These can share a [write](crate::wire::dispatch::CombinedAppend). An idempotent
+    /// producer has up to five in flight, and others any number, so **stop reading the connection at
+    /// the limit**.
     ///
     /// [Begin](Self::begin) and [end](Self::end) the requests in the order of their arrival. A batch
     /// of an idempotent producer is stored only after the one that has begun before it, whatever
     /// becomes of that one and of the log. If it reaches the log first, it gets
     /// `NOT_ENOUGH_REPLICAS`, and the client sends it again. Nothing here orders the batches of other
     /// producers, so pass all to their log in the order of their requests.
+    ///
+    /// A batch can also reach the log first while the one before it waits for its
+    /// [verification](crate::wire::dispatch::Call::Admission). To save that retry, hold a connection's
+    /// appends back while an earlier request has such a call open.
     pub fn pipelined(requests_max: usize) -> Self {
         Self { earlier_requests_max: requests_max.saturating_sub(1), ..Self::default() }
     }
