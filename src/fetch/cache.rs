@@ -302,9 +302,10 @@ impl FetchCache {
         let response = match context.fetch {
             FetchState::Cached(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
                 Some(session) => {
+                    let order_bytes = session.table.order.bytes();
                     let unchanged_count = session.apply_reads(reads, self.mark_all_count);
-                    if !reads.is_empty() {
-                        // Partitions that move to the end may have grown the fetch order.
+                    // Partitions that move to the end may have grown the fetch order.
+                    if session.table.order.bytes() != order_bytes {
                         session.recount_bytes(&mut self.stats.bytes);
                     }
                     if unchanged_count > self.config.limits.repeated_partitions as usize {

@@ -30,7 +30,12 @@ mod coordinator_compaction;
 mod events;
 mod host_mistakes;
 #[cfg(feature = "wire")]
-#[allow(dead_code, reason = "other simulations use the rest")]
+#[allow(
+    clippy::std_instead_of_alloc,
+    clippy::std_instead_of_core,
+    dead_code,
+    reason = "other simulations share it, and use the rest"
+)]
 #[path = "../support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod internal_topics;
