@@ -101,6 +101,7 @@ class S3:
         start = time.monotonic()
         with self._lock:
             self.requests[method] += 1
+            self.requests["bytes"] += len(body)
             failures, rest = divmod(self.requests[method], self.failing_put or 1 << 62)
             is_failing = method == "PUT" and rest == 0
             self.requests["failed"] += is_failing

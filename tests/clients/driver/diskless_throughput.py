@@ -1,55 +1,109 @@
 """Records a second, latency and requests of `examples/diskless`, on an S3 server with 50 ms of latency."""
 
 import argparse
+import hashlib
+import os
 import re
 import shutil
+import time
+from pathlib import Path
 
 from diskless import BUCKET, S3, command, listen_port
 from kinds import JAVA, WORK
 from launcher import Launcher
 from process import Process
-from programs import build, limit
+from programs import build, limit, run
 from throughput import CONSUMER, PRODUCER, RUN_SECONDS, tool
 
-LATENCY, RECORD_BYTES = 0.05, 1000
+LATENCY, RECORD_BYTES, LOW_RATE = 0.05, 1000, 1000
+LOGS = WORK / "throughput"
+# Random records would take the producer most of a core.
+PAYLOAD = LOGS / "payload"
+# As many as the broker has.
+PUTS_IN_FLIGHT = 8
+COLUMNS = (
+    *("put interval, ms", "partitions", "", "records a second", "median, ms", "99th percentile, ms"),
+    *("puts a second", "puts for each MB", "gets for each MB", "bytes a second / bare puts"),
+)
+
+
+def bare_put_rate(s3: S3, size: int, count: int) -> float:
+    """The bytes a second of `count` puts of one object, from a client that does nothing else."""
+    content, path = os.urandom(size), LOGS / "object"
+    path.write_bytes(content)
+    keys = f"{s3.environment['AWS_ACCESS_KEY_ID']}:{s3.environment['AWS_SECRET_ACCESS_KEY']}"
+    # The broker's puts have a signed payload too, which the server checks.
+    signature = "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", keys
+    headers = "--header", f"x-amz-content-sha256: {hashlib.sha256(content).hexdigest()}"
+    parallel = "--parallel", "--parallel-immediate", "--parallel-max", str(PUTS_IN_FLIGHT)
+    urls = f"{s3.environment['AWS_ENDPOINT']}/{BUCKET}/bare/[1-{count}]"
+    began = time.monotonic()
+    options = "--no-progress-meter", "--fail", "--fail-early", "--noproxy", "*"
+    run("curl", *options, *signature, *headers, *parallel, "-T", str(path), urls)
+    return size * count / (time.monotonic() - began)
+
+
+def produce(launcher: Launcher, topic: str, count: int, rate: int, batch_bytes: int) -> tuple[float, str, str]:
+    """Returns the records a second, and the median and the 99th percentile of latency, after a warm-up."""
+    words = "--topic", topic, "--num-records", count, "--bootstrap-server", launcher.address
+    more = "--payload-file", PAYLOAD, "--throughput", rate, "--warmup-records", count // 4
+    sizes = "--command-property", "max.request.size=8000000", f"batch.size={batch_bytes}"
+    printed = tool(launcher, PRODUCER, *words, *more, *sizes)
+    per_second, median, highest = re.findall(r"([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th", printed)[-1]
+    return float(per_second), median, highest
+
+
+def consume(launcher: Launcher, topic: str, count: int) -> float:
+    words = "--topic", topic, "--num-records", count, "--bootstrap-server", launcher.address
+    return float(tool(launcher, CONSUMER, *words).splitlines()[-1].split(",")[-1])
+
+
+def print_row(*cells: object) -> None:
+    print(f"| {' | '.join(map(str, cells))} |", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/clients/diskless-throughput", description=__doc__)
-    parser.add_argument("--records", type=int, default=100_000, metavar="N", help="of a run at full rate (100000)")
+    parser.add_argument("--records", type=int, default=400_000, metavar="N", help="of a run at full rate (400000)")
     records = parser.parse_args().records
     limit(RUN_SECONDS)
-    program, commands, logs = build("diskless", "s3"), {JAVA: JAVA.install()}, WORK / "throughput"
-    shutil.rmtree(logs, ignore_errors=True)
-    logs.mkdir(parents=True)
-    s3 = S3(logs / "minio.log", latency=LATENCY)
+    program, commands = build("diskless", "s3"), {JAVA: JAVA.install()}
+    shutil.rmtree(LOGS, ignore_errors=True)
+    LOGS.mkdir(parents=True)
+    PAYLOAD.write_text("x" * RECORD_BYTES)
+    s3 = S3(LOGS / "minio.log", latency=LATENCY)
 
-    def take_over() -> Launcher:
-        broker = Process("the broker", command(program, s3.environment, f"s3://{BUCKET}"), logs / "broker.log")
-        return Launcher("diskless", commands, f"127.0.0.1:{listen_port(broker)}", logs)
+    def take_over(interval: int) -> Launcher:
+        words = command(program, s3.environment, f"s3://{BUCKET}/broker", "--put-interval-ms", str(interval))
+        broker = Process("the broker", words, LOGS / "broker.log")
+        return Launcher("diskless", commands, f"127.0.0.1:{listen_port(broker)}", LOGS)
 
-    print("partitions  what              records a second  99th percentile, ms  puts a second  puts/MB  gets/MB")
-    for partitions in (10, 1000):
-        launcher, topic = take_over(), f"topic-{partitions}"
+    def requests(count: int, per_second: float) -> list[str]:
+        puts, gets, megabytes = s3.requests["PUT"], s3.requests["GET"], count * RECORD_BYTES / 1e6
+        return [f"{puts * per_second / count:.1f}", f"{puts / megabytes:.2f}", f"{gets / megabytes:.2f}"]
+
+    print_row(*COLUMNS)
+    print_row(*["---"] * len(COLUMNS))
+    # A request has one batch of each partition, and only five are in flight.
+    for interval, partitions, batch_bytes in ((50, 10, 512 << 10), (10, 10, 512 << 10), (50, 1000, 64 << 10)):
+        launcher, topic = take_over(interval), f"topic-{interval}-{partitions}"
         client = launcher(JAVA)
         client.do("create", topic, partitions)
         client.quit()
-        for what, count, rate in (("produce", records, -1), ("produce 1,000/s", 20_000, 1000), ("consume", records, 0)):
-            # A new broker has no entries in memory.
-            launcher = launcher if rate else take_over()
-            words = "--topic", topic, "--num-records", count, "--bootstrap-server", launcher.address
+        for what, count, rate in (("produce", records, -1), ("produce 1,000 a second", 20 * LOW_RATE, LOW_RATE)):
             s3.requests.clear()
-            if rate:
-                more = "--record-size", RECORD_BYTES, "--throughput", rate, "--warmup-records", count // 4
-                sizes = "--command-property", "max.request.size=8000000", "batch.size=65536"
-                printed = tool(launcher, PRODUCER, *words, *more, *sizes)
-                per_second, latency = re.findall(r"([\d.]+) records/sec.* (\d+) ms 99th", printed)[-1]
-            else:
-                per_second, latency = tool(launcher, CONSUMER, *words).splitlines()[-1].split(",")[-1], ""
-            megabytes, seconds = count * RECORD_BYTES / 1e6, count / float(per_second)
-            puts, gets = s3.requests["PUT"], s3.requests["GET"]
-            row = f"{float(per_second):16,.0f}  {latency:>19}  {puts / seconds:13.1f}"
-            print(f"{partitions:10}  {what:16}  {row}  {puts / megabytes:7.2f}  {gets / megabytes:7.2f}", flush=True)
+            per_second, *latencies = produce(launcher, topic, count, rate, batch_bytes)
+            counts, ratio = requests(count, per_second), ""
+            if rate < 0:
+                puts, put_bytes = s3.requests["PUT"], s3.requests["bytes"]
+                ratio = f"{put_bytes * per_second / count / bare_put_rate(s3, put_bytes // puts, puts):.2f}×"
+            print_row(interval, f"{partitions:,}", what, f"{per_second:,.0f}", *latencies, *counts, ratio)
+        # A new broker has no objects in memory.
+        launcher = take_over(interval)
+        s3.requests.clear()
+        per_second = consume(launcher, topic, records)
+        gets = requests(records, per_second)[-1]
+        print_row(interval, f"{partitions:,}", "consume", f"{per_second:,.0f}", *[""] * 4, gets, "")
 
 
 main()

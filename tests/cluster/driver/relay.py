@@ -1,4 +1,4 @@
-"""Three processes of `tests/cluster/relay`: the floor for the cost of a replicated batch."""
+"""Processes of `tests/cluster/relay`: the floor for the cost of a batch."""
 
 import json
 import socket
@@ -38,19 +38,20 @@ def send_pipelined(connection: socket.socket, requests: Iterable[bytes], receive
 
 
 class Relays:
-    """A leader with two followers, and a connection to it."""
+    """A leader with its followers, and a connection to it."""
 
-    def __init__(self, program: Path, mode: str, directory: Path) -> None:
+    def __init__(self, program: Path, mode: str, directory: Path, followers: int = 2) -> None:
         # The leader is the first.
         self.processes: list[Process] = []
 
-        def start(*followers: str) -> str:
-            path = directory / f"relay-{mode}-{len(self.processes)}"
-            command = [str(program), mode, str(path), *followers]
+        def start(*ports: str) -> str:
+            path = directory / f"relay-{mode}-{followers}-{len(self.processes)}"
+            command = [str(program), mode, str(path), *ports]
             self.processes.insert(0, Process(path.name, command, path.with_suffix(".log")))
             return self.processes[0].until(time.monotonic() + 60)
 
-        self._leader = socket.create_connection(("127.0.0.1", int(start(start(), start()))), 60)
+        ports = [start() for _ in range(followers)]
+        self._leader = socket.create_connection(("127.0.0.1", int(start(*ports))), 60)
 
     def send(self, batches: Iterable[bytes]) -> None:
         send_pipelined(self._leader, batches, lambda: wire.receive(self._leader, 8))

@@ -1,4 +1,4 @@
-"""The steps that one replicated batch costs a leader and a follower: system calls, context switches, allocations."""
+"""The steps that one batch costs a leader, a follower or a single broker: system calls, switches, allocations."""
 
 import socket
 import struct
@@ -21,7 +21,10 @@ TOPIC = "counted"
 BATCHES = 20_000
 # What the Java producer puts into its default of 16 kB.
 RECORDS, RECORD_BYTES = 148, 100
-SYSTEM_CALLS = "recvfrom", "sendto", "write", "writev", "pread64", "preadv2", "epoll_wait", "futex", "sched_yield"
+SYSTEM_CALLS = (
+    *("recvfrom", "sendto", "write", "writev", "pread64", "preadv2"),
+    *("epoll_wait", "futex", "sched_yield", "mprotect"),
+)
 EVENTS = {"context switches": "context-switches", "system calls": "raw_syscalls:sys_enter"} | {
     f"of these `{name}`": f"syscalls:sys_enter_{name}" for name in SYSTEM_CALLS
 }
@@ -93,6 +96,10 @@ def count_brokers(program: Path, batch: bytes, directory: Path, configs: Configs
     cluster = Cluster(Site(new_uuid(), directory, configs), counting_allocations(program, directory), 1, configs)
     brokers = cluster.add(ours=(11, 12, 13))
     cluster.create(TOPIC, replicas=[[it.id for it in brokers]])
+    return count_produces([it.process for it in brokers[:2]], brokers[0].port, batch, directory)
+
+
+def count_produces(processes: list[Process], port: int, batch: bytes, directory: Path) -> list[Steps]:
     # Version 7 of Produce, with acks=all.
     body = struct.pack(">hhii", -1, -1, 30_000, 1) + wire.encoded(TOPIC) + struct.pack(">iii", 1, 0, len(batch))
     request = wire.framed(wire.request(0, 7, body + batch))
@@ -101,9 +108,9 @@ def count_brokers(program: Path, batch: bytes, directory: Path, configs: Configs
         if error := struct.unpack_from(">h", wire.receive_frame(leader), 16 + len(wire.encoded(TOPIC)))[0]:
             raise Died(f"a batch has failed with the error code {error}")
 
-    with socket.create_connection(("127.0.0.1", brokers[0].port), 60) as leader:
+    with socket.create_connection(("127.0.0.1", port), 60) as leader:
         send = partial(send_pipelined, leader, [request] * BATCHES, receive)
-        return count([it.process for it in brokers[:2]], send, directory)
+        return count(processes, send, directory)
 
 
 def measure_steps(program: Path, relay: Path, directory: Path, configs: Configs) -> dict[str, Steps]:
@@ -115,6 +122,20 @@ def measure_steps(program: Path, relay: Path, directory: Path, configs: Configs)
         measured[f"{mode}ing relay"] = count(relays.processes[:2], partial(relays.send, [batch] * BATCHES), directory)
     roles = "leader", "follower"
     return {f"{name}: {role}": it for name, steps in measured.items() for role, it in zip(roles, steps, strict=True)}
+
+
+def measure_single(program: Path, relay: Path, directory: Path) -> dict[str, Steps]:
+    """Returns the columns for `exactly_once` and for a relay without followers. Neither syncs its file."""
+    batch = new_batch()
+    command = [str(counting_allocations(program, directory)), f"--data-dir={directory / 'single'}", "0"]
+    broker = Process("exactly_once", command, directory / "single.log")
+    port = int(broker.until(time.monotonic() + 60).rpartition(":")[2])
+    wire.metadata(port, create=TOPIC)
+    (ours,) = count_produces([broker], port, batch, directory)
+    broker.kill()
+    relays = Relays(counting_allocations(relay, directory), "push", directory, followers=0)
+    (bare,) = count(relays.processes, partial(relays.send, [batch] * BATCHES), directory)
+    return {"`exactly_once`": ours, "relay": bare}
 
 
 def print_steps(columns: dict[str, Steps]) -> None:

@@ -18,7 +18,7 @@ from measurement import CONFIGS, DIRECTORY, IDS, brokers, clear, create_partitio
 from programs import build, limit
 from relay import MODES, Relays, build_baseline
 from security import ADMIN, SecuredCluster
-from steps import measure_steps, print_steps
+from steps import measure_single, measure_steps, print_steps
 
 TOPIC = "measured"
 RECORD_BYTES = 100
@@ -203,14 +203,22 @@ def print_table(kafka: Figures, ours: Figures, relays: list[Figures], partitions
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/cluster/throughput", description=__doc__)
-    parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
+    parser.add_argument("--program", type=Path, metavar="PATH", help="the broker, if it is built already")
     parser.add_argument("--records", type=int, default=1_500_000, metavar="N", help="at the peak rate (1,500,000)")
     parser.add_argument("--seconds", type=int, default=8, metavar="N", help="of each timed phase (8)")
     parser.add_argument("--partitions", type=int, default=1_000, metavar="N", help="of the idle cluster (1,000)")
     parser.add_argument("--only-produce", action="store_true", help="only the first rows, and without Kafka's brokers")
     parser.add_argument("--only-steps", action="store_true", help="only the table of the steps of one batch")
+    parser.add_argument("--single", action="store_true", help="instead, the steps of a batch in exactly_once.rs")
     options = parser.parse_args()
     limit(3600)
+    if options.single:
+        program, relay_program = options.program or build("exactly_once"), build_baseline("relay")
+        DIRECTORY.parent.mkdir(parents=True, exist_ok=True)
+        clear()
+        print_steps(measure_single(program.resolve(), relay_program, DIRECTORY))
+        clear()
+        return
     java.install()
     options.program, relay_program = options.program or build("broker"), build_baseline("relay")
     if not options.only_steps:
