@@ -30,12 +30,8 @@ mod coordinator_compaction;
 mod events;
 mod host_mistakes;
 #[cfg(feature = "wire")]
-#[allow(
-    clippy::std_instead_of_alloc,
-    clippy::std_instead_of_core,
-    dead_code,
-    reason = "other simulations share it, and use the rest"
-)]
+#[allow(dead_code, reason = "other simulations use the rest")]
+#[allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "shared")]
 #[path = "../support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod internal_topics;

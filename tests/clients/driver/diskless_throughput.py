@@ -6,7 +6,6 @@ import os
 import re
 import shutil
 import time
-from pathlib import Path
 
 from diskless import BUCKET, S3, command, listen_port
 from kinds import JAVA, WORK
