@@ -132,24 +132,22 @@ fn topics_change_between_the_steps_of_a_checkpoint() {
 
 #[test]
 fn no_poll_copies_more_than_a_part_of_a_coordinator() {
-    const GROUPS: i64 = 16;
+    const GROUPS: u64 = 16;
     const PARTITIONS: i32 = 100;
-    let mut first = Host::new(config());
-    first.add_topic("orders", PARTITIONS, &[]);
+    let mut config = config();
+    // The checkpoint begins after the topic, the large commits, and the first small one.
+    config.checkpoint_writes = GROUPS + 2;
+    let mut host = Host::new(config);
+    host.add_topic("orders", PARTITIONS, &[]);
     for group in 0..GROUPS {
         let mut request = offset_commit(&group.to_string(), "orders", 0, 7);
         let metadata = Some(text(&"m".repeat(4_000)));
         let partition = request.topics[0].partitions.remove(0).with_committed_metadata(metadata);
         let partitions = (0..PARTITIONS).map(|it| partition.clone().with_partition_index(it));
         request.topics[0].partitions.extend(partitions);
-        first.request(OFFSET_COMMIT, request);
+        host.request(OFFSET_COMMIT, request);
     }
-    let mut config = config();
-    config.checkpoint_writes = 1;
-    let mut host = Host::unloaded(config, first.store.clone());
-    while !host.is_ready {
-        host.poll_once().unwrap();
-    }
+    assert!(host.created("checkpoints/").is_empty());
     // These change records that are encoded already, and records that are not.
     let client = host.broker.connect([127, 0, 0, 1].into()).unwrap();
     let mut commits = (0..GROUPS).map(|group| offset_commit(&group.to_string(), "orders", 0, 8));
