@@ -440,13 +440,14 @@ impl Broker {
     /// Pass the same clock each time: a new [`SystemClock`](crate::SystemClock) starts at zero.
     ///
     /// It costs what these requests cost. Decompression goes in steps of about 32 MiB, in which producers
-    /// take turns. Timeouts, retention and checkpoints go in steps too: of 1,024 partitions, and about 1 MiB
-    /// of a checkpoint. These are not split:
+    /// take turns. A step also has at most 16 timeouts of each coordinator, 1,024 partitions of retention or
+    /// of a checkpoint, and about 1 MiB of a checkpoint. These are not split:
     ///
     /// - the producers and aborted transactions of one partition;
     /// - a checkpoint's lists of the topics, of the writes to delete, and of the batches that no object of
     ///   the index has yet;
-    /// - the removal of the batches and committed offsets that a deletion leaves behind.
+    /// - the removal of the batches and committed offsets that a deletion leaves behind;
+    /// - the search of retention by time through a partition's batches that have no timestamp.
     ///
     /// # Errors
     /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its
