@@ -33,7 +33,7 @@ def clear() -> None:
     """Ends the last cluster, and deletes its files."""
     kill_all()
     shutil.rmtree(DIRECTORY, ignore_errors=True)
-    DIRECTORY.mkdir()
+    DIRECTORY.mkdir(parents=True)
 
 
 def new_cluster(program: Path, kind: str) -> Cluster:

@@ -214,7 +214,6 @@ def main() -> None:
     limit(3600)
     if options.single:
         program, relay_program = options.program or build("exactly_once"), build_baseline("relay")
-        DIRECTORY.parent.mkdir(parents=True, exist_ok=True)
         clear()
         print_steps(measure_single(program.resolve(), relay_program, DIRECTORY))
         clear()
