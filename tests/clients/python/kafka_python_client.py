@@ -4,7 +4,8 @@ import logging
 import sys
 
 import commands
-from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import KafkaProducer, TopicPartition
+from kafka_python_closing import AdminClient, Consumer
 
 
 class Client:
@@ -15,7 +16,7 @@ class Client:
         self._consume("read_uncommitted")
 
     def _consume(self, isolation):
-        self._consumer = KafkaConsumer(
+        self._consumer = Consumer(
             bootstrap_servers=self._broker,
             auto_offset_reset="earliest",
             fetch_max_wait_ms=20,
@@ -24,15 +25,15 @@ class Client:
         )
 
     def create(self, topic, partitions):
-        with KafkaAdminClient(bootstrap_servers=self._broker) as admin:
+        with AdminClient(bootstrap_servers=self._broker) as admin:
             admin.create_topics({topic: {"num_partitions": partitions, "replication_factor": 1}})
 
     def delete(self, topic):
-        with KafkaAdminClient(bootstrap_servers=self._broker) as admin:
+        with AdminClient(bootstrap_servers=self._broker) as admin:
             admin.delete_topics([topic])
 
     def topics(self):
-        with KafkaAdminClient(bootstrap_servers=self._broker) as admin:
+        with AdminClient(bootstrap_servers=self._broker) as admin:
             return admin.list_topics()
 
     def produce(self, topic, values):

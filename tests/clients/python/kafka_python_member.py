@@ -4,12 +4,12 @@ import logging
 import sys
 
 import member
-from kafka import KafkaConsumer
+from kafka_python_closing import Consumer
 
 
 class Member:
     def __init__(self, group, _, broker):
-        self._consumer = KafkaConsumer(bootstrap_servers=broker, group_id=group, auto_offset_reset="earliest")
+        self._consumer = Consumer(bootstrap_servers=broker, group_id=group, auto_offset_reset="earliest")
 
     def subscribe(self, topics):
         self._consumer.subscribe(topics)
