@@ -82,6 +82,15 @@ def explains(expected: str | After, log: Path, logged_at: float | None, entry: s
     return re.search(expected, entry) is not None
 
 
+def summary_of(entry: str) -> str:
+    """Its first two lines and its exception, without numbers, so that similar entries are listed once."""
+    lines = entry.splitlines()
+    # Python prints the exception after the stack trace, whose lines are indented.
+    unindented = [line for line in lines[1:] if not line[:1].isspace()]
+    shown = dict.fromkeys(lines[:2] + unindented[:1])
+    return re.sub(r"\d+", "N", " | ".join(shown)[:400])
+
+
 def check_logs(report: Report, expected: Iterable[str | After]) -> None:
     """Checks what was logged since the last check against these regular expressions, and counts their matches."""
     patterns = dict.fromkeys(expected)
@@ -99,9 +108,7 @@ def check_logs(report: Report, expected: Iterable[str | After]) -> None:
                 reasons = [str(it) for it in patterns if explains(it, log, logged_at, entry)]
                 matches.update(reasons)
                 if not reasons:
-                    # Entries that differ only in numbers are listed once.
-                    summary = re.sub(r"\d+", "N", " | ".join(entry.splitlines()[:2])[:400])
-                    found[f"{log.name}: {summary}"] += 1
+                    found[f"{log.name}: {summary_of(entry)}"] += 1
         return found, matches, ends
 
     found, matches, ends = unexpected()
