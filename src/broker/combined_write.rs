@@ -97,6 +97,9 @@ impl<T> CombinedWrite<T> {
     /// Returns the results that do not depend on the write, and the write if any batch is new. It
     /// keeps the other results: of the new batches, of their retries, and the errors of their
     /// producers that clients do not retry.
+    ///
+    /// One check differs, since batches wait here: an `Admitted` of an earlier log or leader epoch gives
+    /// `NOT_ENOUGH_REPLICAS`, which clients retry, and not `INVALID_TXN_STATE`.
     #[must_use = "a log whose write is dropped needs recovery"]
     pub fn begin<'a>(
         log: &mut PartitionLog,

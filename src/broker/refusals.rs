@@ -8,7 +8,7 @@ use super::validation::ValidBatch;
 use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
 #[cfg(feature = "wire")]
-use crate::producer::{Append, ProducerEntry, RefusedBatches};
+use crate::producer::{Append, RefusedBatches};
 use crate::producer::{BatchSequence, ProducerAppendError};
 use crate::time::Timestamp;
 
@@ -50,7 +50,7 @@ impl PartitionLog {
         // The log may have the same refusal. Its time must not begin only when the connection's ends.
         let batch = producer_batch(header, data_content(header));
         self.producers.check_order_in(staged, &batch, now)?;
-        Ok(refused.check(sequence, self.producer_after(staged, sequence.producer_id))?)
+        Ok(refused.check(sequence, self.producers.producer_after(staged, sequence.producer_id))?)
     }
 
     /// Fails if a produced batch would overtake the one that its connection has begun before it.
@@ -62,24 +62,13 @@ impl PartitionLog {
         staged: Option<&Append>,
         now: Timestamp,
     ) -> Result<(), LogError> {
-        if predecessor.is_settled_in(self.producer_after(staged, header.producer_id)) {
+        if predecessor.is_settled_in(self.producers.producer_after(staged, header.producer_id)) {
             return Ok(());
         }
         // A batch that the log holds back anyway is no refusal of its own.
         let batch = producer_batch(header, data_content(header));
         self.producers.check_order_in(staged, &batch, now)?;
         Err(LogError::Storage { code: ErrorCode::NotEnoughReplicas })
-    }
-
-    /// The entry of a producer after the `staged` batches.
-    #[cfg(feature = "wire")]
-    fn producer_after<'a>(
-        &'a self,
-        staged: Option<&'a Append>,
-        producer_id: i64,
-    ) -> Option<&'a ProducerEntry> {
-        let staged = staged.and_then(|it| it.staged_entry(producer_id));
-        staged.or_else(|| self.producers.producer(producer_id))
     }
 
     /// Remembers that a produced batch gets this error. Returns the error for the response.

@@ -29,6 +29,15 @@ impl ProducerStates {
         Append { pending: PendingChanges::MultiBatch(Box::default()), ..self.begin(Origin::Client) }
     }
 
+    /// The entry of a producer, after its batches in a combined `append` if there is one.
+    pub(crate) fn producer_after<'a>(
+        &'a self,
+        append: Option<&'a Append>,
+        producer_id: i64,
+    ) -> Option<&'a ProducerEntry> {
+        append.and_then(|it| it.staged_entry(producer_id)).or_else(|| self.producer(producer_id))
+    }
+
     /// Checks the limit for a known producer that the new ones before it may evict. Its batch would
     /// then add it again, also if all the others have a transaction open.
     pub(crate) fn check_room(

@@ -182,12 +182,13 @@ impl<K: Ord> Refusals<K> {
 
     /// Remembers a batch that was held back, since the next one must not overtake it either once the
     /// refused batch has come by replication. It ends with that refusal, so it renews nothing.
-    pub(crate) fn insert_held_back(&mut self, key: &K, batch: BatchSequence) {
-        let Some(batches) = self.0.get_mut(key) else { return };
+    /// Returns whether there is such a refusal.
+    pub(crate) fn insert_held_back(&mut self, key: &K, batch: BatchSequence) -> bool {
+        let Some(batches) = self.0.get_mut(key) else { return false };
         let earlier = batches.0.iter().filter(|it| it.batch.precedes(batch));
-        if let Some(&cause) = earlier.max_by_key(|it| it.deadline) {
-            batches.insert(Refusal { batch, is_held_back: true, ..cause });
-        }
+        let Some(&cause) = earlier.max_by_key(|it| it.deadline) else { return false };
+        batches.insert(Refusal { batch, is_held_back: true, ..cause });
+        true
     }
 
     /// Keeps the refusals of one key for which `keep` is true, and returns them.
@@ -271,15 +272,16 @@ impl ProducerStates {
         now: Timestamp,
     ) -> Result<(), ProducerAppendError> {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
-        let staged = append.and_then(|it| it.staged_entry(batch.producer_id));
-        let entry = staged.or_else(|| self.table.get(batch.producer_id));
         let holds = |it: &mut Refusal| it.holds_at(now) && it.outlasts(sequence);
         if let Some(refused) = self.refusals.retain_of(&batch.producer_id, holds) {
-            let order = refused.check(sequence, entry);
-            return order
-                .inspect_err(|_| self.refusals.insert_held_back(&batch.producer_id, sequence));
+            let order = refused.check(sequence, self.producer_after(append, batch.producer_id));
+            if order.is_err() {
+                self.refusals.insert_held_back(&batch.producer_id, sequence);
+            }
+            return order;
         }
         let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
+        let entry = self.producer_after(append, batch.producer_id);
         match unremembered.as_ref().and_then(|it| it.0.first()) {
             // Any gap may be a batch that was refused beyond the limit.
             Some(&Refusal { code, .. }) if leaves_gap(entry, batch) => {
@@ -410,6 +412,18 @@ mod tests {
             assert!(try_refuse(&mut refusals, 7, NOW));
             refusals.settle(&7, sequence(7, appended));
             assert_eq!(refusals.is_empty(), is_settled, "{appended}");
+        }
+    }
+
+    #[test]
+    fn a_batch_is_remembered_as_held_back_only_behind_a_refusal_of_its_producer() {
+        for (producer_id, next, has_cause) in [(7, 6, true), (7, 5, false), (8, 6, false)] {
+            let mut refusals = Refusals::default();
+            assert!(try_refuse(&mut refusals, 7, NOW));
+            let batch = sequence(producer_id, next);
+            assert_eq!(refusals.insert_held_back(&producer_id, batch), has_cause, "{batch:?}");
+            refusals.settle(&7, sequence(7, 5));
+            assert_eq!(refusals.is_empty(), !has_cause, "{batch:?}");
         }
     }
 

@@ -56,6 +56,8 @@ struct Host {
     write: Option<CombinedAppend<Caller>>,
     writes: usize,
     last_request: i32,
+    /// Whether the next transaction verification gets no response.
+    loses_verification: bool,
     now: Timestamp,
 }
 
@@ -70,6 +72,7 @@ impl Host {
             write: None,
             writes: 0,
             last_request: 0,
+            loses_verification: false,
             now: NOW,
         };
         host.recover();
@@ -107,6 +110,10 @@ impl Host {
                     let append =
                         call.validate(&LogValidator::default(), self.now, &mut |_, _| None);
                     self.waiting.push(((client, request, id), append));
+                }
+                Call::Admission(call) if core::mem::take(&mut self.loses_verification) => {
+                    let lost = AdmissionOutcome::failed(ErrorCode::NetworkException);
+                    exchange.complete(id, call.finish_remote([lost]));
                 }
                 Call::Admission(call) => {
                     let added = AdmissionOutcome::from(TransactionResponse::AddPartitions(Ok(())));
@@ -320,13 +327,90 @@ fn a_batch_follows_its_predecessor_across_the_last_sequence_but_not_into_a_new_e
     }
 }
 
-const CLIENTS: usize = 3;
+#[test]
+fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended() {
+    use ErrorCode::KafkaStorageError;
+    for is_transactional in [false, true] {
+        let mut host = Host::new();
+        let write_all = |host: &mut Host, outcome| {
+            while !host.waiting.is_empty() {
+                host.begin_write(usize::MAX);
+                host.end_write(outcome);
+            }
+            host.errors(7)
+        };
+        host.receive(7, record(7, 0, is_transactional));
+        assert_eq!(write_all(&mut host, Outcome::Refused), [KafkaStorageError]);
+        (0..2).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
+        // The first batch of a transaction is overtaken during its verification.
+        if !is_transactional {
+            host.waiting.reverse();
+        }
+        assert_eq!(write_all(&mut host, Outcome::Stored), [ErrorCode::None, KafkaStorageError]);
+        // The client has sent this one before it got those responses.
+        host.receive(7, record(7, 2, is_transactional));
+        assert_eq!(write_all(&mut host, Outcome::Stored), [KafkaStorageError]);
+        (1..3).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
+        assert_eq!(write_all(&mut host, Outcome::Stored), [ErrorCode::None; 2]);
+        assert_eq!(host.values(7), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_batch_that_only_the_log_has_held_back_is_not_overtaken_in_the_next_log() {
+    let mut host = Host::new();
+    let write = |host: &mut Host, sequence, outcome| {
+        host.receive(7, record(7, sequence, false));
+        host.begin_write(usize::MAX);
+        host.end_write(outcome);
+        host.errors(7)
+    };
+    assert_eq!(write(&mut host, 0, Outcome::Refused), [ErrorCode::KafkaStorageError]);
+    // The client gives that batch up, and goes on in the same epoch on a new connection.
+    host.connections.clear();
+    assert_eq!(write(&mut host, 1, Outcome::Stored), [ErrorCode::KafkaStorageError]);
+    host.recover();
+    assert_eq!(write(&mut host, 2, Outcome::Stored), [ErrorCode::KafkaStorageError]);
+    for sequence in [1, 2] {
+        assert_eq!(write(&mut host, sequence, Outcome::Stored), [ErrorCode::None]);
+    }
+    assert_eq!(host.values(7), [1, 2]);
+}
+
+/// The library of each client, and whether its batches are one open transaction.
+const KINDS: [(Library, bool); 4] = [
+    (Library::Librdkafka, false),
+    (Library::Librdkafka, true),
+    (Library::Java, false),
+    (Library::Java, true),
+];
+const CLIENTS: usize = KINDS.len();
 const BATCHES: usize = 12;
+
+/// A producer, and what is in transit on its connection.
+struct Client {
+    producer: IdempotentProducer,
+    is_transactional: bool,
+    requests: VecDeque<Vec<u8>>,
+    /// `None` closes the connection.
+    responses: VecDeque<Option<ErrorCode>>,
+}
+
+impl Client {
+    fn new((library, is_transactional): (Library, bool)) -> Self {
+        let mut producer = IdempotentProducer::new(library, 1);
+        (0..BATCHES).for_each(|_| producer.send(0, 1, i64::MAX, false));
+        Self { producer, is_transactional, requests: VecDeque::new(), responses: VecDeque::new() }
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    Send(usize),
+    /// The client sends as many requests as it may, up to this count.
+    Send(usize, usize),
+    ReceiveRequest(usize),
     Respond(usize),
+    ReceiveResponse(usize),
     Disconnect(usize),
     /// The broker has no log for the newest waiting append.
     NoLog,
@@ -336,43 +420,67 @@ enum Event {
     EndWrite(Outcome),
     /// A log without a write in progress is replaced.
     Recover,
+    LoseVerification,
+    /// More time passes than a refusal holds batches back.
+    Stall,
 }
 
-fn event() -> impl Strategy<Value = Event> {
+/// Most events are of one client, so that its requests meet.
+fn event(busy: usize) -> impl Strategy<Value = Event> {
+    let client = move || prop_oneof![3 => Just(busy), 1 => 0..CLIENTS];
     prop_oneof![
-        12 => (0..CLIENTS).prop_map(Event::Send),
-        8 => (0..CLIENTS).prop_map(Event::Respond),
-        1 => (0..CLIENTS).prop_map(Event::Disconnect),
+        8 => (client(), 1..=IN_FLIGHT).prop_map(|(client, count)| Event::Send(client, count)),
+        12 => client().prop_map(Event::ReceiveRequest),
+        16 => client().prop_map(Event::Respond),
+        12 => client().prop_map(Event::ReceiveResponse),
+        1 => client().prop_map(Event::Disconnect),
         1 => Just(Event::NoLog),
-        1 => Just(Event::Overtake),
-        4 => (1..8_usize).prop_map(Event::BeginWrite),
-        2 => Just(Event::EndWrite(Outcome::Stored)),
-        1 => Just(Event::EndWrite(Outcome::Refused)),
+        3 => Just(Event::Overtake),
+        8 => (1..8_usize).prop_map(Event::BeginWrite),
+        4 => Just(Event::EndWrite(Outcome::Stored)),
+        2 => Just(Event::EndWrite(Outcome::Refused)),
         1 => (0..4_usize).prop_map(|it| Event::EndWrite(Outcome::Unknown(it))),
         1 => Just(Event::Recover),
+        1 => Just(Event::LoseVerification),
+        1 => Just(Event::Stall),
     ]
 }
 
-fn apply(event: Event, host: &mut Host, clients: &mut [IdempotentProducer]) {
+fn apply(event: Event, host: &mut Host, clients: &mut [Client]) {
     host.now = host.now.saturating_add(20);
     let now = host.now.millis_since(NOW);
     match event {
-        Event::Send(client) => {
-            if let Some((_, attempts)) = clients[client].next_request(&[Some(BROKER)], now) {
+        Event::Send(index, count) => {
+            let Client { producer, is_transactional, requests, .. } = &mut clients[index];
+            let sent = core::iter::from_fn(|| producer.next_request(&[Some(BROKER)], now));
+            requests.extend(sent.take(count).map(|(_, attempts)| {
                 let Attempt { records, epoch, sequence, .. } = &attempts[0];
-                let producer = ProducerKey::new(client as i64, *epoch);
-                host.receive(client, batch(producer, *sequence, false, records.start as i64));
+                let key = ProducerKey::new(index as i64, *epoch);
+                batch(key, *sequence, *is_transactional, records.start as i64)
+            }));
+        }
+        Event::ReceiveRequest(index) => {
+            if let Some(records) = clients[index].requests.pop_front() {
+                host.receive(index, records);
             }
         }
-        Event::Respond(client) => match host.respond(client).as_ref().map(error) {
-            Some(Some(code)) => clients[client].handle_response(BROKER, |_| code, now),
-            Some(None) => apply(Event::Disconnect(client), host, clients),
+        Event::Respond(index) => {
+            clients[index].responses.extend(host.respond(index).as_ref().map(error));
+        }
+        Event::ReceiveResponse(index) => match clients[index].responses.pop_front() {
+            Some(Some(code)) => clients[index].producer.handle_response(BROKER, |_| code, now),
+            Some(None) => apply(Event::Disconnect(index), host, clients),
             None => {}
         },
-        Event::Disconnect(client) => {
-            host.connections.remove(&client);
-            clients[client].handle_disconnect(BROKER, now);
+        Event::Disconnect(index) => {
+            host.connections.remove(&index);
+            let Client { producer, requests, responses, .. } = &mut clients[index];
+            requests.clear();
+            responses.clear();
+            producer.handle_disconnect(BROKER, now);
         }
+        Event::Stall => host.now = host.now.saturating_add(61_000),
+        Event::LoseVerification => host.loses_verification = true,
         Event::NoLog => {
             let reply = |(caller, _)| (caller, ErrorCode::NotLeaderOrFollower.into());
             let replies = host.waiting.pop().map(reply).into_iter().collect();
@@ -387,27 +495,29 @@ fn apply(event: Event, host: &mut Host, clients: &mut [IdempotentProducer]) {
 }
 
 proptest! {
-    #![proptest_config(cases(200))]
+    #![proptest_config(cases(400))]
 
     #[test]
     fn what_a_client_reports_as_delivered_is_stored_once_and_in_order(
-        events in prop::collection::vec(event(), 0..200),
+        events in (0..CLIENTS).prop_flat_map(|busy| prop::collection::vec(event(busy), 0..400)),
     ) {
         let mut host = Host::new();
-        let libraries: [_; CLIENTS] = [Library::Librdkafka, Library::Librdkafka, Library::Java];
-        let mut clients = libraries.map(|library| IdempotentProducer::new(library, 1));
-        for client in &mut clients {
-            (0..BATCHES).for_each(|_| client.send(0, 1, i64::MAX, false));
-        }
-        let turns = (0..CLIENTS).flat_map(|it| [Event::Send(it), Event::Respond(it)]);
+        let mut clients = KINDS.map(Client::new);
+        let turns = (0..CLIENTS).flat_map(|it| {
+            let request = [Event::Send(it, 1), Event::ReceiveRequest(it)];
+            request.into_iter().chain([Event::Respond(it), Event::ReceiveResponse(it)])
+        });
         let round = turns.chain([Event::BeginWrite(usize::MAX), Event::EndWrite(Outcome::Stored)]);
-        for event in events.into_iter().chain(round.cycle().take(40 * BATCHES)) {
+        let rounds = core::iter::repeat_n(round, 8 * BATCHES).flatten();
+        for event in events.into_iter().chain(rounds) {
             apply(event, &mut host, &mut clients);
         }
-        for (index, client) in clients.iter().enumerate() {
-            prop_assert!(client.is_flushed());
-            prop_assert_eq!(client.check(0, &host.values(index)), Ok(()));
-            prop_assert_eq!(client.new_epochs(), 0);
+        for (index, Client { producer, .. }) in clients.iter().enumerate() {
+            prop_assert!(producer.is_flushed());
+            prop_assert_eq!(producer.check(0, &host.values(index)), Ok(()));
+            // So librdkafka gets no `OUT_OF_ORDER_SEQUENCE_NUMBER`. Java may: it sends a new batch
+            // behind a retry while those between them are in flight, and retries that one too.
+            prop_assert_eq!(producer.new_epochs(), 0);
         }
     }
 }

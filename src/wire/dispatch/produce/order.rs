@@ -22,7 +22,7 @@ use crate::wire::dispatch::Context;
 /// the second is stored, librdkafka reports both as delivered. A log [remembers its
 /// refusals](crate::producer#refusals), but the broker may not know the topic yet, or have no log
 /// for it, or replace the log. This value remembers all retriable errors of the connection, by the
-/// same rules.
+/// same rules. A batch that its log has held back for a refusal on another connection counts as refused.
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
@@ -167,8 +167,11 @@ impl ProduceOrder {
             if self.is_closed {
                 break;
             }
-            if exchange.write_at(position).is_some_and(|it| it.is_after_refusal) {
-                self.refusals.insert_held_back(&key, sequence);
+            // Only the log may have the refusal that has held a batch back, or an earlier request may
+            // have settled it since. The batch then needs its own, or the next one could overtake it.
+            if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
+                && self.refusals.insert_held_back(&key, sequence)
+            {
                 // The client has given the earlier batch up, or this request has waited that long to
                 // be read. In both cases it gets on with a new connection, and loses nothing.
                 self.is_closed = has_old_refusal;
