@@ -219,3 +219,24 @@ fn idle_groups_add_no_work_to_a_produce() {
         assert_eq!(clients.host.request(1, consumer_join(name, &["orders"])).error_code, 0);
     });
 }
+
+#[test]
+fn a_slow_reader_above_the_memory_limit_adds_no_work_to_a_produce() {
+    let [usual, above_limit] = [false, true].map(|has_slow_reader| {
+        let mut clients = Clients::new();
+        clients.host.config.connections_max = 10;
+        clients.host.config.response_bytes_max = 4_000;
+        clients.host.reload();
+        let [producer, reader] = [clients.connect(), clients.connect()];
+        clients.produce(producer, 1, RECORDS);
+        if has_slow_reader {
+            clients.host.send(reader, FETCH, fetch("orders", &[(0, 0)]));
+            assert!(clients.host.broker.stats().response_bytes > 2 * 4_000);
+        }
+        let cost = clients.steady_produce(1, 1);
+        assert!(!clients.host.is_closed(reader));
+        cost
+    });
+    // A search for slow readers would allocate their list.
+    assert_eq!(above_limit, usual);
+}

@@ -3,7 +3,8 @@
 use crate::client::{FETCH, PRODUCE, batch, committed_records, error, fetch, produced};
 use crate::coordinator_client::{TRANSACTION_TIMEOUT_MS, TRANSACTIONS, join_group};
 use crate::host::{Host, config};
-use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::standalone::BrokerStats;
+use kafka_coordination::{Clock, ErrorCode};
 use std::time::Duration;
 
 const MINUTE_MS: i64 = 60_000;
@@ -118,4 +119,39 @@ fn a_rebalance_ends_without_a_silent_member_and_the_other_expires() {
     assert_eq!((joined.generation_id, joined.members.len()), (2, 1));
     host.advance(MINUTE_MS);
     assert_eq!(host.broker.stats().groups.members, 0);
+}
+
+/// Asserts that a step ends at most 16 of what `count` counts, and that the next steps end the rest.
+#[track_caller]
+fn assert_times_out_in_steps(host: &mut Host, count: fn(BrokerStats) -> u64) {
+    assert_eq!(count(host.broker.stats()), 40);
+    host.clock.advance(MINUTE_MS);
+    host.poll_once().unwrap();
+    let ended = 40 - count(host.broker.stats());
+    assert!((1..=16).contains(&ended), "{ended}");
+    assert!(host.broker.next_deadline().is_some_and(|it| it <= host.clock.monotonic()));
+    host.poll();
+    assert_eq!(count(host.broker.stats()), 0);
+}
+
+#[test]
+fn many_members_expire_in_steps() {
+    let mut host = Host::new(config());
+    for index in 0..40 {
+        assert_eq!(host.request(3, join_group(&format!("g-{index}"))).error_code, 0);
+    }
+    assert_times_out_in_steps(&mut host, |stats| stats.groups.members);
+}
+
+#[test]
+fn many_transactions_time_out_in_steps() {
+    let mut host = Host::with_orders(config());
+    for index in 0..40 {
+        let producer = host.start_producer(Some(format!("t-{index}").leak()));
+        host.produce_as(producer, 0, "late").unwrap();
+    }
+    // A transaction counts as ongoing until its abort is stored.
+    assert_times_out_in_steps(&mut host, |BrokerStats { transactions, .. }| {
+        (transactions.ongoing - transactions.pending_writes) as u64
+    });
 }

@@ -99,6 +99,10 @@ impl Connection {
         self.unstarted.len() + started + self.unsent.len()
     }
 
+    fn unsent_bytes(&self) -> usize {
+        self.unsent.iter().map(|(bytes, _)| bytes).sum()
+    }
+
     /// The API key of the next request, if it may start. A `Produce` may pass the wait of others for their
     /// commit, so that one write carries all that the client has in flight.
     fn next_api(&self) -> Option<i16> {
@@ -137,6 +141,8 @@ pub(super) struct Connections {
     slow_reader_check: Option<Monotonic>,
     /// The size of the reads in progress, and of each connection's `read_bytes` and `unsent`.
     pub(super) response_bytes: usize,
+    /// Whether that is twice its limit though the slow readers are closed.
+    stays_over_limit: bool,
 }
 
 impl Connections {
@@ -345,7 +351,6 @@ impl Broker {
     fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
         let Some(mut connection) = self.connections.take(id) else { return };
         dequeue(&mut connection);
-        let earlier_response_bytes = self.connections.response_bytes;
         let last_activity = *connection.last_activity.get_or_insert(self.now);
         let idle_deadline = last_activity.saturating_add(self.config.connection_idle_ms);
         match self.advance_connection(&mut connection) {
@@ -380,14 +385,17 @@ impl Broker {
         let deadline = connection.deadline.map_or(deadline, |it| it.min(deadline));
         reschedule(&mut self.connections.deadlines, id, &mut connection.deadline, Some(deadline));
         reschedule(&mut self.connections.commit_waits, id, &mut connection.awaited, awaited);
+        let max_bytes = self.config.response_bytes_max.saturating_mul(2);
+        // One response can stay above the limit, and the other requests must not each look for more.
+        let searches = self.connections.response_bytes >= max_bytes
+            && (!self.connections.stays_over_limit
+                || self.holds_memory_since(&connection, max_bytes).is_some());
         self.connections.open.insert(id, Some(connection));
         self.limit_elements();
-        // One response can stay above the limit, and the other requests must not each look for more.
-        if self.connections.response_bytes > earlier_response_bytes
-            && self.connections.response_bytes / 2 >= self.config.response_bytes_max
-        {
-            self.close_slow_readers(self.config.response_bytes_max.saturating_mul(2), 0);
+        if searches {
+            self.close_slow_readers(max_bytes, 0);
         }
+        self.connections.stays_over_limit = self.connections.response_bytes >= max_bytes;
     }
 
     /// Closes the connections with the largest requests, while those that wait take too much memory.
@@ -451,18 +459,20 @@ impl Broker {
         }
     }
 
+    /// The time of a connection's oldest unsent response, if its responses are large for a limit of `max_bytes`.
+    fn holds_memory_since(&self, connection: &Connection, max_bytes: usize) -> Option<Monotonic> {
+        let &(_, since) = connection.unsent.front()?;
+        // Closing a connection with a heartbeat's response would hurt, and free nothing.
+        (connection.unsent_bytes() >= max_bytes / self.config.connections_max / 2).then_some(since)
+    }
+
     /// Closes the connections with the oldest unsent responses, until less than `max_bytes` are in use. The
     /// newest stays, so that a response that exceeds the limit by itself can be sent.
     fn close_slow_readers(&mut self, max_bytes: usize, min_age_ms: i64) {
         self.limits.reached("response_bytes_max", self.now);
-        let oldest_response = |it: &Connection| {
-            let bytes: usize = it.unsent.iter().map(|(bytes, _)| bytes).sum();
-            // Closing a connection with a heartbeat's response would hurt, and free nothing.
-            let is_large = bytes >= max_bytes / self.config.connections_max / 2;
-            Some((it.unsent.front().filter(|_| is_large)?.1, it.id))
-        };
+        let open = self.connections.open.values().flatten();
         let mut holders: Vec<_> =
-            self.connections.open.values().flatten().filter_map(|it| oldest_response(it)).collect();
+            open.filter_map(|it| Some((self.holds_memory_since(it, max_bytes)?, it.id))).collect();
         holders.sort_unstable();
         holders.pop_if(|_| min_age_ms == 0);
         for (since, id) in holders {
@@ -497,8 +507,7 @@ impl Broker {
             self.cancel_reads(id);
         }
         self.connections.elements -= connection.elements;
-        let unsent: usize = connection.unsent.iter().map(|(bytes, _)| bytes).sum();
-        self.connections.response_bytes -= unsent + connection.read_bytes;
+        self.connections.response_bytes -= connection.unsent_bytes() + connection.read_bytes;
         if !connection.is_disconnected {
             self.outputs.push_back(Output::Close { connection: id });
         }
