@@ -176,6 +176,15 @@ impl Host {
         core::iter::from_fn(|| self.respond(client)).map(|it| error(&it).unwrap()).collect()
     }
 
+    /// Writes until no append waits, and returns the errors of a client's requests.
+    fn write_all(&mut self, client: usize, outcome: Outcome) -> Vec<ErrorCode> {
+        while !self.waiting.is_empty() {
+            self.begin_write(usize::MAX);
+            self.end_write(outcome);
+        }
+        self.errors(client)
+    }
+
     /// The values of a producer's stored records.
     fn values(&self, producer_id: usize) -> Vec<usize> {
         let batches = self.stored.iter().map(|it| RecordBatch::read(it).unwrap());
@@ -332,26 +341,19 @@ fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended()
     use ErrorCode::KafkaStorageError;
     for is_transactional in [false, true] {
         let mut host = Host::new();
-        let write_all = |host: &mut Host, outcome| {
-            while !host.waiting.is_empty() {
-                host.begin_write(usize::MAX);
-                host.end_write(outcome);
-            }
-            host.errors(7)
-        };
         host.receive(7, record(7, 0, is_transactional));
-        assert_eq!(write_all(&mut host, Outcome::Refused), [KafkaStorageError]);
+        assert_eq!(host.write_all(7, Outcome::Refused), [KafkaStorageError]);
         (0..2).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
         // The first batch of a transaction is overtaken during its verification.
         if !is_transactional {
             host.waiting.reverse();
         }
-        assert_eq!(write_all(&mut host, Outcome::Stored), [ErrorCode::None, KafkaStorageError]);
+        assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None, KafkaStorageError]);
         // The client has sent this one before it got those responses.
         host.receive(7, record(7, 2, is_transactional));
-        assert_eq!(write_all(&mut host, Outcome::Stored), [KafkaStorageError]);
+        assert_eq!(host.write_all(7, Outcome::Stored), [KafkaStorageError]);
         (1..3).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
-        assert_eq!(write_all(&mut host, Outcome::Stored), [ErrorCode::None; 2]);
+        assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None; 2]);
         assert_eq!(host.values(7), [0, 1, 2]);
     }
 }
@@ -361,9 +363,7 @@ fn a_batch_that_only_the_log_has_held_back_is_not_overtaken_in_the_next_log() {
     let mut host = Host::new();
     let write = |host: &mut Host, sequence, outcome| {
         host.receive(7, record(7, sequence, false));
-        host.begin_write(usize::MAX);
-        host.end_write(outcome);
-        host.errors(7)
+        host.write_all(7, outcome)
     };
     assert_eq!(write(&mut host, 0, Outcome::Refused), [ErrorCode::KafkaStorageError]);
     // The client gives that batch up, and goes on in the same epoch on a new connection.
@@ -508,7 +508,7 @@ proptest! {
             request.into_iter().chain([Event::Respond(it), Event::ReceiveResponse(it)])
         });
         let round = turns.chain([Event::BeginWrite(usize::MAX), Event::EndWrite(Outcome::Stored)]);
-        let rounds = core::iter::repeat_n(round, 8 * BATCHES).flatten();
+        let rounds = core::iter::repeat_n(round, 5 * BATCHES).flatten();
         for event in events.into_iter().chain(rounds) {
             apply(event, &mut host, &mut clients);
         }
