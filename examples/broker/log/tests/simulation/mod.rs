@@ -78,6 +78,16 @@ fn check(plan: &Plan) -> Result<bool, String> {
     result
 }
 
+/// Also removes those that would be scheduled during a task.
+fn remove_faults(steps: &mut Vec<Step>) {
+    steps.retain(|step| !matches!(step, Step::Fault { .. }));
+    for step in steps {
+        if let Step::Background { meanwhile, .. } = step {
+            remove_faults(meanwhile);
+        }
+    }
+}
+
 #[test]
 fn the_invariants_hold_through_random_faults() {
     run_seeds(1, |seed| check(&Plan::new(seed, STEPS)).map(drop));
@@ -88,14 +98,20 @@ fn the_invariants_hold_through_random_faults() {
 fn the_invariants_hold_through_a_power_failure_at_each_operation() {
     run_seeds(999, |seed| {
         let mut plan = Plan::new(seed, 50);
-        plan.steps.retain(|step| !matches!(step, Step::Fault { .. }));
+        remove_faults(&mut plan.steps);
         plan.power_failure_percent = 100;
-        for after in 0.. {
+        let is_killed_after = |after| {
             let (mut plan, at) = (plan.clone(), plan.steps.len() - 6);
             plan.steps.insert(at, Step::Fault { node: 0, fault: Fault::Kill, after, count: 1 });
-            if !check(&plan)? {
-                break;
-            }
+            check(&plan)
+        };
+        // The loop below would never end.
+        if is_killed_after(usize::MAX)? {
+            return Err("another fault kills a process".to_owned());
+        }
+        let mut operations = 0;
+        while is_killed_after(operations)? {
+            operations += 1;
         }
         Ok(())
     });
