@@ -41,7 +41,10 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
                 .take(usize::try_from(index).unwrap() % 3)
                 .collect(),
             });
-        records.collect()
+        // The encoder puts records in one batch only if their sequences increase with their
+        // offsets.
+        let count = if base_sequence < 0 { 1 } else { usize::MAX };
+        records.take(count).collect()
     })
 }
 
@@ -49,9 +52,6 @@ proptest! {
     #[test]
     fn batches_of_another_encoder_are_read(records in records()) {
         let first = &records[0];
-        // The encoder puts records in one batch only if their sequences increase with their
-        // offsets.
-        prop_assume!(first.producer_id >= 0 || records.len() == 1);
         let mut bytes = BytesMut::new();
         let options = RecordEncodeOptions { version: 2, compression: Compression::None };
         RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
