@@ -43,9 +43,11 @@ use world::run;
 
 const STEPS: usize = 200;
 
-/// Runs one seed in `one_in` on all cores, and reports the failures by the start of their messages.
-fn run_seeds(one_in: usize, run: impl Fn(u64) -> Result<(), String> + Sync) {
-    let seeds = storage_seeds(16).step_by(one_in);
+/// Runs one pair of seeds in `one_in` on all cores, and reports the failures by the start of their
+/// messages. A pair has a single node and a cluster.
+fn run_seeds(one_in: u64, run: impl Fn(u64) -> Result<(), String> + Sync) {
+    let all = storage_seeds(16);
+    let seeds = all.clone().filter(|seed| ((seed - all.start) / 2).is_multiple_of(one_in));
     let (seeds, failures) = (Mutex::new(seeds), Mutex::new(BTreeMap::new()));
     let next = || lock(&seeds).next();
     let work = || {
@@ -96,7 +98,7 @@ fn the_invariants_hold_through_random_faults() {
 /// Each run is repeated for each operation of a few steps, once its logs have some segments.
 #[test]
 fn the_invariants_hold_through_a_power_failure_at_each_operation() {
-    run_seeds(999, |seed| {
+    run_seeds(500, |seed| {
         let mut plan = Plan::new(seed, 50);
         remove_faults(&mut plan.steps);
         plan.power_failure_percent = 100;
