@@ -141,6 +141,12 @@ impl LogState {
         changes.leader_epochs |= assigned == Ok(true);
     }
 
+    pub(super) fn replace_epochs(&mut self, mut epochs: LeaderEpochs, changes: &mut Changes) {
+        epochs.truncate_from_start(self.start_offset);
+        changes.leader_epochs |= epochs != self.epochs;
+        self.epochs = epochs;
+    }
+
     pub(super) fn append(&mut self, end_offset: i64, changes: &mut Changes) {
         debug_assert!(end_offset > self.end_offset);
         self.end_offset = end_offset;

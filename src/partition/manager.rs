@@ -7,11 +7,12 @@ use super::effect::EffectQueue;
 use super::error::{OpenError, PartitionError};
 use super::fetcher::Fetchers;
 use super::lag_check::LagCheck;
-use super::log::LogState;
+use super::log::{Changes, LogState};
 use super::purgatory::Purgatory;
 use super::state::{Partition, PartitionKey, PartitionTable, Role};
 use crate::error_code::ErrorCode;
 use crate::events::info;
+use crate::leader_epoch::LeaderEpochs;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::topic::{TopicIdPartition, TopicName};
@@ -262,6 +263,19 @@ impl ReplicaManager {
             self.cx.fetchers.deadline(),
         ];
         deadlines.into_iter().flatten().min()
+    }
+
+    /// Sets the leader epochs of a follower whose batches are replaced with a copy. The caller
+    /// reports `changes`.
+    pub(crate) fn replace_epochs(
+        &mut self,
+        key: PartitionKey,
+        epochs: LeaderEpochs,
+        changes: &mut Changes,
+    ) {
+        if let Some(partition) = self.partitions.get_mut(key) {
+            partition.log.replace_epochs(epochs, changes);
+        }
     }
 
     /// The partition with this key, unless it has been removed. O(1).

@@ -8,6 +8,7 @@ use super::{LocalLog, Log};
 use crate::storage::Priority;
 use crate::storage::disk;
 use kafka_coordination::LeaderEpochs;
+use kafka_coordination::broker::Refetch;
 use kafka_coordination::partition::checkpoint::{
     LEADER_EPOCH_FILE, decode_leader_epochs, encode_leader_epochs,
 };
@@ -20,8 +21,8 @@ pub(super) struct EpochCheckpoint {
     epochs: LeaderEpochs,
     /// Whether the file matches `epochs`, once the queued operations are done.
     is_stored: bool,
-    /// Whether the file may have an epoch that was removed from the end. Recovery only adds epochs, so
-    /// the next write must be durable.
+    /// Whether the file may have an entry that was removed from the end, or replaced. Recovery only
+    /// adds later epochs, so the next write must be durable.
     has_removed: bool,
 }
 
@@ -53,6 +54,15 @@ impl EpochCheckpoint {
             (self.is_stored, self.has_removed) = (false, true);
         }
         self.epochs.truncate_from_start(start_offset);
+    }
+
+    /// Adds the epochs of a copy that replaces a log with this start offset.
+    pub(super) fn merge(&mut self, refetch: &Refetch, start_offset: i64) {
+        let mut epochs = refetch.merged_epochs(&self.epochs);
+        epochs.truncate_from_start(start_offset);
+        if epochs != self.epochs {
+            *self = Self { epochs, is_stored: false, has_removed: true };
+        }
     }
 
     pub(super) fn clear(&mut self) {

@@ -8,6 +8,7 @@ use crate::broker::log::PartitionLog;
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::info;
+use crate::leader_epoch::LeaderEpochs;
 use crate::partition::Changes;
 use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
@@ -25,8 +26,9 @@ use crate::topic::TopicIdPartition;
 /// 3. Once it [has caught up](Self::has_caught_up), lock the log, and pass the log's batches from
 ///    [`end_offset`](Self::end_offset) on to [`append_own`](Self::append_own).
 /// 4. If it [can replace](Self::can_replace) the log, replace the stored batches and the transaction
-///    index, atomically through a crash. Delete all checkpoints and the cleaner's offset first. Then
-///    call [`Replication::finish_refetch`], and unlock the log. Store no newer
+///    index, atomically through a crash. First delete all checkpoints and the cleaner's offset, and
+///    durably store the [merged leader epochs](Self::merged_epochs). Then call
+///    [`Replication::finish_refetch`], and unlock the log. Store no newer
 ///    [`CaughtUp`](super::CaughtUp) until the replacement is durable.
 ///
 /// After an error, or once it is no longer [current](Self::is_current), drop it and delete its
@@ -45,6 +47,8 @@ pub struct Refetch {
     min_end_offset: i64,
     has_reached_high_watermark: bool,
     copy: PartitionLog,
+    /// The leader epochs of the fetched batches.
+    epochs: LeaderEpochs,
 }
 
 impl Refetch {
@@ -84,6 +88,21 @@ impl Refetch {
         &self.copy
     }
 
+    /// The log's leader epochs, `own`, with those of the copy. O(epochs log epochs).
+    ///
+    /// Compaction may have removed the first batches of an epoch from either, so each epoch gets
+    /// the lower of its start offsets. Once stored, they can stay if the copy is dropped.
+    pub fn merged_epochs(&self, own: &LeaderEpochs) -> LeaderEpochs {
+        let mut entries = [own.entries(), self.epochs.entries()].concat();
+        entries.sort_unstable_by_key(|it| (it.epoch, it.start_offset));
+        entries.dedup_by_key(|it| it.epoch);
+        let mut merged = LeaderEpochs::new();
+        for entry in entries {
+            merged.push(entry);
+        }
+        merged
+    }
+
     /// Appends the batches of a response. `store` gets each, with the state of the copy before it.
     /// O(batches).
     ///
@@ -96,12 +115,15 @@ impl Refetch {
         mut store: impl FnMut(&RecordBatch<'_>, &PartitionLog) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         for batch in records.checked_batches()? {
+            let header = batch.header();
             // A former leader may have overwritten its log while it sent the response (KAFKA-18723).
-            if batch.header().partition_leader_epoch > self.leader_epoch {
+            if header.partition_leader_epoch > self.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
             }
             let appended = self.copy.append_as_follower(&batch, now, |log| store(&batch, log));
             appended.map_err(|error| error.code())?;
+            // A batch without an epoch starts none.
+            let _ = self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         }
         // A consumer gets only committed records.
         self.copy.advance_high_watermark(self.copy.end_offset());
@@ -174,11 +196,13 @@ impl Replication {
             min_end_offset: log.high_watermark(),
             has_reached_high_watermark: false,
             copy: PartitionLog::new(log.partition().clone(), log.producers.config().clone()),
+            epochs: LeaderEpochs::new(),
         })
     }
 
-    /// Gives `log` the producers and the aborted transactions of its copy, once the stored batches
-    /// are replaced. Reads that have begun become stale. O(producers).
+    /// Gives `log` the producers and the aborted transactions of its copy, and its partition the
+    /// [merged leader epochs](Refetch::merged_epochs), once the stored batches are replaced. Reads
+    /// that have begun become stale. O(producers + epochs log epochs).
     ///
     /// # Errors
     /// The copy [cannot replace](Refetch::can_replace) the log, which is unchanged.
@@ -190,6 +214,12 @@ impl Replication {
         if !refetch.can_replace(log) {
             return Err(LogError::misuse("the copy is incomplete, or its log was not kept locked"));
         }
+        // The last stable offset may have risen, which a waiting consumer must learn.
+        let mut changes = Changes { high_watermark: true, ..Changes::default() };
+        if let Some(partition) = self.partition(log) {
+            let epochs = refetch.merged_epochs(partition.log().epochs());
+            self.manager.replace_epochs(partition.key(), epochs, &mut changes);
+        }
         let Refetch { id, mut copy, .. } = refetch;
         copy.advance_start_offset(log.start_offset());
         copy.advance_high_watermark(log.high_watermark());
@@ -199,8 +229,6 @@ impl Replication {
         }
         let topic = log.partition().topic.clone();
         info!(%topic, partition = id.partition, "the log is replaced with its copy");
-        // The last stable offset may have risen, which a waiting consumer must learn.
-        let changes = Changes { high_watermark: true, ..Changes::default() };
         self.changes.push_back(PartitionChange { id, topic, changes });
         self.copy_state_to(log);
         Ok(())

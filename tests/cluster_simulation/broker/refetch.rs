@@ -86,6 +86,8 @@ impl Broker {
         if appended.is_err() || !refetch.can_replace(log) {
             return;
         }
+        let epochs = self.replication.partition(log).unwrap().log().epochs();
+        storage.epochs = refetch.merged_epochs(epochs);
         storage.replace_batches(copied);
         self.replication.finish_refetch(refetch, log).unwrap();
         cx.coverage.reach(RareState::OvertakenLogReplaced);

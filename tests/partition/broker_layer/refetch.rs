@@ -3,7 +3,7 @@
 use super::compaction::{DAY_MS, compacted, record, value};
 use super::{Follower, batch, partition_change};
 use kafka_coordination::ErrorCode;
-use kafka_coordination::broker::{FetchedRecords, LogError, Refetch};
+use kafka_coordination::broker::{FetchedRecords, LogError, Refetch, ReplicationEffect};
 use kafka_coordination::partition::FetchedPartition;
 use kafka_coordination::producer::RecordBatch;
 
@@ -82,6 +82,34 @@ fn a_copy_replaces_the_log_only_at_the_high_watermark_and_the_end_of_the_log() {
     follower.finish_refetch(refetch).unwrap();
     assert_eq!(follower.offsets(), (5, 4));
     assert!(!follower.is_overtaken_by(6, &value(5)));
+}
+
+/// Compaction has left other batches in the copy than in the log.
+#[test]
+fn each_leader_epoch_starts_at_its_first_batch_in_the_log_or_its_copy() {
+    let batches = |list: &[(i64, i32)]| -> Vec<u8> {
+        list.iter().flat_map(|&(offset, epoch)| record(offset, epoch, Some(b"value"))).collect()
+    };
+    let mut follower = Follower::new(9);
+    follower.broker.apply(&[compacted()]);
+    for leader in [3, 3, 2] {
+        follower.broker.apply(&[partition_change(Some(leader), &[1, 2, 3])]);
+    }
+    follower.fetch(3, None, &batches(&[(1, 0), (2, 1)]));
+    let mut follower = follower.away_for(DAY_MS);
+    assert!(follower.is_overtaken_by(6, &batches(&[(5, 3)])));
+    follower.broker.apply(&[partition_change(None, &[1, 2])]);
+    let mut refetch = follower.begin_refetch().unwrap();
+    follower.copy(&mut refetch, 6, &batches(&[(0, 0), (3, 2), (4, 3), (5, 3)]));
+    follower.broker.effects().for_each(drop);
+    follower.finish_refetch(refetch).unwrap();
+
+    let partition = follower.broker.replication.partition(&follower.broker.logs[0]).unwrap();
+    let epochs = partition.log().epochs().entries().iter().map(|it| (it.epoch, it.start_offset));
+    assert_eq!(epochs.collect::<Vec<_>>(), [(0, 0), (1, 2), (2, 3), (3, 4)]);
+    let stores_epochs =
+        |it| matches!(it, ReplicationEffect::Changed(it) if it.changes.leader_epochs);
+    assert!(core::iter::from_fn(|| follower.broker.replication.poll_effect()).any(stores_epochs));
 }
 
 #[test]

@@ -185,6 +185,9 @@ impl Log {
         // again, it would remove only their tombstones.
         local.cleaner.first_dirty_offset = None;
         local.lower_checkpoints();
+        // The copy may have batches from before the start of their epoch in this log.
+        local.epochs.merge(refetch, local.start_offset);
+        local.queue_epochs();
         let unflushed = local.unflushed_through(i64::MAX, -1);
         if let Some(files) = &mut local.files {
             // The gaps of the copy would count as lost records. Without that proof of a loss, the old

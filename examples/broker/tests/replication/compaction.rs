@@ -8,6 +8,7 @@ use crate::metadata::MetadataSource;
 use crate::self_test::client::TestTopic;
 use crate::storage::disk::{injection, is_disk_full};
 use crate::tests::crash::Directory;
+use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::partition::fetched_partitions;
 use std::fs;
@@ -123,6 +124,35 @@ async fn a_replica_that_has_missed_a_tombstone_gets_the_leaders_log_through_a_cr
         assert!([&own, &leaders].contains(&&bytes(&restarted)), "{operations}");
         assert!(fetch(&restarted).await);
         assert!(bytes(&restarted) == leaders && !has_cleaned_files(&files), "{operations}");
+        if has_finished {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copied_batch_has_its_leader_epoch_through_a_crash_at_any_step() {
+    let absence = Absence::new("epoch-of-copy").await;
+    let leaders = bytes(&absence.cluster.nodes[0].broker);
+    let (_overtaken, files) = absence.overtaken().await;
+    // As after a recovery of a log whose first batches were compacted away.
+    fs::write(files.path().join("orders-0").join(LEADER_EPOCH_FILE), "0\n1\n0 3\n").unwrap();
+    for operations in 0.. {
+        let (crashing, files) = absence.restart_in_isr(&files);
+        injection::crash_after(operations);
+        let has_finished = fetch(&crashing).await;
+        injection::clear();
+        let (restarted, _files) = absence.restart_in_isr(&files);
+        if bytes(&restarted) == leaders {
+            let partition = Arc::clone(restarted.topics().partition("orders", 0).unwrap());
+            assert_eq!(
+                partition.log().leader_epochs().epoch_for_offset(1),
+                Some(0),
+                "{operations}"
+            );
+        } else {
+            assert!(!has_finished);
+        }
         if has_finished {
             break;
         }
