@@ -20,6 +20,7 @@ use kafka_coordination::wire::partition::{
 };
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use kafka_protocol::messages::FetchResponse;
+use std::ops::Range;
 
 const BROKERS: &[i32] = &[0, 1];
 const NO_LEADER: i32 = -1;
@@ -170,15 +171,17 @@ impl World {
         }
     }
 
-    pub(super) fn has_overtaken_follower(&self, index: usize) -> bool {
+    /// Whether the follower has one of the gaps that the docs state.
+    pub(super) fn has_follower_to_repair(&self, index: usize) -> bool {
         let Some(topic) = &self.topics[index] else { return false };
         let replica =
             |id: usize| Some((&topic.replicas[id], self.nodes.get(id)?.partition(index)?));
-        topic.was_compacted
-            && !topic.is_follower_in_isr
+        !topic.is_follower_in_isr
             && replica(1 - topic.leader).zip(replica(topic.leader)).is_some_and(
                 |(follower, leader)| {
-                    follower.0.is_overtaken(&follower.1.log(), leader.0, &leader.1.log())
+                    let (log, leader_log) = (follower.1.log(), leader.1.log());
+                    topic.was_compacted && follower.0.is_overtaken(&log, leader.0, &leader_log)
+                        || follower.0.has_hidden_divergence(&log, leader.0, &leader_log)
                 },
             )
     }
@@ -271,15 +274,20 @@ impl World {
         }
     }
 
-    /// Notes what Kafka's follower would have after a response that does not diverge.
-    fn note_unrepaired(&mut self, node: usize, response: &FetchResponse) {
+    /// Notes what Kafka's follower would have after a response that does not diverge. `before` has
+    /// the offsets of each log at the request.
+    fn note_unrepaired(&mut self, node: usize, response: &FetchResponse, before: &[Range<i64>]) {
         for topic in &response.responses {
             let id = TopicIdPartition::new(topic.topic_id.into(), 0);
             let (Some(index), [data]) = (self.index_of(id), &topic.partitions[..]) else {
                 continue;
             };
-            let last = parse(data.records.as_deref().unwrap_or_default()).last();
-            if let Some(last) = last.filter(|_| self.nodes[node].is_sound()) {
+            let batches = || parse(data.records.as_deref().unwrap_or_default());
+            // Kafka's refuses a batch that starts below the end of its log, unless that is empty.
+            let is_refused = !before[index].is_empty()
+                && batches().next().is_some_and(|it| it.header().base_offset < before[index].end);
+            let is_appended = !is_refused && self.nodes[node].is_sound();
+            if let Some(last) = batches().last().filter(|_| is_appended) {
                 let replicas = &mut self.topics[index].as_mut().unwrap().replicas;
                 let end = last.header().last_offset() + 1;
                 replicas[node].unrepaired = replicas[1 - node].current.history.until(end);
@@ -307,10 +315,11 @@ impl World {
         self.check_accepted_offsets(node, &response);
         self.serve_requests(leader);
         if replicas.update(|it, _| replica_fetch_response(it, &mut fetch, &response, version)) {
+            let before: Vec<_> = (0..TOPICS.len()).map(|it| self.nodes[node].offsets(it)).collect();
             for (id, records) in fetched_partitions(&response) {
                 self.update_follower(node, id, |it| it.handle_fetched(&fetch, &records));
             }
-            self.note_unrepaired(node, &response);
+            self.note_unrepaired(node, &response, &before);
         }
         replicas.update(|it, now| it.finish_fetch(fetch, now));
     }

@@ -17,6 +17,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use std::cell::RefCell;
 use std::fmt::Debug;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
@@ -114,6 +115,14 @@ impl Node {
 
     pub(super) fn partition(&self, topic: usize) -> Option<Arc<Partition>> {
         self.broker.as_ref()?.topics().partition(TOPICS[topic], 0).ok().cloned()
+    }
+
+    /// From the log start offset to the log end offset. It is empty without a log.
+    pub(super) fn offsets(&self, topic: usize) -> Range<i64> {
+        self.partition(topic).map_or(0..0, |partition| {
+            let log = partition.log();
+            log.start()..log.end()
+        })
     }
 
     pub(super) fn needs_refetch(&self) -> bool {

@@ -180,6 +180,16 @@ impl Replica {
             && leader.current.history.lacks_deletion(&Batch::all_of(leader_log), log.end())
     }
 
+    /// Whether this follower has a gap that the docs state: an unclean election has dropped its last
+    /// committed records, and the leader's log starts at their end. Its fetch then has the same
+    /// response as if the leader had deleted them, so it keeps their producers.
+    pub(super) fn has_hidden_divergence(&self, log: &Log, leader: &Self, leader_log: &Log) -> bool {
+        let history = &self.current.history;
+        log.end() == leader_log.start()
+            && log.state.high_watermark() == log.end()
+            && history.common_len(&leader.current.history) < history.0.len()
+    }
+
     /// Checks that a follower has had each batch that its leader has below the follower's end. As the
     /// docs state, that needs the batch's epoch on the leader, and on the follower its own epochs or
     /// else an empty log and a batch after epoch 0.

@@ -65,7 +65,7 @@ impl World {
         }
         for index in 0..TOPICS.len() {
             if self.topics[index].as_ref().is_none_or(|it| it.is_inconsistent)
-                || self.has_overtaken_follower(index)
+                || self.has_follower_to_repair(index)
             {
                 self.recreate(index);
                 self.check();
