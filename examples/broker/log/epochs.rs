@@ -77,11 +77,15 @@ impl LocalLog {
         header: &BatchHeader,
         priority: Priority,
     ) -> io::Result<()> {
-        let EpochCheckpoint { epochs, is_stored, has_removed } = &mut self.epochs;
-        // An append that has failed may have left its epoch.
-        *has_removed |= epochs.latest().is_some_and(|it| {
-            it.epoch > header.partition_leader_epoch || it.start_offset > header.base_offset
-        });
+        // An append that has failed may have left its epoch. `assign` would remove the entry of this
+        // batch's epoch with it, and so give the earlier batches of that epoch to the previous one.
+        while let Some(latest) = self.epochs.epochs.latest()
+            && (latest.epoch > header.partition_leader_epoch
+                || latest.start_offset > header.base_offset)
+        {
+            self.epochs.trim(self.start_offset, latest.start_offset);
+        }
+        let EpochCheckpoint { epochs, is_stored, .. } = &mut self.epochs;
         let assigned = epochs.assign(header.partition_leader_epoch, header.base_offset);
         *is_stored &= assigned != Ok(true);
         self.write_epochs(priority)

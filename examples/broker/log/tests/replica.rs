@@ -6,10 +6,12 @@ use super::leader::parse;
 use crate::log::follower::LocalLogStorage;
 use crate::log::{LastShutdown, Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
+use crate::storage::Priority;
+use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::{LogStorage, LogValidator};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::{EpochEntry, ErrorCode, Timestamp};
 use std::fs::{self, OpenOptions};
 use std::sync::{Arc, Mutex};
 
@@ -88,6 +90,36 @@ fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
         assert_eq!((opened.start(), opened.end()), (start, start));
         assert!(opened.state.producers().is_empty() && opened.leader_epochs().latest().is_none());
         assert_eq!(opened.produce(&one_record(NOW, b""), NOW).unwrap().offsets.start, start);
+    }
+}
+
+/// A leader fails to append. As a follower it then gets another batch of the previous epoch.
+#[test]
+fn a_failed_append_does_not_move_the_start_of_the_previous_epoch() {
+    let append = |log: &mut Log, base_offset, partition_leader_epoch| {
+        let header = BatchHeader { base_offset, partition_leader_epoch, ..BatchHeader::new(NOW) };
+        let bytes = encode_records(header, [(&b"key"[..], Some(&b"value"[..]))]).unwrap();
+        let batch = RecordBatch::read(&bytes).unwrap();
+        log.local.append_unchanged(&batch, &log.state, Priority::Normal, NOW)
+    };
+    // Compaction may leave a gap before that batch.
+    for base_offset in [1, 5] {
+        for operations in 0.. {
+            let directory = Directory::new("epoch-of-failed-append").unwrap();
+            let mut log = open(&directory);
+            append(&mut log, 0, 1).unwrap();
+            injection::crash_after(operations);
+            let result = append(&mut log, 1, 2);
+            injection::clear();
+            if result.is_ok() {
+                assert!(operations > 0);
+                break;
+            }
+            append(&mut log, base_offset, 1).unwrap();
+            let expected = [EpochEntry { epoch: 1, start_offset: 0 }];
+            assert_eq!(log.leader_epochs().entries(), expected, "{operations}");
+            assert_eq!(open(&directory).leader_epochs().entries(), expected, "{operations}");
+        }
     }
 }
 
