@@ -112,6 +112,9 @@ impl LocalLog {
             // A follower may have rolled after a gap, for a batch that it then failed to append.
             if header.base_offset < self.end() {
                 self.truncate(header.base_offset, now)?;
+            } else if header.base_offset > self.end() {
+                // The epoch of a failed append would get the gap, and hide a divergence there.
+                self.epochs.trim(self.start_offset, self.end());
             }
             self.files.as_mut().map_or(Ok(()), |files| files.prepare_append(priority))?;
             if self.segments.active().is_none() {

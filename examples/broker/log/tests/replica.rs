@@ -93,9 +93,9 @@ fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
     }
 }
 
-/// A leader fails to append. As a follower it then gets another batch of the previous epoch.
+/// An append of epoch 2 fails. The next batch is of an earlier or a later epoch.
 #[test]
-fn a_failed_append_does_not_move_the_start_of_the_previous_epoch() {
+fn a_failed_append_changes_no_leader_epoch() {
     let append = |log: &mut Log, base_offset, partition_leader_epoch| {
         let header = BatchHeader { base_offset, partition_leader_epoch, ..BatchHeader::new(NOW) };
         let bytes = encode_records(header, [(&b"key"[..], Some(&b"value"[..]))]).unwrap();
@@ -103,7 +103,7 @@ fn a_failed_append_does_not_move_the_start_of_the_previous_epoch() {
         log.local.append_unchanged(&batch, &log.state, Priority::Normal, NOW)
     };
     // Compaction may leave a gap before that batch.
-    for base_offset in [1, 5] {
+    for (base_offset, epoch) in [(1, 1), (5, 1), (1, 3), (5, 3)] {
         for operations in 0.. {
             let directory = Directory::new("epoch-of-failed-append").unwrap();
             let mut log = open(&directory);
@@ -115,8 +115,9 @@ fn a_failed_append_does_not_move_the_start_of_the_previous_epoch() {
                 assert!(operations > 0);
                 break;
             }
-            append(&mut log, base_offset, 1).unwrap();
-            let expected = [EpochEntry { epoch: 1, start_offset: 0 }];
+            append(&mut log, base_offset, epoch).unwrap();
+            let mut expected = vec![EpochEntry { epoch: 1, start_offset: 0 }];
+            expected.extend((epoch > 1).then_some(EpochEntry { epoch, start_offset: base_offset }));
             assert_eq!(log.leader_epochs().entries(), expected, "{operations}");
             assert_eq!(open(&directory).leader_epochs().entries(), expected, "{operations}");
         }
