@@ -185,7 +185,11 @@ impl Replica {
     /// response as if the leader had deleted them, so it keeps their producers.
     pub(super) fn has_hidden_divergence(&self, log: &Log, leader: &Self, leader_log: &Log) -> bool {
         let history = &self.current.history;
-        log.end() == leader_log.start()
+        let first_epoch = leader_log.leader_epochs().epoch_for_offset(leader_log.start());
+        let last_epoch = log.leader_epochs().latest().map(|it| it.epoch);
+        // An earlier epoch at the leader's start shows the divergence.
+        first_epoch.is_none_or(|first| Some(first) >= last_epoch)
+            && log.end() == leader_log.start()
             && log.state.high_watermark() == log.end()
             && history.common_len(&leader.current.history) < history.0.len()
     }
