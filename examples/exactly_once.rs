@@ -296,7 +296,6 @@ fn main() -> Result<()> {
         BrokerConfig::new(HOST, if advertised_port == 0 { port } else { advertised_port });
     config.default_partitions = 3;
     config.ignores_replication_factor = true;
-    config.connections_max = 10_000;
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     // With untrusted clients, use a cryptographically secure generator.

@@ -318,7 +318,9 @@ impl WriteQueue {
     /// buffer](super::ValidBatch::with_buffer), are not copied.
     ///
     /// # Errors
-    /// `NOT_ENOUGH_REPLICAS` if the queue is full, which clients and coordinators retry.
+    /// `NOT_ENOUGH_REPLICAS` if the queue is full, which clients and coordinators retry. A producer
+    /// without idempotence then has its records reordered, and with `acks=0` lost. So let a `Produce`
+    /// wait before its append while [`size_bytes`](Self::size_bytes) is at the limit.
     /// `NOT_LEADER_OR_FOLLOWER` after a failed write of the log. `UNKNOWN_SERVER_ERROR`, with an
     /// error event, if the log is not open in this queue or an earlier batch has bypassed it.
     pub fn push(&mut self, batch: &LogBatch<'_>) -> Result<(), ErrorCode> {
@@ -354,6 +356,12 @@ impl WriteQueue {
     /// The size of the batches that no write has yet, and of those in flight. O(1).
     pub const fn size_bytes(&self) -> usize {
         self.size.produced_bytes + self.size.coordinator_bytes
+    }
+
+    /// Whether [`push`](Self::push) would take a produced batch, of any size. O(1).
+    #[cfg(feature = "wire")]
+    pub(crate) const fn has_room_for_producers(&self) -> bool {
+        self.size.produced_bytes < self.max_bytes
     }
 
     /// Whether [`next_write`](Self::next_write) would return a write. O(1).

@@ -59,8 +59,10 @@ use records::RecordReader;
 /// It holds only these limits, so each thread can have a copy. A call takes O(decompressed bytes),
 /// up to a fraction of a second with the default limit: keep large batches off an async worker.
 ///
-/// A batch beyond a limit gets `MESSAGE_TOO_LARGE`, after which producers split it. A corrupt batch
-/// gets `INVALID_RECORD`, and so does one that decompresses to more than 2 GiB.
+/// A batch beyond a limit gets `MESSAGE_TOO_LARGE`. Only Java's producer then splits it; the others fail
+/// its records. Kafka has no such limit, so a broker should
+/// [raise that on a batch's size](Self::with_decompressed_bytes_max). A corrupt batch gets
+/// `INVALID_RECORD`, and so does one that decompresses to more than 2 GiB.
 ///
 /// The limits also apply to stored batches. Do not lower them for an existing log, or its
 /// compaction and its searches by timestamp may fail.

@@ -189,6 +189,7 @@ mod decompression {
         FETCH, LIST_OFFSETS, PRODUCE, batch, error, fetch, list_offsets, produce, produced,
     };
     use crate::host::{Host, START_MS, config};
+    use kafka_coordination::wire::bytes::Bytes;
     use kafka_coordination::wire::kafka_protocol::messages::{ProduceRequest, RequestKind};
     use kafka_coordination::wire::kafka_protocol::protocol::Request;
     use kafka_coordination::{Clock as _, ErrorCode};
@@ -241,6 +242,39 @@ mod decompression {
         assert_eq!(error(host.response(heartbeat).error_code), ErrorCode::None);
         assert_eq!(produced(&host.response(record)), Ok(0));
         host.response(pending)
+    }
+
+    /// A batch of one record with this size, in a zstd frame that declares this window.
+    fn packed_batch(value_bytes: usize, window_log: u8) -> Bytes {
+        const BLOCK_BYTES: usize = 128 << 10;
+        let plain = batch(&[&"v".repeat(value_bytes)]);
+        let (header, records) = plain.split_at(61);
+        let mut packed = [header, b"\x28\xb5\x2f\xfd\0", &[(window_log - 10) << 3]].concat();
+        let blocks = records.chunks(BLOCK_BYTES);
+        let last = blocks.len() - 1;
+        for (index, block) in blocks.enumerate() {
+            // A block of one repeated byte has the type 1, and that byte as its content.
+            let is_run = (1..last - 1).contains(&index);
+            let fields = block.len() << 3 | usize::from(is_run) << 1 | usize::from(index == last);
+            packed.extend(&fields.to_le_bytes()[..3]);
+            packed.extend(if is_run { &block[..1] } else { block });
+        }
+        let length = u32::try_from(packed.len() - 12).unwrap();
+        packed[8..12].copy_from_slice(&length.to_be_bytes());
+        packed[22] |= 4;
+        let checksum = crc32c::crc32c(&packed[21..]);
+        packed[17..21].copy_from_slice(&checksum.to_be_bytes());
+        packed.into()
+    }
+
+    #[test]
+    fn a_batch_may_expand_as_far_as_in_kafka() {
+        let mut host = Host::with_orders(config());
+        for (offset, window_log) in [(0, 21), (1, 27)] {
+            assert_eq!(host.produce("orders", 0, packed_batch(100 << 20, window_log)), Ok(offset));
+        }
+        host.reload();
+        assert_eq!(host.look_up("orders", 0, 0), (0, START_MS));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::events::events;
 use crate::host::{Host, Store, config, execute, frame};
 use crate::topic_client::{CREATE_TOPICS, create_topics};
 use kafka_coordination::producer::{Compression, ProducerConfig};
+use kafka_coordination::wire::kafka_protocol::messages::DescribeClusterRequest;
 use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, BrokerError, CallError, ConnectionId, StorageResponse,
 };
@@ -205,6 +206,36 @@ fn a_reached_limit_is_logged_once_in_ten_seconds() {
         events.iter().filter(|it| it.starts_with("WARN") && it.contains("queued_bytes_max")).count()
     });
     assert_eq!(warnings, [1, 0, 1]);
+}
+
+#[test]
+fn a_request_that_is_not_served_or_is_malformed_is_logged_once_in_ten_seconds() {
+    let not_served = frame(0, 1, DescribeClusterRequest::default());
+    let whole = frame(12, 1, metadata("orders"));
+    let cut = whole.slice(..whole.len() - 4);
+    for (frame, fields) in
+        [(not_served, "api_key=60 api_version=0"), (cut, "api_key=3 api_version=12")]
+    {
+        let mut host = Host::new(config());
+        let warnings = [0, 9_999, 1].map(|ms| {
+            host.advance(ms);
+            let events = events(|| {
+                let client = host.connect();
+                host.broker.receive(client, frame.clone()).unwrap();
+                host.poll();
+                assert!(host.is_closed(client));
+            });
+            events.iter().filter(|it| it.starts_with("WARN") && it.contains(fields)).count()
+        });
+        assert_eq!(warnings, [1, 0, 1], "{fields}");
+    }
+}
+
+#[test]
+fn by_default_thousands_of_clients_can_connect() {
+    let mut host = Host::with_orders(config());
+    let clients: Vec<_> = (0..5_000).map(|_| host.connect()).collect();
+    assert!(!clients.iter().any(|it| host.is_closed(*it)));
 }
 
 #[test]

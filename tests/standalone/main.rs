@@ -10,6 +10,7 @@
 
 mod admin;
 mod authorization;
+mod backpressure;
 mod checkpoints;
 mod client;
 mod connections;
@@ -17,6 +18,7 @@ mod coordinator_client;
 mod costs;
 mod damage;
 mod dice;
+mod epochs;
 #[path = "../support/events.rs"]
 mod events;
 mod fairness;

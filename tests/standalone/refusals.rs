@@ -1,7 +1,7 @@
 //! Batches that are refused, and what the deletion of a topic ends.
 
 use crate::client::{PRODUCE, batch, produce, produced};
-use crate::coordinator_client::{OFFSET_COMMIT, Producer, TRANSACTIONS, offset_commit};
+use crate::coordinator_client::{Producer, TRANSACTIONS};
 use crate::host::{Host, config};
 use crate::topic_client::{CREATE_TOPICS, DELETE_TOPICS, create_topics, delete_topics};
 use kafka_coordination::ErrorCode;
@@ -16,43 +16,6 @@ fn assert_order_is_kept(host: &mut Host, client: ConnectionId, producer: Produce
     assert!(code.is_retriable(), "{code}");
     assert_eq!([send(0, "a"), send(1, "b")], [Ok(0), Ok(1)]);
     assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["a", "b"]);
-}
-
-/// A broker whose queue is full of a batch for the partition 1, and a producer.
-fn with_full_queue() -> (Host, Producer) {
-    let mut config = config();
-    config.queued_bytes_max = 1;
-    let mut host = Host::with_orders(config);
-    let producer = host.start_producer(None);
-    host.hold_writes();
-    let client = host.connect();
-    host.send(client, PRODUCE, produce("orders", 1, batch(&["filler"])));
-    assert_eq!(host.broker.stats().queued_bytes, batch(&["filler"]).len());
-    (host, producer)
-}
-
-#[test]
-fn no_batch_overtakes_one_that_a_full_queue_has_refused() {
-    for reconnects in [false, true] {
-        let (mut host, producer) = with_full_queue();
-        let client = host.connect();
-        let response = host.call(client, PRODUCE, producer.produce("orders", 0, 0, "a"));
-        assert_eq!(produced(&response), Err(ErrorCode::NotEnoughReplicas));
-        host.release();
-        assert_eq!(host.broker.stats().queued_bytes, 0);
-        let client = if reconnects { host.connect() } else { client };
-        assert_order_is_kept(&mut host, client, producer);
-    }
-}
-
-#[test]
-fn producers_cannot_take_the_room_of_the_coordinators() {
-    let (mut host, _) = with_full_queue();
-    let client = host.connect();
-    let pending = host.send(client, OFFSET_COMMIT, offset_commit("g", "orders", 0, 5));
-    host.release();
-    assert_eq!(host.response(pending).topics[0].partitions[0].error_code, 0);
-    assert_eq!(host.stored_offset("g", "orders", 0), 5);
 }
 
 #[test]

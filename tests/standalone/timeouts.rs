@@ -1,6 +1,6 @@
 //! The timers of produces, transactions, producers and groups. The host polls only at the deadlines.
 
-use crate::client::{FETCH, PRODUCE, batch, committed_records, error, fetch, produced};
+use crate::client::{FETCH, PRODUCE, batch, committed_records, error, fetch, produce, produced};
 use crate::coordinator_client::{TRANSACTION_TIMEOUT_MS, TRANSACTIONS, join_group};
 use crate::host::{Host, config};
 use kafka_coordination::wire::standalone::BrokerStats;
@@ -26,6 +26,22 @@ fn a_produce_times_out_and_its_retry_waits_for_the_same_write() {
     host.release();
     assert_eq!(produced(&host.response(retry)), Ok(0));
     assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["a"]);
+}
+
+#[test]
+fn the_timeout_of_a_produce_does_not_apply_to_acks_1() {
+    for timeout_ms in [-1, 0, 1_000] {
+        let mut host = Host::with_orders(config());
+        let request = produce("orders", 0, batch(&["a"])).with_acks(1).with_timeout_ms(timeout_ms);
+        assert_eq!(produced(&host.request(PRODUCE, request.clone())), Ok(0));
+        host.hold_writes();
+        let client = host.connect();
+        let pending = host.send(client, PRODUCE, request);
+        host.advance(MINUTE_MS);
+        assert!(!host.has_response(client));
+        host.release();
+        assert_eq!(produced(&host.response(pending)), Ok(1));
+    }
 }
 
 #[test]

@@ -355,8 +355,10 @@ impl PreparedAppend {
         }
         let wait = self.uncommitted(log).map(|appended| {
             let (id, partition) = (self.call.id.next_step(), self.partition().clone());
-            let (appended, timeout_ms) = (appended.clone(), self.call.timeout_ms);
-            let call = CommitCall { id, partition, appended, timeout_ms };
+            // As in Kafka, only `acks=all` has a timeout. A producer with `acks=1` has no reason to
+            // set one, and would store its records again after each.
+            let timeout_ms = if self.call.acks == -1 { self.call.timeout_ms } else { i32::MAX };
+            let call = CommitCall { id, partition, appended: appended.clone(), timeout_ms };
             Wait::HighWatermark(Box::new(call))
         });
         self.into_reply(log, wait)
@@ -555,7 +557,7 @@ impl CommitCall {
         &self.partition
     }
 
-    /// The request's timeout. It may be 0 or less.
+    /// The request's timeout, which may be 0 or less. It does not apply to `acks=1`, which gets `i32::MAX`.
     pub const fn timeout_ms(&self) -> i32 {
         self.timeout_ms
     }

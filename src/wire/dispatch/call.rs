@@ -282,6 +282,15 @@ pub(super) fn check_log(
     Err(ErrorCode::UnknownServerError)
 }
 
+/// Checks the leader epoch that a client has from its metadata against that of a log (KIP-320).
+pub(in crate::wire) fn check_leader_epoch(client: Option<i32>, own: i32) -> Result<(), ErrorCode> {
+    match client {
+        Some(client) if client < own => Err(ErrorCode::FencedLeaderEpoch),
+        Some(client) if client > own => Err(ErrorCode::UnknownLeaderEpoch),
+        _ => Ok(()),
+    }
+}
+
 impl ReplyKind {
     /// Converts a reply other than the expected result to an error code. Never returns `NONE`,
     /// so a host cannot make a call succeed without its result.

@@ -22,8 +22,8 @@ use crate::wire::str_bytes;
 /// `brokers` has the id, host and port of each live broker. Clients send admin requests to the
 /// first. `topics` are all topics of the context's image. `leader` returns the broker that owns a
 /// partition, if any, which is also its only replica, and the leader epoch of its log. Clients send
-/// that epoch with their fetches, which fail if it is another. They do not validate their positions
-/// unless the host advertises `OffsetForLeaderEpoch`.
+/// that epoch with their fetches, which fail if it is another. If that epoch ever rises, serve
+/// `OffsetForLeaderEpoch`: a kafka-python consumer stops for good without it.
 ///
 /// Also returns the missing topics that the client asks and is allowed to create. A host may
 /// ignore them, or create them and let the client retry, as Kafka does. They can include an

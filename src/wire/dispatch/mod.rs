@@ -121,8 +121,7 @@ mod configs;
 mod context;
 mod delete_records;
 mod discovery;
-#[cfg(feature = "cluster")]
-mod epochs;
+pub(super) mod epochs;
 mod fetch;
 mod list_offsets;
 mod members;
@@ -150,6 +149,7 @@ pub use admission::AdmissionCall;
 pub(super) use api_error::ApiError;
 pub use api_versions::check_api_versions;
 pub use append::{AppendCall, CommitCall, PreparedAppend};
+pub(super) use call::check_leader_epoch;
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
 pub use combined_append::CombinedAppend;
 pub use configs::describe_configs;

@@ -13,18 +13,17 @@
 
 mod fetch;
 
+pub use super::dispatch::epochs::EpochQuery;
 pub use fetch::{
     REPLICA_FETCH_VERSIONS, fetch_origin, fetched_partitions, list_offsets_request,
     list_offsets_result, partition_data, replica_fetch_request, replica_fetch_response,
 };
 
+use super::dispatch::epochs::authorized_epoch_response;
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
 use crate::partition::{self, AcceptedIsr, IsrProposal};
 use crate::topic::TopicIdPartition;
-use kafka_protocol::messages::offset_for_leader_epoch_response::{
-    EpochEndOffset, OffsetForLeaderTopicResult,
-};
 use kafka_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, alter_partition_request, alter_partition_response,
@@ -71,20 +70,6 @@ pub fn alter_partition_results(
     }))
 }
 
-/// One partition of an `OffsetForLeaderEpoch` request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct EpochQuery<'a> {
-    /// The topic name.
-    pub topic: &'a str,
-    /// The partition index.
-    pub partition: i32,
-    /// The leader epoch in the client's metadata.
-    pub current_leader_epoch: Option<i32>,
-    /// The epoch whose end offset is requested.
-    pub leader_epoch: i32,
-}
-
 /// The response to an `OffsetForLeaderEpoch` request. O(partitions).
 ///
 /// For each partition `lookup` authorizes the client (`CLUSTER_ACTION`, or `DESCRIBE` on the
@@ -97,36 +82,6 @@ pub fn offset_for_leader_epoch_response(
     lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
 ) -> OffsetForLeaderEpochResponse {
     authorized_epoch_response(request, |_| Ok(()), lookup)
-}
-
-/// Calls `authorize` once for each topic, and `lookup` for the partitions of those that pass.
-pub(super) fn authorized_epoch_response(
-    request: &OffsetForLeaderEpochRequest,
-    authorize: impl Fn(&str) -> Result<(), ErrorCode>,
-    mut lookup: impl FnMut(EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode>,
-) -> OffsetForLeaderEpochResponse {
-    let topics = request.topics.iter().map(|topic| {
-        let authorization = authorize(&topic.topic);
-        let partitions = topic.partitions.iter().map(|data| {
-            let query = EpochQuery {
-                topic: &topic.topic,
-                partition: data.partition,
-                current_leader_epoch: Some(data.current_leader_epoch).filter(|epoch| *epoch != -1),
-                leader_epoch: data.leader_epoch,
-            };
-            let result = authorization.and_then(|()| lookup(query));
-            let end = result.ok().flatten().unwrap_or(OffsetAndEpoch::new(-1, -1));
-            EpochEndOffset::default()
-                .with_error_code(result.err().unwrap_or(ErrorCode::None).code())
-                .with_partition(data.partition)
-                .with_leader_epoch(end.epoch)
-                .with_end_offset(end.offset)
-        });
-        OffsetForLeaderTopicResult::default()
-            .with_topic(topic.topic.clone())
-            .with_partitions(partitions.collect())
-    });
-    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }
 
 fn proposal_data(proposal: &IsrProposal, version: i16) -> alter_partition_request::PartitionData {

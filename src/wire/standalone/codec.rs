@@ -11,6 +11,11 @@ use crate::log::TopicConfig;
 /// After how many decompressed bytes a poll starts on no further batch. A kilobyte can expand to that.
 const POLL_BYTES: usize = 32 << 20;
 
+/// The memory of a decoder: the largest window of zstd that Kafka reads.
+const SCAN_LIMIT_BYTES: usize = 128 << 20;
+/// The size of a record that is re-encoded. That takes several copies, and only a topic config asks for it.
+const ENCODE_LIMIT_BYTES: usize = 32 << 20;
+
 /// A codec that counts its work.
 #[derive(Debug, Default)]
 pub(super) struct MeteredCodec {
@@ -29,7 +34,7 @@ impl RecordCodec for MeteredCodec {
         batch: &RecordBatch<'_>,
         each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
-        let scanned = codec().scan(batch, &mut |record| {
+        let scanned = codec(SCAN_LIMIT_BYTES).scan(batch, &mut |record| {
             self.bytes = self.bytes.saturating_add(record.size_bytes);
             each(record)
         });
@@ -38,7 +43,7 @@ impl RecordCodec for MeteredCodec {
     }
 
     fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
-        codec().encode(batch, to)
+        codec(ENCODE_LIMIT_BYTES).encode(batch, to)
     }
 }
 
@@ -52,10 +57,15 @@ pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str
          uncompressed.")
 }
 
-fn codec() -> impl RecordCodec {
-    #[cfg(feature = "codecs")]
-    return crate::codecs::Codecs::default();
-    #[cfg(not(feature = "codecs"))]
+/// Batches are streamed, up to the codecs' own limit of 2 GiB. Kafka has no lower one, and most producers
+/// fail the records of a batch that is refused as too large.
+#[cfg(feature = "codecs")]
+fn codec(limit_bytes: usize) -> impl RecordCodec {
+    crate::codecs::Codecs::new(limit_bytes).with_decompressed_bytes_max(usize::MAX)
+}
+
+#[cfg(not(feature = "codecs"))]
+fn codec(_: usize) -> impl RecordCodec {
     NoCodec
 }
 

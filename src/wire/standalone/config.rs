@@ -42,10 +42,13 @@ pub struct BrokerConfig {
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
     ///
     /// The requests that wait may have five times as many array elements together, and at least 500,000.
-    /// Beyond that, the connection with the most is closed.
+    /// Beyond that, the connection with the most is closed. The `Produce` requests that wait for the
+    /// storage may have as many again, and then further ones wait for room.
     pub partitions_max: usize,
-    /// The limit on connections: 1,000 by default. At the limit, a new one replaces one that has been idle
-    /// for 30 seconds, has sent no request within its first second, or has waited for a fetch for five.
+    /// The limit on connections: 10,000 by default. Keep it below the process's limit on open files. At
+    /// the limit, a new one replaces one that has been idle for 30 seconds, has sent no request within its
+    /// first second, or has waited for a fetch for five. The broker keeps as many connections again whose
+    /// clients have left while a `Produce` waits for room.
     pub connections_max: usize,
     /// After how long without a request or a response a connection is closed: `connections.max.idle.ms`.
     /// Ten minutes by default.
@@ -59,8 +62,12 @@ pub struct BrokerConfig {
     /// limit on, other requests that can have large responses wait too. At twice the limit, the connections
     /// with the oldest responses are closed at once.
     pub response_bytes_max: usize,
-    /// The limit on the produced batches that are not stored yet: 64 MiB by default. Beyond it producers
-    /// get `NOT_ENOUGH_REPLICAS`, which they retry. The coordinators have as much room again.
+    /// The limit on the produced batches that are not stored yet: 64 MiB by default. The coordinators
+    /// have as much room again.
+    ///
+    /// At the limit a `Produce` waits, whatever its `acks`, and so do the later requests of its connection.
+    /// Requests get room in the order of their arrival. The wait does not count towards a request's
+    /// timeout, and goes on after a disconnect.
     pub queued_bytes_max: usize,
 
     /// The size of the batches in one write, unless a single batch is larger: 16 MiB by default, and at
@@ -110,7 +117,7 @@ impl BrokerConfig {
             topic_defaults: BTreeMap::new(),
             regex_compiler: None,
             partitions_max: 100_000,
-            connections_max: 1_000,
+            connections_max: 10_000,
             connection_idle_ms: 600_000,
             pipelined_requests_max: 16,
             response_bytes_max: 256 << 20,

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{ApiKey, RequestHeader};
 
 use super::journal::{Journal, Position};
 use super::requests::{Closed, CommittingProduce, Request};
+use super::room::Arrival;
 use super::{Broker, BrokerConfig, CallError, ConnectionId, Output};
 use crate::events::{debug, info};
 use crate::metadata::ClusterImage;
@@ -72,18 +73,18 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) client: Client,
     pub(super) order: ProduceOrder,
-    unstarted: VecDeque<Bytes>,
+    unstarted: VecDeque<(Arrival, Bytes)>,
     pub(super) current: Option<Request>,
     pub(super) committing: VecDeque<CommittingProduce>,
     /// The size and the time of each response that the host has yet to send.
     unsent: VecDeque<(usize, Monotonic)>,
     /// The size of what `current` has read.
     pub(super) read_bytes: usize,
-    /// The elements of the requests that wait, as [`Connections`] has counted them.
+    /// The elements of `current`, as [`Connections`] has counted them.
     elements: usize,
     has_requests: bool,
     /// `None` if the host has made a call for it since the last poll.
-    last_activity: Option<Monotonic>,
+    pub(super) last_activity: Option<Monotonic>,
     is_disconnected: bool,
     /// Its entries in [`Connections`].
     is_runnable: bool,
@@ -91,6 +92,8 @@ pub(super) struct Connection {
     waits_for_turn: bool,
     deadline: Option<Monotonic>,
     awaited: Option<Position>,
+    /// Its entry in the waits for [room](super::room).
+    pub(super) room_wait: Option<Arrival>,
 }
 
 impl Connection {
@@ -103,15 +106,22 @@ impl Connection {
         self.unsent.iter().map(|(bytes, _)| bytes).sum()
     }
 
-    /// The API key of the next request, if it may start. A `Produce` may pass the wait of others for their
+    /// Whether it waits only for the broker's own limits. Such a wait goes on after a disconnect, since a
+    /// producer with `acks=0` takes its records for delivered.
+    const fn is_held_up(&self) -> bool {
+        self.waits_for_turn || self.room_wait.is_some()
+    }
+
+    /// The next request and its API key, if it may start. A `Produce` may pass the wait of others for their
     /// commit, so that one write carries all that the client has in flight.
-    fn next_api(&self) -> Option<i16> {
-        let api_key = Preamble::read(self.unstarted.front()?).map_or(-1, |it| it.api_key);
+    fn next_request(&self) -> Option<(Arrival, i16)> {
+        let (arrival, frame) = self.unstarted.front()?;
+        let api_key = Preamble::read(frame).map_or(-1, |it| it.api_key);
         // After a disconnect nothing is sent, and a batch with `acks=0` may follow.
         let is_first =
             self.committing.is_empty() && (self.unsent.is_empty() || self.is_disconnected);
         let may_start = self.current.is_none() && (api_key == ApiKey::Produce as i16 || is_first);
-        may_start.then_some(api_key)
+        may_start.then_some((*arrival, api_key))
     }
 
     fn is_replaceable(&self, now: Monotonic) -> bool {
@@ -129,6 +139,8 @@ impl Connection {
 pub(super) struct Connections {
     /// A connection is taken out while it runs. Its key stays, or each run could merge and split nodes.
     open: BTreeMap<ConnectionId, Option<Box<Connection>>>,
+    /// How many of these their clients have left.
+    disconnected: usize,
     last_id: u64,
     runnable: VecDeque<ConnectionId>,
     deadlines: BTreeSet<(Monotonic, ConnectionId)>,
@@ -151,7 +163,13 @@ impl Connections {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.open.len()
+        self.open.len() - self.disconnected
+    }
+
+    /// The disconnected ones whose requests wait have as many places again. So producers that time out and
+    /// reconnect do not keep other clients out.
+    pub(super) fn is_full(&self, max: usize) -> bool {
+        self.open.len() - self.disconnected.min(max) >= max
     }
 
     pub(super) fn is_open(&self, id: ConnectionId) -> bool {
@@ -179,13 +197,18 @@ impl Connections {
     }
 
     /// Returns whether the connection has room for the request.
-    fn receive(&mut self, id: ConnectionId, frame: Bytes, max: usize) -> Result<bool, CallError> {
+    fn receive(
+        &mut self,
+        id: ConnectionId,
+        request: (Arrival, Bytes),
+        max: usize,
+    ) -> Result<bool, CallError> {
         let connection = self.wake(id).filter(|it| !it.is_disconnected);
         let connection = connection.ok_or(CallError::ConnectionClosed)?;
         if connection.request_count() >= max {
             return Ok(false);
         }
-        connection.unstarted.push_back(frame);
+        connection.unstarted.push_back(request);
         connection.has_requests = true;
         connection.last_activity = None;
         Ok(true)
@@ -203,8 +226,9 @@ impl Connections {
     }
 
     pub(super) fn disconnect(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.wake(id) {
+        if let Some(connection) = self.wake(id).filter(|it| !it.is_disconnected) {
             connection.is_disconnected = true;
+            self.disconnected += 1;
         }
     }
 
@@ -234,7 +258,7 @@ impl Connections {
 }
 
 /// Replaces the entry of a connection in an ordered set of waits.
-fn reschedule<T: Copy + Ord>(
+pub(super) fn reschedule<T: Copy + Ord>(
     waits: &mut BTreeSet<(T, ConnectionId)>,
     id: ConnectionId,
     current: &mut Option<T>,
@@ -255,7 +279,7 @@ impl Broker {
         address: IpAddr,
         authorizer: Option<Authorizer>,
     ) -> Result<ConnectionId, CallError> {
-        if self.connections.len() >= self.config.connections_max {
+        if self.connections.is_full(self.config.connections_max) {
             self.limits.reached("connections_max", self.now);
             let idle =
                 self.connections.open.values().flatten().filter(|it| it.is_replaceable(self.now));
@@ -285,6 +309,7 @@ impl Broker {
             waits_for_turn: false,
             deadline: None,
             awaited: None,
+            room_wait: None,
         };
         self.connections.open.insert(id, Some(Box::new(connection)));
         self.connections.wake(id);
@@ -296,7 +321,8 @@ impl Broker {
         id: ConnectionId,
         frame: Bytes,
     ) -> Result<(), CallError> {
-        if self.connections.receive(id, frame, self.config.pipelined_requests_max)? {
+        let request = (self.room.next_arrival(), frame);
+        if self.connections.receive(id, request, self.config.pipelined_requests_max)? {
             return Ok(());
         }
         // A later batch must not be stored without this one.
@@ -327,6 +353,11 @@ impl Broker {
                 && let Some(id) = self.connections.memory_waits.pop_front()
             {
                 self.run_connection(id, |it| it.waits_for_memory = false);
+            } else if let Some(id) = self.next_for_room() {
+                self.run_connection(id, |it| {
+                    it.room_wait = None;
+                    it.last_activity = None;
+                });
             } else if !self.codec.is_exhausted()
                 && let Some(id) = self.connections.turn_waits.pop_front()
             {
@@ -351,14 +382,15 @@ impl Broker {
     fn run_connection(&mut self, id: ConnectionId, dequeue: impl FnOnce(&mut Connection)) {
         let Some(mut connection) = self.connections.take(id) else { return };
         dequeue(&mut connection);
+        let advanced = self.advance_connection(&mut connection);
         let last_activity = *connection.last_activity.get_or_insert(self.now);
         let idle_deadline = last_activity.saturating_add(self.config.connection_idle_ms);
-        match self.advance_connection(&mut connection) {
+        match advanced {
             Err(Closed(reason)) => return self.close(&mut connection, reason),
             // A call that has its reply at once lets the connection go on.
             Ok(())
                 if connection.is_disconnected
-                    && !connection.waits_for_turn
+                    && !connection.is_held_up()
                     && self.coordinators.replies.is_empty() =>
             {
                 return self.close(&mut connection, "the client has disconnected");
@@ -369,7 +401,7 @@ impl Broker {
             }
             Ok(()) => {}
         }
-        if connection.is_disconnected && !connection.waits_for_turn {
+        if connection.is_disconnected && !connection.is_held_up() {
             self.connections.runnable.push_back(id);
         }
         let produce = connection.committing.front();
@@ -377,8 +409,7 @@ impl Broker {
         let deadlines = [produce.map(|it| it.deadline), current.and_then(Request::deadline)];
         let deadline = deadlines.into_iter().flatten().fold(idle_deadline, Monotonic::min);
         let awaited = produce.map(|it| it.position).or_else(|| current?.awaited());
-        let committing = connection.committing.iter().map(|it| it.elements);
-        let elements = committing.chain(current.map(|it| it.elements)).sum();
+        let elements = current.map_or(0, |it| it.elements);
         self.connections.elements += elements;
         self.connections.elements -= core::mem::replace(&mut connection.elements, elements);
         // An earlier deadline only runs the connection once in vain, which is cheaper than to move it.
@@ -415,7 +446,11 @@ impl Broker {
             while let Some(response) = self.finish_produce(connection)? {
                 self.send(connection, response);
             }
-            let Some(api_key) = connection.next_api() else { return Ok(()) };
+            let Some((arrival, api_key)) = connection.next_request() else { return Ok(()) };
+            // A request that is not decoded yet waits with no more memory than its frame.
+            if api_key == ApiKey::Produce as i16 && !self.await_room(connection, arrival) {
+                return Ok(());
+            }
             // Reads stop at the limit, so it takes many large responses to get this far.
             let is_short = self.connections.response_bytes / 3 > self.config.response_bytes_max / 2;
             if is_short
@@ -424,8 +459,8 @@ impl Broker {
             {
                 return Ok(());
             }
-            let frame = connection.unstarted.pop_front().unwrap_or_default();
-            self.start_request(connection, &frame)?;
+            let (_, frame) = connection.unstarted.pop_front().unwrap_or_default();
+            self.start_request(connection, arrival, &frame)?;
         }
     }
 
@@ -501,6 +536,9 @@ impl Broker {
         if connection.waits_for_memory {
             self.connections.memory_waits.retain(|it| *it != id);
         }
+        self.room.end_wait(connection);
+        self.room.committing_elements -=
+            connection.committing.iter().map(|it| it.elements).sum::<usize>();
         self.sessions.unwatch(RequestId(id.0));
         if connection.current.as_mut().and_then(Request::reads).is_some_and(|it| !it.is_finished())
         {
@@ -508,7 +546,9 @@ impl Broker {
         }
         self.connections.elements -= connection.elements;
         self.connections.response_bytes -= connection.unsent_bytes() + connection.read_bytes;
-        if !connection.is_disconnected {
+        if connection.is_disconnected {
+            self.connections.disconnected -= 1;
+        } else {
             self.outputs.push_back(Output::Close { connection: id });
         }
     }

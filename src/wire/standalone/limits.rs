@@ -1,11 +1,14 @@
 //! The warnings that clients can cause thousands of times a second.
 
 use alloc::collections::BTreeMap;
+use core::fmt::Display;
+use core::net::IpAddr;
 
 use super::format::{Damage, Object};
 use crate::error_code::ErrorCode;
 use crate::events::warn;
 use crate::time::Monotonic;
+use crate::wire::Preamble;
 
 const WARNING_INTERVAL_MS: i64 = 10_000;
 
@@ -31,6 +34,21 @@ impl Limits {
             warn!(%object, reason = damage.reason.as_str(), "a stored batch cannot be read");
         }
         ErrorCode::KafkaStorageError
+    }
+
+    /// For a request that closes its connection, which is all that its client learns.
+    pub(super) fn unserved(
+        &mut self,
+        client: IpAddr,
+        request: Option<Preamble>,
+        reason: &dyn Display,
+        now: Monotonic,
+    ) {
+        if self.is_due("unserved", now) {
+            let api_key = request.map(|it| it.api_key);
+            let api_version = request.map(|it| it.api_version);
+            warn!(%client, api_key, api_version, %reason, "a request cannot be served, and closes its connection");
+        }
     }
 
     fn is_due(&mut self, warning: &'static str, now: Monotonic) -> bool {

@@ -79,10 +79,10 @@
 //! # What it serves
 //!
 //! The [`APIS`](super::dispatch::APIS) of groups and transactions, `Produce`, `Fetch`, `ListOffsets`,
-//! `ApiVersions`, `Metadata`, `CreateTopics`, `CreatePartitions`, `DeleteTopics`, `DeleteRecords` and
-//! `DescribeConfigs`. Any other request closes its connection. So configs cannot be altered, and there
-//! is no SASL, no quota, and no streams or share group. Without the feature `codecs`, a compressed batch
-//! gets `UNSUPPORTED_COMPRESSION_TYPE`.
+//! `OffsetForLeaderEpoch`, `ApiVersions`, `Metadata`, `CreateTopics`, `CreatePartitions`, `DeleteTopics`,
+//! `DeleteRecords` and `DescribeConfigs`. Any other request closes its connection, with a warning. So
+//! configs cannot be altered, and there is no SASL, no quota, and no streams or share group. Without the
+//! feature `codecs`, a compressed batch gets `UNSUPPORTED_COMPRESSION_TYPE`.
 //!
 //! A topic's configs are validated, stored and described. These are applied: `retention.ms`,
 //! `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator). There
@@ -125,6 +125,7 @@ mod codec;
 mod config;
 mod connection;
 mod coordinators;
+mod epochs;
 mod fetch;
 mod format;
 mod import;
@@ -137,6 +138,7 @@ mod objects;
 mod reads;
 mod requests;
 mod retention;
+mod room;
 mod search;
 mod storage;
 mod version_1;
@@ -172,6 +174,7 @@ use load::Load;
 use logs::Logs;
 use reads::ReadQueue;
 use retention::Sweep;
+use room::Room;
 use storage::{Completion, Purpose, Storage};
 
 const NODE_ID: i32 = 1;
@@ -323,6 +326,7 @@ pub struct Broker {
     coordinators: Coordinators,
     sessions: FetchSessions,
     connections: Connections,
+    room: Room,
     read_queue: ReadQueue,
     codec: MeteredCodec,
     limits: Limits,
@@ -361,6 +365,7 @@ impl Broker {
             coordinators: Coordinators::new(&config, 0),
             sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
             connections: Connections::new(last_id),
+            room: Room::default(),
             read_queue: ReadQueue::default(),
             codec: MeteredCodec::default(),
             limits: Limits::default(),
@@ -398,8 +403,10 @@ impl Broker {
     /// [`pipelined_requests_max`](BrokerConfig::pipelined_requests_max) requests ahead, so that they share
     /// a write. Requests take effect in order, and a `Produce` passes only the wait of another `Produce`.
     ///
-    /// The host limits the size of frames, and their memory. A batch keeps its whole frame until it is
-    /// stored, which can be after the response. `Bytes::from_owner` can hold a permit that long.
+    /// The host limits the size of frames, and their memory. Take 100 MiB, as Kafka does: a client cannot
+    /// learn a lower limit, and sends as large a request again. A batch keeps its whole frame until it is
+    /// stored, which can be after the response or a disconnect. `Bytes::from_owner` can hold a permit
+    /// that long.
     ///
     /// # Errors
     /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if that many requests of the connection
@@ -419,8 +426,9 @@ impl Broker {
     }
 
     /// Ends a connection and its waits. The requests that it has received still start, up to the first
-    /// that would wait, since a producer with `acks=0` does not stay for a response. Does nothing if the
-    /// connection has ended. O(log connections).
+    /// that would wait, since a producer with `acks=0` does not stay for a response. Only a wait for
+    /// [room in the queue](BrokerConfig::queued_bytes_max) or for decompression goes on. Does nothing if
+    /// the connection has ended. O(log connections).
     pub fn disconnect(&mut self, connection: ConnectionId) {
         self.connections.disconnect(connection);
     }
@@ -443,6 +451,8 @@ impl Broker {
     /// take turns. A step also has at most 16 timeouts of each coordinator, 1,024 partitions of retention or
     /// of a checkpoint, and about 1 MiB of a checkpoint. These are not split:
     ///
+    /// - one compressed batch, which may expand to 2 GiB as in Kafka, and then takes seconds. Its
+    ///   decoder may need 128 MiB;
     /// - the producers and aborted transactions of one partition;
     /// - a checkpoint's lists of the topics, of the writes to delete, and of the batches that no object of
     ///   the index has yet;
@@ -486,7 +496,8 @@ impl Broker {
             self.coordinators.next_deadline(),
             self.connections.next_deadline(self.now),
             // `connect` judges by the time of the last poll which connections are idle.
-            (self.connections.len() >= self.config.connections_max)
+            self.connections
+                .is_full(self.config.connections_max)
                 .then(|| self.now.saturating_add(1_000)),
         ];
         deadlines.into_iter().flatten().min()

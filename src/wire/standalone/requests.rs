@@ -10,10 +10,11 @@ use super::coordinators::Caller;
 use super::fetch::Fetch;
 use super::journal::Position;
 use super::reads::Reads;
+use super::room::Arrival;
 use super::search::Searches;
 use super::{Broker, NODE_ID, admin};
 use crate::error_code::ErrorCode;
-use crate::events::{debug, warn};
+use crate::events::warn;
 use crate::time::Monotonic;
 use crate::wire::decode::CheckedRequest;
 use crate::wire::dispatch::{
@@ -48,6 +49,9 @@ enum State {
 
 struct Produce {
     exchange: ProduceExchange,
+    arrival: Arrival,
+    /// The call that waits for room in the queue.
+    blocked: Option<(CallId, Call)>,
     commits: Vec<(CallId, CommitCall)>,
     is_verifying: bool,
 }
@@ -118,16 +122,22 @@ impl Broker {
     pub(super) fn start_request(
         &mut self,
         connection: &mut Connection,
+        arrival: Arrival,
         frame: &Bytes,
     ) -> Result<(), Closed> {
-        let preamble = Preamble::read(frame).map_err(malformed)?;
-        if let Some(response) = admin::check_version(preamble)? {
+        let preamble = Preamble::read(frame).map_err(|it| self.malformed(connection, None, &it))?;
+        let response = admin::check_version(preamble).inspect_err(|Closed(reason)| {
+            self.limits.unserved(connection.client.address, Some(preamble), reason, self.now);
+        })?;
+        if let Some(response) = response {
             self.send(connection, encode(preamble, &response)?);
             return Ok(());
         }
-        let checked = CheckedRequest::new(frame).map_err(malformed)?;
+        let checked = CheckedRequest::new(frame)
+            .map_err(|it| self.malformed(connection, Some(preamble), &it))?;
         let elements = self.limit_request(frame.len(), checked.elements())?;
-        let (header, request) = checked.decode().map_err(malformed)?;
+        let (header, request) =
+            checked.decode().map_err(|it| self.malformed(connection, Some(preamble), &it))?;
         let client = &connection.client;
         let state = match request {
             RequestKind::Produce(request) => {
@@ -136,6 +146,8 @@ impl Broker {
                 let exchange = self.with_context(client, &header, begin);
                 State::Produce(Box::new(Produce {
                     exchange,
+                    arrival,
+                    blocked: None,
                     commits: Vec::new(),
                     is_verifying: false,
                 }))
@@ -178,6 +190,16 @@ impl Broker {
         };
         connection.current = Some(Request { header, elements, state });
         Ok(())
+    }
+
+    fn malformed(
+        &mut self,
+        connection: &Connection,
+        request: Option<Preamble>,
+        error: &WireError,
+    ) -> Closed {
+        self.limits.unserved(connection.client.address, request, error, self.now);
+        Closed("a request is malformed")
     }
 
     /// Fails for a request that is too large to decode. Returns its elements, but none for a small one.
@@ -251,10 +273,16 @@ impl Broker {
                 self.connections.wait_for_turn(connection);
                 return false;
             }
-            let Some((id, call)) = produce.exchange.next_call() else {
+            let Some((id, call)) = produce.blocked.take().or_else(|| produce.exchange.next_call())
+            else {
                 return !produce.is_verifying;
             };
             match call {
+                // The log must not see the batch before there is room, or it would record a refusal.
+                Call::Append(_) if !self.await_room(connection, produce.arrival) => {
+                    produce.blocked = Some((id, call));
+                    return false;
+                }
                 Call::Append(call) => produce.exchange.complete(id, self.append(call)),
                 Call::Commit(call) => produce.commits.push((id, call)),
                 call => {
@@ -275,18 +303,12 @@ impl Broker {
             Err(code) => return code.into(),
         };
         let mut append = call.validate_with(&validator, self.time, &mut self.codec);
-        append.append(log, self.time, |batch| {
-            let pushed = self.journal.queue.push(batch);
-            if pushed == Err(ErrorCode::NotEnoughReplicas) {
-                self.limits.reached("queued_bytes_max", self.now);
-            }
-            pushed
-        });
+        append.append(log, self.time, |batch| self.journal.queue.push(batch));
         append.finish(log)
     }
 
     fn end_produce(
-        &self,
+        &mut self,
         connection: &mut Connection,
         header: RequestHeader,
         elements: usize,
@@ -296,6 +318,7 @@ impl Broker {
         let timeout_ms = produce.commits.first().map_or(0, |(_, call)| call.timeout_ms());
         let deadline = self.now.saturating_add(timeout_ms.into());
         let position = self.journal.end();
+        self.room.committing_elements += elements;
         connection.committing.push_back(CommittingProduce {
             header,
             elements,
@@ -316,10 +339,12 @@ impl Broker {
         if !connection.committing.front().is_some_and(is_due) {
             return Ok(None);
         }
-        let Some(CommittingProduce { header, produce, .. }) = connection.committing.pop_front()
+        let Some(CommittingProduce { header, elements, produce, .. }) =
+            connection.committing.pop_front()
         else {
             return Ok(None);
         };
+        self.room.committing_elements -= elements;
         let Produce { mut exchange, commits, .. } = *produce;
         for (id, call) in commits {
             let log = self.logs.key_of(call.partition()).and_then(|key| self.logs.log(key));
@@ -365,12 +390,6 @@ fn encode(request: Preamble, response: &ResponseKind) -> Result<Vec<Bytes>, Clos
 
 fn frame_length(length: usize) -> Result<[u8; 4], Closed> {
     i32::try_from(length).map(i32::to_be_bytes).or(Err(Closed("a response is too large")))
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn malformed(error: WireError) -> Closed {
-    debug!(%error, "a request is malformed");
-    Closed("a request is malformed")
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]

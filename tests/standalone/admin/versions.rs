@@ -48,9 +48,9 @@ fn the_admin_apis_are_advertised_in_kafkas_versions() {
             (ApiKey::DeleteRecords, Some(0..=2)),
             (ApiKey::DescribeConfigs, Some(1..=4)),
             (ApiKey::CreatePartitions, Some(0..=3)),
+            (ApiKey::OffsetForLeaderEpoch, Some(2..=4)),
             (ApiKey::DescribeAcls, None),
             (ApiKey::ShareGroupDescribe, None),
-            (ApiKey::OffsetForLeaderEpoch, None),
         ] {
             assert_eq!(versions(key), expected, "{key:?}");
         }

@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::cmp::Ordering;
 use core::ops::Range;
 
 use super::{AvailableBytes, FetchExchange};
@@ -18,7 +17,7 @@ use crate::partition::FetchData;
 #[cfg(feature = "cluster")]
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName, TopicPartition};
-use crate::wire::dispatch::call::LogEpoch;
+use crate::wire::dispatch::call::{LogEpoch, check_leader_epoch};
 
 /// The number of offsets that a segment of Kafka's can hold: its indexes have 31 bits for each.
 const SEGMENT_OFFSETS: i64 = 1 << 31;
@@ -410,9 +409,8 @@ impl FetchExchange {
             return Err(ErrorCode::UnknownServerError);
         }
         let leader_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        match params.leader_epoch.map(|epoch| epoch.cmp(&leader_epoch)) {
-            Some(Ordering::Less) => Err(ErrorCode::FencedLeaderEpoch),
-            Some(Ordering::Greater) => Err(ErrorCode::UnknownLeaderEpoch),
+        check_leader_epoch(params.leader_epoch, leader_epoch)?;
+        match params.leader_epoch {
             // Kafka's errors for a follower that is not a replica of the partition.
             Some(_) if self.is_from_follower() => Err(ErrorCode::UnknownLeaderEpoch),
             None if self.is_from_follower() => Err(ErrorCode::NotLeaderOrFollower),

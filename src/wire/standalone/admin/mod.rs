@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 
 use super::connection::Client;
+use super::epochs::OFFSET_FOR_LEADER_EPOCH;
 use super::format::TopicChange;
 use super::journal::Position;
 use super::requests::Closed;
@@ -42,7 +43,7 @@ const NOT_SERVED: Closed = Closed("the API or its version is not served");
 
 /// The APIs that are served and advertised, the most frequent first.
 fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS)
+    DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS).chain([OFFSET_FOR_LEADER_EPOCH])
 }
 
 /// Fails for an API or version that is not served. Returns the response if that can be reported.
@@ -137,6 +138,9 @@ impl Broker {
             RequestKind::DescribeConfigs(request) => {
                 let describe = |context: &Context<'_>| self.describe_configs(&request, context);
                 (Position::default(), self.with_context(client, header, describe).into())
+            }
+            RequestKind::OffsetForLeaderEpoch(request) => {
+                (Position::default(), self.offset_for_leader_epoch(client, header, &request).into())
             }
             RequestKind::CreateTopics(request) => self.plan(client, header, |planner, context| {
                 planner.create_topics(&request, context).into()

@@ -1,0 +1,50 @@
+//! `OffsetForLeaderEpoch`. Each load raises the leader epoch, after which consumers validate their
+//! positions (KIP-320).
+
+use core::ops::RangeInclusive;
+use kafka_protocol::messages::{
+    ApiKey, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, RequestHeader,
+};
+
+use super::Broker;
+use super::connection::Client;
+use super::logs::{Logs, Partition};
+use crate::error_code::ErrorCode;
+use crate::leader_epoch::OffsetAndEpoch;
+use crate::metadata::MetadataImage as _;
+use crate::wire::dispatch::check_leader_epoch;
+use crate::wire::dispatch::epochs::{EpochQuery, offset_for_leader_epoch};
+
+pub(super) const OFFSET_FOR_LEADER_EPOCH: (ApiKey, RangeInclusive<i16>) =
+    (ApiKey::OffsetForLeaderEpoch, 2..=4);
+
+impl Broker {
+    pub(super) fn offset_for_leader_epoch(
+        &self,
+        client: &Client,
+        header: &RequestHeader,
+        request: &OffsetForLeaderEpochRequest,
+    ) -> OffsetForLeaderEpochResponse {
+        self.with_context(client, header, |context| {
+            offset_for_leader_epoch(request, context, |query| end_of_epoch(&self.logs, query))
+        })
+    }
+}
+
+/// Deviation: each earlier epoch ends where the current one begins, and in Kafka where the next begins. No
+/// committed batch is ever truncated here, so a consumer's position is valid by both rules.
+fn end_of_epoch(logs: &Logs, query: EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
+    let topic = logs.image.topic_by_name(query.topic).and_then(|it| logs.topics.0.get(&it.id()));
+    let partition = topic.and_then(|it| it.partition(query.partition));
+    let Partition { log, index } = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let own_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
+    check_leader_epoch(query.current_leader_epoch, own_epoch)?;
+    if !(0..=own_epoch).contains(&query.leader_epoch) {
+        return Ok(None);
+    }
+    let is_earlier = query.leader_epoch < own_epoch;
+    let next_start = index.first_offset_from(logs.epoch_start_write).filter(|_| is_earlier);
+    // A batch that is only queued may never be stored, so the log ends at its high watermark.
+    let offset = next_start.unwrap_or_else(|| log.high_watermark()).max(log.start_offset());
+    Ok(Some(OffsetAndEpoch::new(offset, query.leader_epoch)))
+}

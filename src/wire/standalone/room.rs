@@ -1,0 +1,67 @@
+//! The room in the queue of writes, which producers get in the order of their requests' arrival.
+
+use alloc::collections::BTreeSet;
+
+use super::connection::{Connection, reschedule};
+use super::{Broker, ConnectionId};
+
+/// The number of a request among those of all connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Arrival(u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Room {
+    last_arrival: Arrival,
+    /// The connections whose next batch waits, each with the arrival of its request.
+    waits: BTreeSet<(Arrival, ConnectionId)>,
+    /// The array elements of the `Produce` requests that wait for their commit.
+    pub(super) committing_elements: usize,
+}
+
+impl Room {
+    pub(super) const fn next_arrival(&mut self) -> Arrival {
+        self.last_arrival.0 += 1;
+        self.last_arrival
+    }
+
+    pub(super) fn end_wait(&mut self, connection: &mut Connection) {
+        reschedule(&mut self.waits, connection.id, &mut connection.room_wait, None);
+    }
+}
+
+impl Broker {
+    /// The limit that keeps any batch from being appended now. Each ends with a stored write.
+    fn reached_queue_limit(&self) -> Option<&'static str> {
+        if !self.journal.queue.has_room_for_producers() {
+            return Some("queued_bytes_max");
+        }
+        let is_full = self.room.committing_elements >= self.config.request_elements_max();
+        is_full.then_some("elements of requests")
+    }
+
+    /// Returns whether a request may append a batch. Otherwise its connection runs again once it may.
+    pub(super) fn await_room(&mut self, connection: &mut Connection, arrival: Arrival) -> bool {
+        let limit = self.reached_queue_limit();
+        // A client that has reconnected must not overtake the requests of its former connection.
+        let is_next = self.room.waits.first().is_none_or(|(first, _)| arrival <= *first);
+        if limit.is_none() && is_next {
+            self.room.end_wait(connection);
+            return true;
+        }
+        if let Some(limit) = limit {
+            self.limits.reached(limit, self.now);
+        }
+        reschedule(&mut self.room.waits, connection.id, &mut connection.room_wait, Some(arrival));
+        // Closing the connection as idle would drop requests whose client may not send them again.
+        connection.last_activity = Some(self.now);
+        false
+    }
+
+    /// Takes the connection that has waited longest, if there is room.
+    pub(super) fn next_for_room(&mut self) -> Option<ConnectionId> {
+        if self.room.waits.is_empty() || self.reached_queue_limit().is_some() {
+            return None;
+        }
+        self.room.waits.pop_first().map(|(_, id)| id)
+    }
+}
