@@ -2,7 +2,7 @@
 //! `await`, and no task is spawned.
 
 use crate::lease::{Claim, Lease};
-use crate::memory::RequestMemory;
+use crate::memory::{RequestBytes, RequestMemory};
 use crate::store::{Error, Store};
 use crate::throttle::Throttle;
 use bytes::Bytes;
@@ -32,8 +32,8 @@ pub(crate) struct Config {
     pub(crate) seed: [u8; 32],
     /// How much of the newest writes stays in memory, for the consumers at the log end.
     pub(crate) cache_bytes: usize,
-    /// The memory that the requests of all connections share. One may have half of it, up to 16 MiB.
-    pub(crate) request_bytes: usize,
+    /// The memory that the requests of all connections share.
+    pub(crate) request_bytes: RequestBytes,
 }
 
 /// The outputs for one connection.

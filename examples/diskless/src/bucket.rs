@@ -9,24 +9,31 @@ use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 /// For a response, and for each further part of it.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The rate that the first attempt of a put must reach.
 const PUT_BYTES_PER_SECOND: u64 = 1 << 20;
+/// A put gets a second attempt beside it once it has taken this much longer than expected.
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// The rate that is expected of it.
+const HEDGE_BYTES_PER_MS: u64 = 16 << 10;
 
 pub(crate) struct Bucket {
     objects: Arc<dyn ObjectStore>,
     /// How often each put that is not stored yet has timed out.
     put_timeouts: Mutex<BTreeMap<String, u32>>,
+    /// How long the last successful attempt of a put has taken.
+    last_put_ms: AtomicU64,
 }
 
 impl Bucket {
     pub(crate) fn new(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, put_timeouts: Mutex::default() }
+        Self { objects, put_timeouts: Mutex::default(), last_put_ms: AtomicU64::new(0) }
     }
 
     fn put_timeouts(&self) -> MutexGuard<'_, BTreeMap<String, u32>> {
@@ -39,10 +46,9 @@ impl Bucket {
         let timeouts = self.put_timeouts().get(&name).copied().unwrap_or(0);
         let transfer = Duration::from_secs(object.len() as u64 / PUT_BYTES_PER_SECOND);
         let path = Path::from(name.as_str());
-        let put = self.objects.put_opts(&path, object.into(), PutMode::Create.into());
+        let put = self.hedged_put(&path, &object);
         let is_created = match within((TIMEOUT + transfer) * (timeouts + 1), put).await {
-            Ok(Ok(_)) => true,
-            Ok(Err(AlreadyExists { .. })) => false,
+            Ok(Ok(is_created)) => is_created,
             Ok(Err(NotImplemented { .. })) => return Err(Error::NoConditionalPuts),
             Ok(Err(error)) => return Err(error.into()),
             Err(elapsed) => {
@@ -51,6 +57,38 @@ impl Bucket {
             }
         };
         self.put_timeouts().remove(&name);
+        Ok(is_created)
+    }
+
+    /// One put that hangs stops all writes, and a commit of offsets fails after five seconds. A second
+    /// attempt is safe, since both have the same bytes and the condition.
+    async fn hedged_put(&self, path: &Path, object: &Bytes) -> object_store::Result<bool> {
+        // If all puts are slow, second attempts would only add to the load.
+        let usual_ms = 2 * self.last_put_ms.load(Ordering::Relaxed);
+        let expected = Duration::from_millis(usual_ms + object.len() as u64 / HEDGE_BYTES_PER_MS);
+        let second = async {
+            sleep(expected + HEDGE_DELAY).await;
+            self.put(path, object).await
+        };
+        tokio::select! {
+            biased;
+            result = self.put(path, object) => result,
+            // If it fails, the first attempt may still succeed.
+            Ok(is_created) = second => Ok(is_created),
+        }
+    }
+
+    async fn put(&self, path: &Path, object: &Bytes) -> object_store::Result<bool> {
+        let start = Instant::now();
+        let result =
+            self.objects.put_opts(path, object.clone().into(), PutMode::Create.into()).await;
+        let is_created = match result {
+            Ok(_) => true,
+            Err(AlreadyExists { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        let elapsed_ms = start.elapsed().as_millis().try_into().unwrap_or(u32::MAX);
+        self.last_put_ms.store(elapsed_ms.into(), Ordering::Relaxed);
         Ok(is_created)
     }
 

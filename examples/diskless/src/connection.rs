@@ -1,7 +1,7 @@
 //! A client's connection: it reads the frames of requests, and writes those of responses.
 
 use crate::broker::{Broker, Inbox};
-use crate::memory::Frame;
+use crate::memory::{Frame, Pool};
 use bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::standalone::{CallError, ConnectionId};
@@ -20,11 +20,14 @@ type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Resu
 
 const READ_BUFFER_BYTES: usize = 32 << 10;
 /// Each connection has this much memory of its own for requests other than `Produce`. So a heartbeat
-/// never waits for the memory that producers hold.
+/// never waits for memory.
 const OWN_BYTES: usize = 64 << 10;
-/// For how long in all a client may stall within one frame.
+/// How much of a stall each byte makes up for. So a client that sends 1 kB a second never stalls, however
+/// large its frame, and a trickle of single bytes does not keep the memory.
+const CREDIT_PER_BYTE: Duration = Duration::from_millis(1);
+/// For how long a client may stall within one frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
-/// For how long a client may keep shared memory from others that wait for it.
+/// The same, and for how long a large request may wait, while others wait for its shared memory.
 const PATIENCE: Duration = Duration::from_secs(3);
 const HOARDING: &str = "others need the memory of its request";
 
@@ -91,20 +94,24 @@ impl Connection<'_> {
         Err(io::Error::other(reason).into())
     }
 
+    fn pool(&self, head: Head) -> Result<&Pool> {
+        let pool = self.broker.memory.pool(head.is_produce(), head.length);
+        pool.map_or_else(|| self.refuse("a request is too large"), Ok)
+    }
+
     /// Reads ahead, so that one put carries all that a producer has in flight, and so that the end of
     /// the stream is noticed while a fetch waits.
     async fn read_requests(&self, mut reader: impl AsyncBufRead + Unpin) -> Result<()> {
         let mut unanswered = self.unanswered.subscribe();
         while !reader.fill_buf().await?.is_empty() {
             let length = reader.read_u32().await?.try_into()?;
-            if length > self.broker.memory.frame_bytes_max {
-                return self.refuse("a request is too large");
-            } else if length < size_of::<i16>() {
+            if length < size_of::<i16>() {
                 return self.refuse("a request is too short");
             }
             let head = Head { length, api_key: reader.read_i16().await? };
+            let pool = self.pool(head)?;
             unanswered.wait_for(|it| self.has_room(it, head)).await?;
-            let frame = self.read_frame(&mut reader, head).await?;
+            let frame = self.read_frame(&mut reader, head, pool).await?;
             self.unanswered.send_modify(|it| it.push_back(head));
             match self.broker.receive(self.id, frame).await {
                 Err(CallError::ConnectionClosed) => break,
@@ -126,12 +133,11 @@ impl Connection<'_> {
         &self,
         reader: &mut (impl AsyncBufRead + Unpin),
         head: Head,
+        pool: &Pool,
     ) -> Result<Bytes> {
-        let memory = &self.broker.memory;
         let is_shared = head.is_produce() || head.is_large_other();
         let mut frame = Frame::new(head.length);
         frame.extend(&head.api_key.to_be_bytes());
-        // The waits add up, so that a trickle of bytes does not keep the memory.
         let mut stalled = Duration::ZERO;
         while frame.missing() > 0 {
             let start = Instant::now();
@@ -141,17 +147,18 @@ impl Connection<'_> {
                 () = sleep(FRAME_TIMEOUT.saturating_sub(stalled)) => {
                     return self.refuse("a request has stalled");
                 }
-                () = memory.shortage_after(PATIENCE.saturating_sub(stalled)), if is_shared => {
+                () = pool.shortage_after(PATIENCE.saturating_sub(stalled)), if is_shared => {
                     return self.refuse(HOARDING);
                 }
             };
-            stalled += start.elapsed();
             let (bytes, _) = arrived.split_at(arrived.len().min(frame.missing()));
             let count = bytes.len();
+            let credit = CREDIT_PER_BYTE.saturating_mul(count.try_into()?);
+            stalled = (stalled + start.elapsed()).saturating_sub(credit);
             if count == 0 {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
             } else if is_shared {
-                memory.grow(&mut frame, count).await?;
+                pool.grow(&mut frame, count).await?;
             }
             frame.extend(bytes);
             reader.consume(count);
@@ -163,12 +170,14 @@ impl Connection<'_> {
     async fn watch_large_requests(&self) -> Result<()> {
         let mut unanswered = self.unanswered.subscribe();
         loop {
-            unanswered.wait_for(|it| it.front().is_some_and(|it| it.is_large_other())).await?;
+            let is_large = |it: &VecDeque<Head>| it.front().is_some_and(|it| it.is_large_other());
+            let head = unanswered.wait_for(is_large).await?.front().copied();
+            let pool = self.pool(head.ok_or("the request is gone")?)?;
             tokio::select! {
                 biased;
                 // It is the only request, so the next change is its response.
                 changed = unanswered.changed() => changed?,
-                () = self.broker.memory.shortage_after(PATIENCE) => return self.refuse(HOARDING),
+                () = pool.shortage_after(PATIENCE) => return self.refuse(HOARDING),
             }
         }
     }

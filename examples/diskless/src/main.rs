@@ -33,6 +33,7 @@ use broker::{Broker, Config};
 use clap::Parser;
 use kafka_coordination::SystemClock;
 use kafka_coordination::wire::standalone::BrokerConfig;
+use memory::RequestBytes;
 use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
@@ -77,7 +78,8 @@ struct Args {
     #[arg(long, value_name = "MS")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=60_000))]
     put_interval_ms: Option<u16>,
-    /// Memory for requests, responses and the cache; the index and the groups come on top
+    /// Memory for requests, responses and the cache; the index and the groups come on top. Below 512
+    /// the broker takes smaller requests than Kafka
     #[arg(long, value_name = "MIB", default_value_t = resources::default_memory_mib())]
     #[arg(value_parser = clap::value_parser!(u64).range(resources::MIN_MEMORY_MIB..=1 << 20))]
     memory_mib: u64,
@@ -113,7 +115,7 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
         clock: Arc::new(SystemClock::new()),
         seed: rand::random(),
         cache_bytes: memory_bytes / 16,
-        request_bytes: memory_bytes / 4,
+        request_bytes: RequestBytes::of(memory_bytes),
     }
 }
 
@@ -151,7 +153,7 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     let listener =
         listener.map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
     let address = listener.local_addr()?;
-    let (connections_max, reads_max) = resources::share_descriptors()?;
+    let (connections_max, reads_max) = resources::share_descriptors(args.memory_mib)?;
     let config = config(&args, address, connections_max);
     config.broker.validate()?;
     let store = Store::open(&args.store)?.with_reads_max(reads_max);

@@ -1,8 +1,11 @@
 //! The memory that the requests of all connections share.
 //!
+//! Producers that wait for the store keep their pool full, so other requests have one of their own. So do
+//! the largest requests, one of which could otherwise hold up all others while it crosses a slow link.
+//!
 //! A frame gets memory for the bytes that have come, so a length alone costs nothing. Partly received
-//! frames could then take it all, and wait for each other. So a part is kept in reserve, from which a
-//! frame takes all that it still lacks: it never waits again, and its memory comes back.
+//! frames could then take it all, and wait for each other. So a part of each pool is kept in reserve, from
+//! which a frame takes all that it still lacks: it never waits again, and its memory comes back.
 
 use crate::throttle::Throttle;
 use bytes::Bytes;
@@ -12,20 +15,69 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tracing::warn;
 
-const MAX_FRAME_BYTES: usize = 16 << 20;
+/// Kafka's `socket.request.max.bytes`. A client cannot learn a lower limit, and franz-go fills this one.
+const MAX_FRAME_BYTES: usize = 100 << 20;
+/// The least memory with which the broker takes such a frame.
+const MEMORY_FOR_MAX_FRAME_BYTES: usize = 512 << 20;
+/// A larger frame belongs to the pool of large requests.
+const MAX_ORDINARY_FRAME_BYTES: usize = 16 << 20;
 const SHORTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The sizes of the pools.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestBytes {
+    pub(crate) produce: usize,
+    pub(crate) other: usize,
+    /// Also the limit on one request.
+    pub(crate) large: usize,
+}
+
+impl RequestBytes {
+    /// The shares of the broker's memory. Producers get twice the size of its queue.
+    pub(crate) fn of(memory_bytes: usize) -> Self {
+        let mib = memory_bytes.min(MEMORY_FOR_MAX_FRAME_BYTES) >> 20;
+        let large = MAX_FRAME_BYTES / (MEMORY_FOR_MAX_FRAME_BYTES >> 20) * mib;
+        Self { produce: memory_bytes / 8, other: memory_bytes / 32, large }
+    }
+}
+
 pub(crate) struct RequestMemory {
-    pub(crate) frame_bytes_max: usize,
+    produce: Pool,
+    other: Pool,
+    large: Pool,
+}
+
+impl RequestMemory {
+    pub(crate) fn new(bytes: RequestBytes) -> Self {
+        let ordinary =
+            |name, bytes: usize| Pool::new(name, bytes, MAX_ORDINARY_FRAME_BYTES.min(bytes / 2));
+        Self {
+            produce: ordinary("memory of Produce requests", bytes.produce),
+            other: ordinary("memory of other requests", bytes.other),
+            large: Pool::new("memory of large requests", bytes.large, bytes.large),
+        }
+    }
+
+    /// The pool for a frame. `None` if it is too large.
+    pub(crate) fn pool(&self, is_produce: bool, length: usize) -> Option<&Pool> {
+        let ordinary = if is_produce { &self.produce } else { &self.other };
+        [ordinary, &self.large].into_iter().find(|it| length <= it.frame_bytes_max)
+    }
+}
+
+pub(crate) struct Pool {
+    name: &'static str,
+    /// The size of the reserve.
+    frame_bytes_max: usize,
     common: Arc<Semaphore>,
     reserve: Arc<Semaphore>,
     shortages: Throttle,
 }
 
-impl RequestMemory {
-    pub(crate) fn new(bytes: usize) -> Self {
-        let frame_bytes_max = MAX_FRAME_BYTES.min(bytes / 2);
+impl Pool {
+    fn new(name: &'static str, bytes: usize, frame_bytes_max: usize) -> Self {
         Self {
+            name,
             frame_bytes_max,
             common: Arc::new(Semaphore::new((bytes - frame_bytes_max).min(Semaphore::MAX_PERMITS))),
             reserve: Arc::new(Semaphore::new(frame_bytes_max)),
@@ -38,8 +90,10 @@ impl RequestMemory {
         if frame.reserve.is_some() {
             return Ok(());
         }
-        if self.common.available_permits() < count && self.shortages.is_due() {
-            warn!(limit = "request_bytes", "a limit of the broker is reached");
+        let must_wait = self.common.available_permits() < count
+            && self.reserve.available_permits() < frame.missing();
+        if must_wait && self.shortages.is_due() {
+            warn!(limit = self.name, "a limit of the broker is reached");
         }
         let acquire = |part: &Arc<Semaphore>, bytes: usize| {
             Arc::clone(part).acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
@@ -59,7 +113,7 @@ impl RequestMemory {
     pub(crate) async fn shortage_after(&self, time: Duration) {
         sleep(time).await;
         // A semaphore gives all that it has to its first waiter.
-        while self.common.available_permits() > 0 {
+        while self.common.available_permits() > 0 || self.reserve.available_permits() > 0 {
             sleep(SHORTAGE_CHECK_INTERVAL).await;
         }
     }

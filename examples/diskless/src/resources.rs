@@ -4,7 +4,8 @@ use crate::store::MAX_READS;
 use std::io;
 use tracing::info;
 
-const MAX_CONNECTIONS: usize = 1000;
+/// A connection takes up to 96 KiB of its own, and usually a few.
+const CONNECTIONS_PER_MIB: u64 = 4;
 /// How many sockets beyond the limit are accepted, each to replace an idle connection or be closed.
 pub(crate) const SPARE_SOCKETS: usize = 8;
 /// For the spare sockets, the process itself, and all requests to the store but the reads of fetches.
@@ -15,13 +16,15 @@ pub(crate) const MIN_MEMORY_MIB: u64 = 256;
 const DEFAULT_MEMORY_MIB: u64 = 1024;
 
 /// Returns the limits on connections and on the reads of fetches, which leave the store its descriptors.
-pub(crate) fn share_descriptors() -> io::Result<(usize, usize)> {
-    let descriptors = rlimit::increase_nofile_limit(2 * MAX_CONNECTIONS as u64)?;
+pub(crate) fn share_descriptors(memory_mib: u64) -> io::Result<(usize, usize)> {
+    let wanted = CONNECTIONS_PER_MIB * memory_mib;
+    let descriptors = rlimit::increase_nofile_limit(2 * wanted)?;
+    let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
     let descriptors = usize::try_from(descriptors).unwrap_or(usize::MAX);
     let reads = (descriptors / 8).clamp(1, MAX_READS);
     let reserved = RESERVED_DESCRIPTORS.min(descriptors / 2);
-    let connections = descriptors.saturating_sub(reserved + reads).clamp(1, MAX_CONNECTIONS);
-    if connections < MAX_CONNECTIONS {
+    let connections = descriptors.saturating_sub(reserved + reads).clamp(1, wanted);
+    if connections < wanted {
         info!(descriptors, connections, "the limit on open files lowers that on connections");
     }
     Ok((connections, reads))

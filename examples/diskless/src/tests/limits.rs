@@ -5,6 +5,7 @@ use super::client::{
 };
 use super::world::{START, World, run};
 use crate::bucket::Bucket;
+use crate::memory::{RequestBytes, RequestMemory};
 use kafka_coordination::wire::kafka_protocol::messages::{HeartbeatRequest, MetadataRequest};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,13 +14,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep, timeout};
 
 const REQUEST_BYTES: usize = 256 << 10;
-/// The largest request.
+/// The largest ordinary request.
 const FRAME_BYTES: usize = REQUEST_BYTES / 2;
+const LARGE_FRAME_BYTES: usize = 2 * REQUEST_BYTES;
 /// A few requests to the store, and no timer of the broker.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 async fn start(world: &Rc<World>) -> Client {
-    world.request_bytes.set(REQUEST_BYTES);
+    let bytes =
+        RequestBytes { produce: REQUEST_BYTES, other: REQUEST_BYTES, large: LARGE_FRAME_BYTES };
+    world.request_bytes.set(bytes);
     world.start().await;
     let mut client = Client::new(world);
     client.create_topic(1).await;
@@ -65,6 +69,81 @@ async fn is_closed(stream: &mut DuplexStream) -> bool {
     timeout(AT_ONCE, stream.read_to_end(&mut Vec::new())).await.is_ok()
 }
 
+/// A request other than `Produce` that needs shared memory.
+async fn large_heartbeat(client: &mut Client) {
+    let padding = vec![0; FRAME_BYTES - 200].into();
+    let heartbeat = HeartbeatRequest::default().with_unknown_tagged_field(99, padding);
+    client.try_call(4, &heartbeat).await.unwrap();
+}
+
+#[test]
+fn from_512_mib_on_a_request_may_be_as_large_as_in_kafka() {
+    for (memory_mib, largest_mib) in [(256, 50), (512, 100), (1 << 10, 100)] {
+        let memory = RequestMemory::new(RequestBytes::of(memory_mib << 20));
+        for is_produce in [false, true] {
+            assert!(memory.pool(is_produce, largest_mib << 20).is_some());
+            assert!(memory.pool(is_produce, (largest_mib << 20) + 1).is_none());
+        }
+    }
+}
+
+#[test]
+fn large_requests_take_turns_and_hold_up_no_ordinary_one() {
+    run(0, async |world| {
+        let mut client = start(&world).await;
+        let frame = produce_frame(LARGE_FRAME_BYTES - 200);
+        let (first, rest) = frame.split_at(1_000);
+        let mut streams = send_each(&world, 3, first).await;
+        assert!(duration(client.produce([0], &"x".repeat(FRAME_BYTES - 200))).await < AT_ONCE);
+        for stream in streams.iter_mut().rev() {
+            stream.write_all(rest).await.unwrap();
+        }
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(client.read_all(0).await.len(), 1 + streams.len());
+    });
+}
+
+#[test]
+fn a_client_that_keeps_sending_is_not_closed_for_its_memory() {
+    for frame_bytes in [FRAME_BYTES, LARGE_FRAME_BYTES] {
+        run(0, async |world| {
+            let mut client = start(&world).await;
+            let frame = produce_frame(frame_bytes - 200);
+            // Each takes over a minute, and some of them wait for memory meanwhile.
+            let send_slowly = async || {
+                let mut stream = world.connect().await;
+                for part in frame.chunks(frame_bytes / 64) {
+                    stream.write_all(part).await.unwrap();
+                    sleep(Duration::from_secs(1)).await;
+                }
+                stream.read_u32().await.unwrap();
+            };
+            tokio::join!(send_slowly(), send_slowly(), send_slowly(), send_slowly());
+            assert_eq!(client.read_all(0).await.len(), 4);
+        });
+    }
+}
+
+#[test]
+fn a_backlog_without_acks_is_stored_whole_and_in_order_after_its_client_has_left() {
+    const RECORDS: usize = 40;
+    run(0, async |world| {
+        world.config.borrow_mut().queued_bytes_max = 10_000;
+        let mut client = start(&world).await;
+        world.store.behaviour().latency = Duration::from_millis(200);
+        let values = (0..RECORDS).map(|it| format!("{it:020000}"));
+        let mut stream = world.connect().await;
+        for value in values.clone() {
+            let request = request_with_batches(None, [(0, plain_batch(START, &value))].into_iter());
+            stream.write_all(&encode_request(BY_NAME, &request.with_acks(0))).await.unwrap();
+        }
+        drop(stream);
+        sleep(Duration::from_secs(20)).await;
+        let stored = client.read_all(0).await;
+        assert!(stored.into_iter().map(|(_, value)| value).eq(values));
+    });
+}
+
 #[test]
 fn the_length_of_a_frame_reserves_no_memory() {
     run(0, async |world| {
@@ -81,8 +160,9 @@ fn the_length_of_a_frame_reserves_no_memory() {
 fn a_frame_that_is_too_large_or_too_short_closes_its_connection() {
     run(0, async |world| {
         let mut client = start(&world).await;
-        for length in [0, 1, u32::try_from(FRAME_BYTES).unwrap() + 1, u32::MAX] {
-            assert!(is_closed(&mut send(&world, &length.to_be_bytes()).await).await, "{length}");
+        for length in [0, 1, u32::try_from(LARGE_FRAME_BYTES).unwrap() + 1, u32::MAX] {
+            let head = [&length.to_be_bytes()[..], &[0; 2]].concat();
+            assert!(is_closed(&mut send(&world, &head).await).await, "{length}");
         }
         client.produce([0], "record").await;
     });
@@ -131,6 +211,7 @@ fn a_heartbeat_does_not_wait_for_the_memory_of_producers() {
         let heartbeat = HeartbeatRequest::default().with_group_id(name(&"x".repeat(1_000)));
         let call = async { client.try_call(4, &heartbeat).await.unwrap() };
         assert!(duration(call).await < AT_ONCE);
+        assert!(duration(large_heartbeat(&mut client)).await < AT_ONCE);
     });
 }
 
@@ -146,7 +227,8 @@ fn a_fetch_that_waits_keeps_no_memory_from_producers() {
         let mut large = send_each(&world, 2, &waiting_fetch(value.len())).await;
         sleep(Duration::from_secs(10)).await;
         assert!(!is_closed(&mut large[0]).await, "no client needs its memory yet");
-        assert!(duration(client.produce([0], &value)).await < Duration::from_secs(1));
+        assert!(duration(client.produce([0], &value)).await < AT_ONCE);
+        assert!(duration(large_heartbeat(&mut client)).await < Duration::from_secs(1));
     });
 }
 
@@ -228,5 +310,27 @@ fn a_put_gets_more_time_after_each_timeout() {
         world.store.behaviour().latency = Duration::from_secs(25);
         let put = async || bucket.create("test/1".into(), "object".into()).await.is_ok();
         assert_eq!([put().await, put().await, put().await], [false, false, true]);
+    });
+}
+
+#[test]
+fn a_put_that_hangs_gets_a_second_attempt_unless_all_are_slow() {
+    run(0, async |world| {
+        let bucket = Bucket::new(Arc::new(world.store.clone()));
+        let put = async |name: &str| bucket.create(name.into(), "object".into()).await.unwrap();
+        world.store.behaviour().latency = Duration::from_secs(100);
+        let recovery = async {
+            sleep(AT_ONCE).await;
+            world.store.behaviour().latency = Duration::from_millis(10);
+        };
+        let (waited, ()) = tokio::join!(duration(put("test/1")), recovery);
+        assert!(waited < Duration::from_secs(2), "{waited:?}");
+        assert_eq!(world.store.read("test/1"), "object");
+
+        world.store.behaviour().latency = Duration::from_secs(3);
+        assert!(put("test/2").await);
+        let before = world.store.behaviour().puts;
+        assert!(put("test/3").await);
+        assert_eq!(world.store.behaviour().puts, before + 1);
     });
 }

@@ -2,6 +2,7 @@
 
 use super::faulty_store::FaultyStore;
 use super::process::{Exit, Process};
+use crate::memory::RequestBytes;
 use kafka_coordination::wire::standalone::BrokerConfig;
 use kafka_coordination::{Clock, Monotonic, Timestamp};
 use rand::rngs::StdRng;
@@ -110,7 +111,7 @@ pub(super) struct World {
     /// The config of the next processes, with the next two fields.
     pub(super) config: RefCell<BrokerConfig>,
     pub(super) cache_bytes: Cell<usize>,
-    pub(super) request_bytes: Cell<usize>,
+    pub(super) request_bytes: Cell<RequestBytes>,
     /// The share of the connections whose handlers are cancelled at a random `await`.
     pub(super) cancel_rate: Cell<f64>,
     /// Whether a start may be refused. Otherwise a process ends only for a successor, or for a store
@@ -130,7 +131,7 @@ impl World {
             changed: Notify::new(),
             config: RefCell::new(config),
             cache_bytes: Cell::new(0),
-            request_bytes: Cell::new(256 << 20),
+            request_bytes: Cell::new(RequestBytes::of(1 << 30)),
             cancel_rate: Cell::new(0.0),
             expects_refusals: Cell::new(false),
         }

@@ -77,13 +77,9 @@ fn a_record_that_a_client_reports_as_delivered_is_stored_once_and_in_order() {
     }
     println!("the seeds that have reached each state: {reached:?}");
     assert!(failed.is_empty(), "{failed:?}");
-    // A write is repeated until it is stored, so a store that fails shows as a timeout.
-    let states = [
-        "RequestTimedOut",
-        "NetworkException",
-        "NewEpoch",
-        "NotEnoughReplicas",
-        "UnknownTopicOrPartition",
-    ];
+    // A full queue makes a producer wait, and a write is repeated until it is stored. So both show as a
+    // timeout at most.
+    assert!(!reached.contains_key("NotEnoughReplicas"));
+    let states = ["RequestTimedOut", "NetworkException", "NewEpoch", "UnknownTopicOrPartition"];
     assert!(!reaches_all_states(SEEDS) || states.iter().all(|it| reached.contains_key(*it)));
 }
