@@ -247,7 +247,8 @@ impl Broker {
                 self.mark_partitions(id, 0);
                 self.logs.apply(change)?
             }
-            TopicChange::StartOffset { partition, .. } => {
+            TopicChange::StartOffset { partition, offset } => {
+                self.planned.start_offset_stored(partition, offset);
                 self.mark_changed(partition, Change::Unspecified);
                 self.logs.apply(change)?
             }
@@ -293,6 +294,7 @@ impl Broker {
     pub(super) fn queue_start_offset(&mut self, partition: TopicIdPartition, offset: i64) {
         // After the deletion of the topic, the change would have no log to apply to.
         if self.planned.has_topic(partition.topic_id) {
+            self.planned.start_offset_queued(partition, offset);
             self.journal.push_change(TopicChange::StartOffset { partition, offset });
         }
     }

@@ -105,18 +105,21 @@ fn only_deletions_of_topics_join_ten_thousand_queued_changes() {
     let host = &mut Host::new(config());
     add(host, topic("orders", 100));
     for index in 0..100 {
-        host.produce("orders", index, batch(&["a"])).unwrap();
+        host.produce("orders", index, batch(&["a"; 101])).unwrap();
     }
-    let mut request = delete_records("orders", 0, 1);
-    request.topics.extend((1..100).flat_map(|index| delete_records("orders", index, 1).topics));
+    let request = |offset| {
+        let topics = (0..100).flat_map(|index| delete_records("orders", index, offset).topics);
+        delete_records("orders", 0, offset).with_topics(topics.collect())
+    };
     host.hold_writes();
-    for _ in 0..100 {
+    // Only a higher offset is a further change.
+    for offset in 1..=100 {
         let client = host.connect();
-        host.send(client, 2, request.clone());
+        host.send(client, 2, request(offset));
         assert!(!host.has_response(client));
         host.disconnect(client);
     }
-    assert_eq!(low_watermark(&host.request(2, request)), Err(RequestTimedOut));
+    assert_eq!(low_watermark(&host.request(2, request(101))), Err(RequestTimedOut));
     assert_eq!(try_add(host, topic("new", 1)).0, RequestTimedOut);
     assert_eq!(try_grow(host, grow("orders", 101)).0, RequestTimedOut);
     let client = host.connect();

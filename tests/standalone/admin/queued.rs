@@ -73,6 +73,39 @@ fn the_records_of_a_topic_whose_deletion_is_queued_cannot_be_deleted() {
 }
 
 #[test]
+fn the_low_watermark_includes_a_deletion_that_is_queued() {
+    let host = &mut Host::new(config());
+    add(host, topic("orders", 1));
+    host.produce("orders", 0, batch(&["a"; 10])).unwrap();
+    let clients = [(); 4].map(|()| host.connect());
+    host.hold_writes();
+    let pending = [(0, 8), (1, 3), (2, 9), (3, 8)]
+        .map(|(client, offset)| host.send(clients[client], 2, delete_records("orders", 0, offset)));
+    assert!(!clients.iter().any(|it| host.has_response(*it)));
+
+    host.release();
+    assert_eq!(pending.map(|it| low_watermark(&host.response(it))), [Ok(8), Ok(8), Ok(9), Ok(9)]);
+    assert_eq!(low_watermark(&host.request(2, delete_records("orders", 0, 10))), Ok(10));
+}
+
+#[test]
+fn the_low_watermark_includes_a_retention_that_is_queued() {
+    let mut config = config();
+    config.retention_check_interval_ms = 1_000;
+    let host = &mut Host::new(config);
+    host.add_topic("orders", 1, &[("retention.ms", "500")]);
+    host.produce("orders", 0, batch(&["a"; 10])).unwrap();
+    let client = host.connect();
+    host.hold_writes();
+    host.advance(1_000);
+    let pending = host.send(client, 2, delete_records("orders", 0, 3));
+    assert!(!host.has_response(client));
+
+    host.release();
+    assert_eq!(low_watermark(&host.response(pending)), Ok(10));
+}
+
+#[test]
 fn records_that_are_not_stored_cannot_be_deleted() {
     let host = &mut Host::new(config());
     add(host, topic("orders", 1));

@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 
 use crate::random::Random;
-use crate::topic::{TopicId, TopicName};
+use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use crate::wire::standalone::journal::{Journal, Position};
 use crate::wire::standalone::logs::Logs;
 use crate::wire::standalone::{BrokerConfig, random_id};
@@ -20,6 +20,8 @@ pub(in crate::wire::standalone) struct PlannedTopics {
     /// with one key.
     collision_keys: BTreeSet<(String, TopicName)>,
     partition_count: usize,
+    /// The log start offsets that are queued, by a request or by retention.
+    start_offsets: BTreeMap<TopicIdPartition, i64>,
     /// The position after each change that a request has queued, until it is seen to be committed.
     queued_changes: VecDeque<Position>,
     issued_ids: u32,
@@ -94,6 +96,30 @@ impl PlannedTopics {
             self.collision_keys.remove(&(key, name.clone()));
         }
         Some(name)
+    }
+
+    /// The highest log start offset of a partition that is not stored yet.
+    pub(super) fn queued_start_offset(&self, partition: TopicIdPartition) -> Option<i64> {
+        self.start_offsets.get(&partition).copied()
+    }
+
+    pub(in crate::wire::standalone) fn start_offset_queued(
+        &mut self,
+        partition: TopicIdPartition,
+        offset: i64,
+    ) {
+        let highest = self.start_offsets.entry(partition).or_insert(offset);
+        *highest = offset.max(*highest);
+    }
+
+    pub(in crate::wire::standalone) fn start_offset_stored(
+        &mut self,
+        partition: TopicIdPartition,
+        offset: i64,
+    ) {
+        if self.queued_start_offset(partition) == Some(offset) {
+            self.start_offsets.remove(&partition);
+        }
     }
 
     pub(super) fn add_queued_change(&mut self, end: Position) {

@@ -112,8 +112,14 @@ impl<'a> Planner<'a> {
             if offset <= log.start_offset() {
                 return Ok(log.start_offset());
             }
-            self.check_queue().map_err(|(code, _)| code)?;
             let partition = TopicIdPartition::new(id, index);
+            // The response follows the queued changes, so the log starts there by then.
+            let queued = self.planned.queued_start_offset(partition);
+            if let Some(queued) = queued.filter(|queued| offset <= *queued) {
+                self.note_lookup(false);
+                return Ok(queued);
+            }
+            self.check_queue().map_err(|(code, _)| code)?;
             self.changes.push(TopicChange::StartOffset { partition, offset });
             Ok(offset)
         })
