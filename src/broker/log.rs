@@ -97,6 +97,9 @@ pub struct PartitionLog {
     /// The transaction index: the aborted transactions, in the order of their markers.
     pub(super) aborted: VecDeque<AbortedTransaction>,
     leader_epoch: Option<i32>,
+    /// The log end offset when `leader_epoch` began.
+    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `ListOffsets` reads it"))]
+    pub(crate) epoch_start_offset: i64,
     start_offset: i64,
     pub(super) end_offset: i64,
     pub(super) high_watermark: i64,
@@ -143,6 +146,7 @@ impl PartitionLog {
             producers: ProducerStates::new(config.with_verification(Verify::On)),
             aborted: VecDeque::new(),
             leader_epoch: None,
+            epoch_start_offset: 0,
             start_offset: 0,
             end_offset: 0,
             high_watermark: 0,
@@ -203,6 +207,7 @@ impl PartitionLog {
             error!(partition = %self.partition, "a log cannot lead until it is recovered");
             self.require_recovery();
         } else if core::mem::replace(&mut self.leader_epoch, leader_epoch) != leader_epoch {
+            self.epoch_start_offset = self.end_offset;
             self.has_led = true;
             self.producers.clear_verifications();
         }

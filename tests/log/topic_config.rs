@@ -93,7 +93,11 @@ fn invalid_values_get_kafkas_messages() {
             "Tiered Storage functionality is disabled in the broker. \
              Topic cannot be configured with remote log storage.",
         ),
-        ("internal.segment.bytes", "100", "Unknown topic config name: internal.segment.bytes"),
+        (
+            "internal.segment.bytes",
+            "x",
+            "Invalid value x for configuration internal.segment.bytes: Not a number of type INT",
+        ),
         ("cleanup.policy", "compact,", "Configuration 'cleanup.policy' values must not be empty."),
         (
             "segment.ms",

@@ -1,7 +1,8 @@
 //! `ListOffsets` by time, against a list of the records' timestamps.
 
 use crate::client::{
-    FETCH, LIST_OFFSETS, MAX_TIMESTAMP, PRODUCE, batches, fetch, list_offsets, produce, produced,
+    EARLIEST, FETCH, LATEST, LIST_OFFSETS, MAX_TIMESTAMP, PRODUCE, batches, fetch, list_offsets,
+    produce, produced,
 };
 use crate::dice::Dice;
 use crate::host::{Host, START_MS, config};
@@ -189,4 +190,24 @@ fn one_request_searches_hundreds_of_partitions() {
     let found = response.topics[0].partitions.iter().map(|it| (it.offset, it.timestamp));
     assert!(found.eq((1..=PARTITIONS).map(|timestamp| (1, timestamp.into()))));
     assert_eq!(host.broker.stats().response_bytes, 0);
+}
+
+#[test]
+fn the_earliest_offset_has_its_leader_epoch_unless_that_has_ended() {
+    let epoch = |host: &mut Host, timestamp| {
+        let response = host.request(LIST_OFFSETS, list_offsets("orders", 0, timestamp));
+        response.topics[0].partitions[0].leader_epoch
+    };
+    let host = &mut Host::with_orders(config());
+    let first_epoch = epoch(host, LATEST);
+    assert_eq!(epoch(host, EARLIEST), first_epoch);
+    host.produce("orders", 0, timed_batch(&[1, 2], false)).unwrap();
+    assert_eq!(epoch(host, EARLIEST), first_epoch);
+
+    host.reload();
+    host.produce("orders", 0, timed_batch(&[3], false)).unwrap();
+    host.remove_records("orders", 0, 1);
+    assert_eq!(epoch(host, EARLIEST), -1);
+    host.remove_records("orders", 0, 2);
+    assert_eq!(epoch(host, EARLIEST), first_epoch + 1);
 }

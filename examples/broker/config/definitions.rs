@@ -5,6 +5,10 @@ use kafka_coordination::log::{ConfigDefinition, TopicConfig};
 
 pub(crate) const DEFINITIONS: &[ConfigDefinition] = TopicConfig::DEFINITIONS;
 
+/// The topic configs that are internal in Kafka. They have no effect.
+pub(crate) const INTERNAL_DEFINITIONS: &[ConfigDefinition] =
+    &[ConfigDefinition::new("internal.segment.bytes", Int(i32::MIN, i32::MAX), "")];
+
 /// The configs of a subscription to client metrics (KIP-714), which only Kafka's brokers act on.
 pub(crate) const CLIENT_METRICS_DEFINITIONS: &[ConfigDefinition] = &[
     ConfigDefinition::new("interval.ms", Int(100, 3_600_000), "300000")

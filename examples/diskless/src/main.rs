@@ -99,7 +99,10 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     broker.default_partitions = 3;
     broker.ignores_replication_factor = true;
     broker.topic_defaults.insert("retention.ms".into(), args.retention_ms.to_string());
-    broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
+    // Tools print each default that the broker sets, also if it is Kafka's.
+    if args.retention_bytes != -1 {
+        broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
+    }
     broker.retention_check_interval_ms = 10_000;
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
     broker.writes_in_flight_max = 8;

@@ -272,6 +272,17 @@ impl GroupConfig {
         self
     }
 
+    /// The assignment interval, the heartbeat interval and the session timeout of consumer groups.
+    #[cfg(feature = "wire")]
+    pub(crate) const fn consumer_times_ms(&self) -> [i32; 3] {
+        let modern = &self.consumer.modern;
+        [
+            modern.assignment_interval_ms.value,
+            modern.heartbeat_interval_ms.value,
+            modern.session_timeout_ms.value,
+        ]
+    }
+
     /// The minimum time between two target assignments of a consumer group in milliseconds, and the
     /// bounds for a group's override: Kafka's `group.consumer.assignment.interval.ms`. By default
     /// 1000, and 0 to 15000.

@@ -50,11 +50,16 @@ impl TopicConfig {
     /// The topic configs of Apache Kafka 4.4.0, sorted by name.
     pub const DEFINITIONS: &'static [ConfigDefinition] = definitions::DEFINITIONS;
 
+    /// The only internal config. Kafka describes it only for a topic that sets it.
+    pub(crate) const INTERNAL_SEGMENT_BYTES: ConfigDefinition =
+        ConfigDefinition::new("internal.segment.bytes", ConfigType::Int(i32::MIN, i32::MAX), "");
+
     /// Validates the overrides of a request that creates or alters a topic, as a broker without
     /// tiered storage does. `broker_default` returns the value for a config that the topic does not
     /// override, or `None` for Kafka's. O(definitions + overrides).
     ///
-    /// Deviation: Kafka also accepts `internal.segment.bytes`, which is for its own tests.
+    /// Deviation: `internal.segment.bytes`, which is for Kafka's own tests, is accepted and has no
+    /// effect.
     ///
     /// # Errors
     /// The first unknown name, or else the first invalid value, or else a conflict of values.
@@ -63,10 +68,12 @@ impl TopicConfig {
         broker_default: impl FnMut(&ConfigDefinition) -> Option<String>,
     ) -> Result<Self, ConfigError> {
         let overrides: BTreeMap<_, _> = overrides.into_iter().collect();
-        if let Some(&name) = overrides.keys().find(|name| index_of(name).is_none()) {
+        let internal = &Self::INTERNAL_SEGMENT_BYTES;
+        let is_unknown = |name: &str| index_of(name).is_none() && name != internal.name;
+        if let Some(&name) = overrides.keys().find(|name| is_unknown(name)) {
             return Err(ConfigError::UnknownName { name: name.into() });
         }
-        for ConfigDefinition { name, kind, .. } in Self::DEFINITIONS {
+        for ConfigDefinition { name, kind, .. } in Self::DEFINITIONS.iter().chain([internal]) {
             overrides.get(name).map_or(Ok(()), |value| kind.check(name, value))?;
         }
         let config = Self::restore(overrides, broker_default);

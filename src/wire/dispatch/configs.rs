@@ -14,13 +14,15 @@ use kafka_protocol::protocol::StrBytes;
 use super::api_error::{ApiError, denied, message_field};
 use super::{Context, Operation, Resource};
 use crate::error_code::ErrorCode;
-use crate::log::ConfigDefinition;
+use crate::log::{ConfigDefinition, TopicConfig};
 use crate::topic::TopicName;
 
 /// The ids of Kafka's `ConfigResource.Type`.
 pub(in crate::wire) const TOPIC: i8 = 2;
 pub(in crate::wire) const BROKER: i8 = 4;
-const GROUP: i8 = 32;
+pub(in crate::wire) const BROKER_LOGGER: i8 = 8;
+pub(in crate::wire) const CLIENT_METRICS: i8 = 16;
+pub(in crate::wire) const GROUP: i8 = 32;
 
 /// The ids of Kafka's `ConfigSource`.
 const TOPIC_CONFIG: i8 = 1;
@@ -31,9 +33,10 @@ const DEFAULT_CONFIG: i8 = 5;
 /// request, plus its keys times the configs of their resource.
 ///
 /// `describe` gets the type and the name of each authorized resource. A topic's name is valid, and a
-/// broker's is this one's id, or empty for the defaults of the cluster. It returns all configs, for
-/// example from [`ConfigDefinition::describe`]. The response has those that the request asks for, with
-/// synonyms and documentation only on request.
+/// broker's is this one's id, or empty for the defaults of the cluster. Loggers have this broker's id,
+/// and a group or a subscription to client metrics has a name that is not empty. It returns all configs,
+/// for example from [`ConfigDefinition::describe`]. The response has those that the request asks for,
+/// with synonyms and documentation only on request.
 ///
 /// Deviation: Kafka describes a repeated resource each time, and fails the whole request for an unknown
 /// type. Here a resource is described once, and `describe` refuses a type.
@@ -101,17 +104,23 @@ fn check_resource(
         _ => Resource::Cluster,
     };
     context.authorize(Operation::DescribeConfigs, secured).map_err(denied)?;
-    if kind == TOPIC {
-        return TopicName::validate(name).map_err(|error| (error.code(), error.to_string()));
-    } else if kind != BROKER || name.is_empty() {
-        return Ok(());
-    }
-    let message = match name.parse::<i32>() {
-        Ok(id) if id == node_id => return Ok(()),
-        Ok(_) => {
-            format!("Unexpected broker id, expected {node_id} or empty string, but received {name}")
+    let message = match (kind, name) {
+        (TOPIC, _) => {
+            return TopicName::validate(name).map_err(|error| (error.code(), error.to_string()));
         }
-        Err(_) => format!("Broker id must be an integer, but it is: {name}"),
+        (BROKER, "") => return Ok(()),
+        (BROKER_LOGGER, "") => "Broker id must not be empty".into(),
+        (CLIENT_METRICS, "") => "Client metrics subscription name must not be empty".into(),
+        (GROUP, "") => "Group name must not be empty".into(),
+        (BROKER | BROKER_LOGGER, _) => match name.parse::<i32>() {
+            Ok(id) if id == node_id => return Ok(()),
+            Ok(_) => {
+                let or_empty = if kind == BROKER { " or empty string," } else { "" };
+                format!("Unexpected broker id, expected {node_id}{or_empty} but received {name}")
+            }
+            Err(_) => format!("Broker id must be an integer, but it is: {name}"),
+        },
+        _ => return Ok(()),
     };
     Err((ErrorCode::InvalidRequest, message))
 }
@@ -178,12 +187,20 @@ impl ConfigDefinition {
     }
 }
 
-/// Describes a config of a topic with these overrides, on a broker without dynamic configs.
-pub(in crate::wire) fn describe_topic_config(
-    definition: &ConfigDefinition,
+/// Describes the configs of a topic with these overrides, by name, on a broker without dynamic configs.
+pub(in crate::wire) fn describe_topic_configs(
     overrides: &BTreeMap<String, String>,
-    static_default: Option<String>,
-) -> DescribeConfigsResourceResult {
-    let own = overrides.get(definition.name).map(|value| (value.as_str(), TOPIC_CONFIG));
-    definition.describe(own, static_default.map(|value| (value, STATIC_BROKER_CONFIG)))
+    static_default: impl Fn(&ConfigDefinition) -> Option<String>,
+) -> Vec<DescribeConfigsResourceResult> {
+    let describe = |definition: &ConfigDefinition| {
+        let own = overrides.get(definition.name).map(|value| (value.as_str(), TOPIC_CONFIG));
+        definition.describe(own, static_default(definition).map(|it| (it, STATIC_BROKER_CONFIG)))
+    };
+    let mut configs: Vec<_> = TopicConfig::DEFINITIONS.iter().map(describe).collect();
+    let internal = &TopicConfig::INTERNAL_SEGMENT_BYTES;
+    if overrides.contains_key(internal.name) {
+        let index = configs.partition_point(|it| it.name.as_str() < internal.name);
+        configs.insert(index, describe(internal));
+    }
+    configs
 }

@@ -98,7 +98,8 @@ impl ListOffsetsCall {
     /// the [search](Self::search): the record's timestamp and offset, and the partition leader epoch
     /// of its batch. O(1).
     ///
-    /// Such a log does not know its earlier leader epochs, so the earliest offset has the epoch -1.
+    /// Deviation: such a log does not know its earlier leader epochs, so an earliest offset from
+    /// before the current one has the epoch -1.
     pub fn finish(self, log: &PartitionLog, found: Option<(Timestamp, OffsetAndEpoch)>) -> Reply {
         let found = self.search().and(found);
         let offset = self.list(log, found.map(|(_, offset)| offset));
@@ -150,7 +151,8 @@ impl ListOffsetsCall {
         Ok(match self.timestamp {
             LATEST_TIMESTAMP => Some(OffsetAndEpoch::new(end, leader_epoch.unwrap_or(-1))),
             EARLIEST_TIMESTAMP | EARLIEST_LOCAL_TIMESTAMP => {
-                Some(OffsetAndEpoch::new(log.start_offset(), -1))
+                let epoch = leader_epoch.filter(|_| log.start_offset() >= log.epoch_start_offset);
+                Some(OffsetAndEpoch::new(log.start_offset(), epoch.unwrap_or(-1)))
             }
             _ => found.filter(|found| found.offset < end),
         })

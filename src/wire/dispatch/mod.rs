@@ -153,7 +153,10 @@ pub(super) use call::check_leader_epoch;
 pub use call::{Call, GroupCall, Reply, ShardCall, TransactionCall};
 pub use combined_append::CombinedAppend;
 pub use configs::describe_configs;
-pub(super) use configs::{BROKER, STATIC_BROKER_CONFIG, TOPIC, describe_topic_config};
+pub(super) use configs::{
+    BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, STATIC_BROKER_CONFIG, TOPIC,
+    describe_topic_configs,
+};
 pub use context::{Context, IdMatcher};
 pub use delete_records::delete_records;
 pub use discovery::{APIS, FEATURES, api_versions_response, find_coordinator};

@@ -93,7 +93,7 @@ def topics(report: Report, example: Example, launcher: Launcher) -> None:
     for step in transcript.read(TRANSCRIPTS / "topics.txt"):
         # The examples accept any replication factor, as their releases did.
         if step.command.startswith("kafka-topics") and "--replication-factor 3" not in step.command:
-            recorded = [as_on(example, line) for line in step.output if not ABSENT.match(line)]
+            recorded = [as_on_example(line) for line in step.output if not ABSENT.match(line)]
             printed = tools.run(step.command)
             if "--topics-with-overrides" in step.command:
                 recorded.sort()
@@ -101,12 +101,9 @@ def topics(report: Report, example: Example, launcher: Launcher) -> None:
             compare(report, step.command, recorded, printed)
 
 
-def as_on(example: Example, line: str) -> str:
+def as_on_example(line: str) -> str:
     """Kafka's node has a segment size of its own, and another default for the number of partitions."""
     line = line.replace(",segment.bytes=1048576", "")
-    if example.name == "diskless":
-        # The default of its flag counts as a config of the broker.
-        line = line.replace("Configs: ", "Configs: retention.bytes=-1,")
     # Without `DescribeTopicPartitions` the tool asks for `Metadata`, which has no eligible leader replicas.
     line = line.replace("Elr: LastKnownElr:", "Elr: N/A LastKnownElr: N/A")
     return re.sub(r"(?<=Topic: defaults TopicId: ID PartitionCount: )1", str(DEFAULT_PARTITIONS), line)

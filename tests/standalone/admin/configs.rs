@@ -1,6 +1,9 @@
 //! The configs of topics and of the broker.
 
-use super::{BROKER, TOPIC, add, configured, create, describe, outcome, topic, try_add};
+use super::{
+    BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC, add, configured, create, describe,
+    outcome, topic, try_add,
+};
 use crate::client::{batch, text};
 use crate::host::{Host, config};
 use kafka_coordination::ErrorCode::{
@@ -78,6 +81,49 @@ fn create_topics_returns_the_configs_that_are_described_and_applied() {
 }
 
 #[test]
+fn create_topics_returns_the_values_as_they_were_sent() {
+    let host = &mut Host::new(config());
+    let sent = [("cleanup.policy", "compact, delete"), ("retention.ms", " 07")];
+    let created = host.request(7, create([configured("orders", &sent)])).topics.remove(0).configs;
+    let own = created.iter().flatten().filter(|it| it.config_source == OF_TOPIC);
+    let own: Vec<_> = own.map(|it| (it.name.as_str(), it.value.as_deref().unwrap())).collect();
+    assert_eq!(own, sent);
+}
+
+#[test]
+fn the_internal_segment_size_is_described_if_it_is_set() {
+    const KEY: &str = "internal.segment.bytes";
+    let host = &mut Host::new(config());
+    let result = host.request(7, create([configured("orders", &[(KEY, "100")])])).topics.remove(0);
+    assert_eq!(result.error_code, 0);
+    let created = result.configs.unwrap();
+    assert!(created.iter().any(|it| &*it.name == KEY) && created.is_sorted_by_key(|it| &it.name));
+    host.reload();
+    let config = find(host, (TOPIC, "orders"), KEY);
+    assert_eq!((config.value.as_deref(), config.config_source), (Some("100"), OF_TOPIC));
+    assert_eq!(host.produce("orders", 0, batch(&[&"x".repeat(100)])), Ok(0));
+}
+
+#[test]
+fn groups_client_metrics_and_loggers_are_described() {
+    let mut config = config();
+    config.groups = config.groups.with_consumer_heartbeat_interval_ms(7_000, (5_000, 15_000));
+    let host = &mut Host::new(config);
+    for (resource, key, value, source) in [
+        ((GROUP, "readers"), "consumer.assignment.interval.ms", "1000", DEFAULT),
+        ((GROUP, "readers"), "consumer.heartbeat.interval.ms", "7000", STATIC),
+        ((GROUP, "readers"), "consumer.session.timeout.ms", "45000", DEFAULT),
+        ((CLIENT_METRICS, "all"), "interval.ms", "300000", DEFAULT),
+        ((CLIENT_METRICS, "all"), "metrics", "", DEFAULT),
+    ] {
+        let config = find(host, resource, key);
+        assert_eq!((config.value.as_deref(), config.config_source), (Some(value), source), "{key}");
+    }
+    let loggers = host.request(4, describe(&[(BROKER_LOGGER, "1")])).results.remove(0);
+    assert_eq!((loggers.error_code, loggers.configs.len()), (0, 0));
+}
+
+#[test]
 fn a_config_may_not_contradict_a_default() {
     let host = &mut host_with_default("max.compaction.lag.ms", "5");
     let topic = configured("orders", &[("min.compaction.lag.ms", "6")]);
@@ -134,6 +180,15 @@ fn each_config_resource_gets_one_result_of_its_own() {
             "Unexpected broker id, expected 1 or empty string, but received 2",
         ),
         ((BROKER, "one"), InvalidRequest, "Broker id must be an integer, but it is: one"),
+        ((BROKER_LOGGER, ""), InvalidRequest, "Broker id must not be empty"),
+        ((BROKER_LOGGER, "2"), InvalidRequest, "Unexpected broker id, expected 1 but received 2"),
+        ((BROKER_LOGGER, "one"), InvalidRequest, "Broker id must be an integer, but it is: one"),
+        ((GROUP, ""), InvalidRequest, "Group name must not be empty"),
+        (
+            (CLIENT_METRICS, ""),
+            InvalidRequest,
+            "Client metrics subscription name must not be empty",
+        ),
         ((3, "orders"), InvalidRequest, "Unsupported resource type: 3"),
     ];
     let resources = cases.map(|(resource, ..)| resource).repeat(2);

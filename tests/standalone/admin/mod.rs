@@ -25,6 +25,9 @@ use kafka_coordination::{ErrorCode, TopicId};
 /// The types of config resources.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
+const GROUP: i8 = 32;
 
 fn topic(name: &str, partitions: i32) -> CreatableTopic {
     let topic = CreatableTopic::default().with_name(text(name));

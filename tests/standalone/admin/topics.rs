@@ -189,6 +189,7 @@ fn validate_only_changes_nothing() {
     let request = create([topic("new", 4), topic("orders", 1)]).with_validate_only(true);
     let results = host.request(7, request).topics;
     assert_eq!((results[0].error_code, results[0].num_partitions), (0, 4));
+    assert!(!results[0].topic_id.is_nil());
     assert_eq!(error(results[1].error_code), TopicAlreadyExists);
     assert_eq!(try_grow(host, grow("orders", 2).with_validate_only(true)).0, ErrorCode::None);
     assert_eq!(host.store.len(), stored);

@@ -3,8 +3,8 @@
 use super::{source_id, str_bytes};
 use crate::access::Requester;
 use crate::api_error::ApiError;
-use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, DEFINITIONS};
-use crate::config::resource::{BROKER, CLIENT_METRICS, GROUP, TOPIC, group_configs};
+use crate::config::definitions::{CLIENT_METRICS_DEFINITIONS, DEFINITIONS, INTERNAL_DEFINITIONS};
+use crate::config::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC, group_configs};
 use crate::config::static_config::is_ignored_topic_config;
 use crate::config::{
     BrokerDefaults, ConfigOverrides, ConfigSource, dynamic_broker, group, overrides_in,
@@ -50,28 +50,19 @@ fn describe(
         TOPIC => {
             let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
             let config = &topics.by_name(name).ok_or_else(unknown)?.config;
-            resource_configs(defaults, DEFINITIONS, config.overrides(), ConfigSource::Topic)
-        }
-        GROUP if name.is_empty() => {
-            return Err(ApiError::new(ErrorCode::InvalidRequest, "Group name must not be empty"));
+            let definitions = [DEFINITIONS, INTERNAL_DEFINITIONS];
+            resource_configs(defaults, definitions, config.overrides(), ConfigSource::Topic)
         }
         GROUP => {
             let overrides = group_configs(topics.image(), name);
-            let describe = |definitions| {
-                resource_configs(defaults, definitions, &overrides, ConfigSource::Group)
-            };
-            let internal = describe(group::INTERNAL_DEFINITIONS).into_iter();
-            let set = internal.filter(|it| overrides.contains_key(it.name.as_str()));
-            describe(group::DEFINITIONS).into_iter().chain(set).collect()
+            let definitions = [group::DEFINITIONS, group::INTERNAL_DEFINITIONS];
+            resource_configs(defaults, definitions, &overrides, ConfigSource::Group)
         }
-        CLIENT_METRICS if name.is_empty() => {
-            let message = "Client metrics subscription name must not be empty";
-            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
-        }
+        BROKER_LOGGER => Vec::new(),
         CLIENT_METRICS => {
             let overrides = overrides_in(topics.image(), ConfigResourceType::CLIENT_METRICS, name);
             let source = ConfigSource::ClientMetrics;
-            resource_configs(defaults, CLIENT_METRICS_DEFINITIONS, &overrides, source)
+            resource_configs(defaults, [CLIENT_METRICS_DEFINITIONS, &[]], &overrides, source)
         }
         BROKER => {
             let mut configs = broker_configs(defaults, is_clustered);
@@ -99,10 +90,11 @@ fn describe(
     })
 }
 
-/// Describes the configs of a topic or a group. Overrides are reported with `override_source`.
+/// Describes the configs of a topic or a group, and its internal configs that are set. Overrides are
+/// reported with `override_source`.
 fn resource_configs(
     defaults: &BrokerDefaults,
-    definitions: &[ConfigDefinition],
+    [public, internal]: [&[ConfigDefinition]; 2],
     overrides: &ConfigOverrides,
     override_source: ConfigSource,
 ) -> Vec<DescribeConfigsResourceResult> {
@@ -110,7 +102,8 @@ fn resource_configs(
         let own = overrides.get(definition.name);
         config_entry(defaults, definition, own.map(|it| (it.as_str(), source_id(override_source))))
     };
-    definitions.iter().map(describe_one).collect()
+    let internal = internal.iter().filter(|it| overrides.contains_key(it.name));
+    public.iter().chain(internal).map(describe_one).collect()
 }
 
 /// Describes the broker configs that have an effect, and the defaults of topic and group configs.

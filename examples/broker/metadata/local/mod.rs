@@ -189,7 +189,7 @@ impl LocalController {
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<TopicId, ErrorCode> {
-        let id = TopicId::from_u128(SystemRandom::new().next_u128());
+        let id = new_topic_id();
         self.create_topic_with_id(id, name, partitions, configs).map(|()| id)
     }
 
@@ -352,4 +352,8 @@ fn config_records<'a>(
         let (resource_name, name) = (resource.into(), key.as_str().into());
         ConfigRecord { resource_type: kind.0, resource_name, name, value }.into()
     })
+}
+
+fn new_topic_id() -> TopicId {
+    TopicId::from_u128(SystemRandom::new().next_u128())
 }

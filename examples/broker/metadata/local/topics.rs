@@ -1,6 +1,6 @@
 //! The topics of a single node: those of `--topic`, and the changes that clients request.
 
-use super::{LocalController, NODE_ID};
+use super::{LocalController, NODE_ID, new_topic_id};
 use crate::args::Args;
 use crate::config::ConfigOverrides;
 use crate::metadata::{Journal, Publisher};
@@ -87,7 +87,7 @@ impl TopicAdmin for &LocalController {
         validate_only: bool,
     ) -> Result<TopicId, (ErrorCode, String)> {
         let created = if validate_only {
-            self.topics().check_new_topic(name, partitions).map(|_| TopicId::ZERO)
+            self.topics().check_new_topic(name, partitions).map(|_| new_topic_id())
         } else {
             self.create_topic_with_configs(name, partitions, configs.clone())
         };

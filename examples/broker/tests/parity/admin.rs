@@ -3,21 +3,25 @@
 use super::{join, start, start_with, str_bytes};
 use crate::args::{Args, Endpoint};
 use crate::config::ConfigOverrides;
+use crate::config::resource::{BROKER_LOGGER, TOPIC};
 use crate::storage::{Metadata, Store, StoredTopic};
+use crate::tests::configs::{create_with, describe_config};
 use crate::tests::crash::Directory;
 use crate::tests::error_codes::{
     INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, INVALID_TOPIC_EXCEPTION, MISMATCHED_ENDPOINT_TYPE,
     SECURITY_DISABLED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_ENDPOINT_TYPE,
 };
 use kafka_coordination::TopicId;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClusterRequest,
-    DescribeGroupsRequest, DescribeProducersRequest, DescribeTopicPartitionsRequest,
-    DescribeTransactionsRequest, FindCoordinatorRequest, ListTransactionsRequest, MetadataRequest,
-    describe_producers_request,
+    ConsumerGroupDescribeRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest,
+    DescribeProducersRequest, DescribeTopicPartitionsRequest, DescribeTransactionsRequest,
+    FindCoordinatorRequest, ListTransactionsRequest, MetadataRequest, describe_producers_request,
 };
 
 #[tokio::test]
@@ -179,4 +183,43 @@ async fn a_stored_topic_opens_with_configs_that_are_now_rejected() {
     let args = Args { data_dir: Some(directory.path().to_owned()), ..Args::default() };
     let (test_broker, _) = start_with(args).await;
     assert_eq!(test_broker.broker.topics().by_name("old").unwrap().config.overrides(), &configs);
+}
+
+#[tokio::test]
+async fn a_validated_topic_has_an_id_and_its_configs_as_they_were_sent() {
+    let config = CreatableTopicConfig::default()
+        .with_name(str_bytes("retention.ms"))
+        .with_value(Some(str_bytes(" 07")));
+    let topic = CreatableTopic::default()
+        .with_name(str_bytes("topic").into())
+        .with_num_partitions(1)
+        .with_replication_factor(1)
+        .with_configs(vec![config]);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]).with_validate_only(true);
+    let result = start().await.call(7, &request).await.unwrap().topics.remove(0);
+    assert!(!result.topic_id.is_nil());
+    let config = result.configs.iter().flatten().find(|it| &*it.name == "retention.ms");
+    assert_eq!(config.unwrap().value.as_deref(), Some(" 07"));
+}
+
+#[tokio::test]
+async fn the_internal_segment_size_is_described_if_it_is_set() {
+    const KEY: &str = "internal.segment.bytes";
+    let mut client = start().await;
+    create_with(&mut client, "set", &[(KEY, "100")]).await.unwrap();
+    client.create("unset", 1).await.unwrap();
+    for (topic, expected) in [("set", Some(("100".to_owned(), 1))), ("unset", None)] {
+        assert_eq!(describe_config(&mut client, 4, TOPIC, topic, KEY).await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn the_broker_describes_that_it_has_no_loggers() {
+    let (test_broker, mut client) = start_with(Args::default()).await;
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER_LOGGER)
+        .with_resource_name(str_bytes(&test_broker.broker.cache.node.id.to_string()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let result = client.call(4, &request).await.unwrap().results.remove(0);
+    assert_eq!((result.error_code, result.configs.len()), (0, 0));
 }

@@ -123,3 +123,14 @@ impl Client {
         .await
     }
 }
+
+/// Otherwise `DescribeConfigs` reports it as a config of the broker, and tools print it for each topic.
+#[test]
+fn a_retention_size_is_a_default_of_topics_only_with_its_flag() {
+    let default = |flags: &[&str]| {
+        let args = <crate::Args as clap::Parser>::parse_from(["diskless"].iter().chain(flags));
+        crate::config(&args, args.listen, 1).broker.topic_defaults.remove("retention.bytes")
+    };
+    assert_eq!(default(&[]), None);
+    assert_eq!(default(&["--retention-bytes", "7"]).as_deref(), Some("7"));
+}

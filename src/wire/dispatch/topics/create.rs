@@ -13,11 +13,12 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use super::partitions::check_replicas;
 use super::{TopicAdmin, distinct, duplicate_name};
 use crate::error_code::ErrorCode;
-use crate::log::{ConfigDefinition, TopicConfig};
+use crate::log::TopicConfig;
 use crate::topic::TopicName;
 use crate::wire::dispatch::api_error::{ApiError, message_field};
-use crate::wire::dispatch::configs::describe_topic_config;
+use crate::wire::dispatch::configs::describe_topic_configs;
 use crate::wire::dispatch::{Context, Operation, Resource};
+use crate::wire::str_bytes;
 
 /// Kafka's metadata log. No topic may have its name.
 pub(in crate::wire) const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -110,18 +111,19 @@ fn create(
     if !context.allows(Operation::DescribeConfigs, Resource::Topic(name)) {
         return Ok(result.with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code()));
     }
-    let describe = |definition: &ConfigDefinition| {
-        let config = describe_topic_config(definition, &configs, host.default_config(definition));
+    let described = describe_topic_configs(&configs, |it| host.default_config(it));
+    let configs = described.into_iter().map(|config| {
+        // Unlike in `DescribeConfigs`, Kafka returns the topic's own values as they were sent.
+        let sent = configs.get(config.name.as_str()).map(|value| str_bytes(value));
         CreatableTopicConfigs::default()
             .with_name(config.name)
-            .with_value(config.value)
+            .with_value(sent.or(config.value))
             .with_config_source(config.config_source)
-    };
-    let configs = TopicConfig::DEFINITIONS.iter().map(describe).collect();
+    });
     Ok(result
         .with_num_partitions(partitions)
         .with_replication_factor(1)
-        .with_configs(Some(configs)))
+        .with_configs(Some(configs.collect())))
 }
 
 fn valid_configs(

@@ -60,7 +60,7 @@ pub trait TopicAdmin {
     fn colliding_topic(&self, name: &str) -> Option<TopicName>;
 
     /// Creates a topic with a valid new name, a positive partition count and valid configs, and returns
-    /// its id. With `validate_only` it changes nothing, and may return any id.
+    /// its id. With `validate_only` it changes nothing, and may return any id. Kafka's is a new one.
     ///
     /// # Errors
     /// Why the host refuses the topic. The name may be that of an internal topic.

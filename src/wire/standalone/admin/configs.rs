@@ -1,4 +1,4 @@
-//! `DescribeConfigs`, for topics and for the broker.
+//! `DescribeConfigs`.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -11,7 +11,8 @@ use crate::error_code::ErrorCode;
 use crate::log::{ConfigDefinition, ConfigType, TopicConfig};
 use crate::metadata::MetadataImage as _;
 use crate::wire::dispatch::{
-    BROKER, Context, STATIC_BROKER_CONFIG, TOPIC, describe_configs, describe_topic_config,
+    BROKER, BROKER_LOGGER, CLIENT_METRICS, Context, GROUP, STATIC_BROKER_CONFIG, TOPIC,
+    describe_configs, describe_topic_configs,
 };
 use crate::wire::standalone::logs::Logs;
 use crate::wire::standalone::{Broker, NODE_ID};
@@ -20,6 +21,15 @@ use crate::wire::standalone::{Broker, NODE_ID};
 /// much with synonyms and documentation.
 const MAX_RESOURCES: usize = 40_000;
 const MAX_DETAILED_RESOURCES: usize = 10_000;
+
+const INT: ConfigType = ConfigType::Int(0, i32::MAX);
+
+/// What Kafka describes for a subscription to client metrics that does not exist, as none does here.
+const CLIENT_METRICS_CONFIGS: [ConfigDefinition; 3] = [
+    ConfigDefinition::new("interval.ms", INT, "300000"),
+    ConfigDefinition::new("match", ConfigType::ListOf(&[]), ""),
+    ConfigDefinition::new("metrics", ConfigType::ListOf(&[]), ""),
+];
 
 /// The default that the host has given a topic config.
 pub(super) fn static_default(logs: &Logs, definition: &ConfigDefinition) -> Option<String> {
@@ -44,9 +54,11 @@ impl Broker {
                 TOPIC => self
                     .topic_configs(name)
                     .ok_or((ErrorCode::UnknownTopicOrPartition, String::new()))?,
-                // The cluster's defaults are dynamic configs, and there are none.
-                BROKER if name.is_empty() => Vec::new(),
-                BROKER => self.broker_configs(),
+                BROKER if !name.is_empty() => self.broker_configs(),
+                // The cluster's defaults are dynamic configs, and there are none. Nor are there loggers.
+                BROKER | BROKER_LOGGER => Vec::new(),
+                CLIENT_METRICS => CLIENT_METRICS_CONFIGS.map(|it| it.describe(None, [])).into(),
+                GROUP => self.group_configs(),
                 _ => {
                     let message = format!("Unsupported resource type: {kind}");
                     return Err((ErrorCode::InvalidRequest, message));
@@ -59,14 +71,30 @@ impl Broker {
 
     fn topic_configs(&self, name: &str) -> Option<Vec<DescribeConfigsResourceResult>> {
         let topic = self.logs.topics.0.get(&self.logs.image.topic_by_name(name)?.id())?;
-        let describe =
-            |it| describe_topic_config(it, &topic.configs, static_default(&self.logs, it));
-        Some(TopicConfig::DEFINITIONS.iter().map(describe).collect())
+        Some(describe_topic_configs(&topic.configs, |it| static_default(&self.logs, it)))
+    }
+
+    /// No request alters the configs of a group, so all groups have those of the broker.
+    ///
+    /// Deviation: Kafka also lists the configs of share groups and streams groups.
+    fn group_configs(&self) -> Vec<DescribeConfigsResourceResult> {
+        let definitions = [
+            ConfigDefinition::new("consumer.assignment.interval.ms", INT, "1000")
+                .with_broker_synonym("group.consumer.assignment.interval.ms"),
+            ConfigDefinition::new("consumer.heartbeat.interval.ms", INT, "5000")
+                .with_broker_synonym("group.consumer.heartbeat.interval.ms"),
+            ConfigDefinition::new("consumer.session.timeout.ms", INT, "45000")
+                .with_broker_synonym("group.consumer.session.timeout.ms"),
+        ];
+        let describe = |(definition, value): (&ConfigDefinition, i32)| {
+            let value = Some(value.to_string()).filter(|it| it != definition.default);
+            definition.describe(None, value.map(|it| (it, STATIC_BROKER_CONFIG)))
+        };
+        definitions.iter().zip(self.config.groups.consumer_times_ms()).map(describe).collect()
     }
 
     /// The defaults of the topic configs, and what Kafka has a name for among the broker's own.
     fn broker_configs(&self) -> Vec<DescribeConfigsResourceResult> {
-        const INT: ConfigType = ConfigType::Int(0, i32::MAX);
         const LONG: ConfigType = ConfigType::Long(0);
         let config = &self.config;
         let (host, port) = (&config.advertised_host, config.advertised_port);

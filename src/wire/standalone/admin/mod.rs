@@ -108,6 +108,8 @@ impl Broker {
     }
 
     /// Queues the topics that one request may create. The client asks again for the others.
+    ///
+    /// Deviation: the response has the partitions of these topics. Kafka's first response has none.
     pub(super) fn auto_create(&mut self, names: &[TopicName]) {
         let mut planner = Planner::new(
             &mut self.planned,

@@ -217,10 +217,10 @@ impl TopicAdmin for Planner<'_> {
         }
         self.check_configs(configs)?;
         self.reserve(partitions.unsigned_abs() as usize, validate_only)?;
-        if validate_only {
-            return Ok(TopicId::ZERO);
-        }
         let id = self.planned.new_id(self.random, self.logs.epoch);
+        if validate_only {
+            return Ok(id);
+        }
         let name = TopicName::from(name);
         self.planned.insert(id, name.clone(), partitions);
         self.changes.push(TopicChange::Create { id, name, partitions, configs: configs.clone() });
