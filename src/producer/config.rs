@@ -16,8 +16,9 @@ pub enum ExpiryTime {
     #[default]
     Record,
     /// The host's time when the producer's last batch or marker was appended. Snapshots do not
-    /// store this time. After a snapshot is loaded, the record's timestamp or the time of loading
-    /// is used, whichever is earlier.
+    /// store this time. So a loaded producer is as old as its record's timestamp says, but at most
+    /// half of the expiration. That outlasts its retries. Idle producers never expire if snapshots
+    /// are loaded more often than that.
     Append,
 }
 

@@ -24,8 +24,8 @@ impl EarlierBatches {
     /// Takes the next batch below the offset of the snapshot that `states` has loaded. A producer
     /// gets its window at the batch that the snapshot has of it. O(log producers).
     ///
-    /// A snapshot has the timestamps of the records, so its load skips an active producer of old
-    /// records as expired. Such a producer returns here, as it would in a replay.
+    /// A snapshot has the timestamps of the records, so by these its load skips an active producer
+    /// of old records as expired. Such a producer returns here, as it would in a replay.
     pub(crate) fn push(
         &mut self,
         batch: &ProducerBatch,

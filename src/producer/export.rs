@@ -98,6 +98,11 @@ impl ProducerStates {
     /// A host that also writes snapshots then calls
     /// [`set_map_end_offset`](Self::set_map_end_offset).
     ///
+    /// An entry has only the timestamp of its record, so a producer of old records expires at the
+    /// next [`expire`](Self::expire), and its retry is then stored again. With
+    /// [`ExpiryTime::Append`], store the time of each append too, and [`import`](Self::import) it as
+    /// [`ProducerRow::heard_of`].
+    ///
     /// # Errors
     /// [`ProducerStateError`], if the entries are invalid or contradict each other.
     pub fn with_producers(

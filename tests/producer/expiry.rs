@@ -125,6 +125,21 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
 }
 
 #[test]
+fn by_append_time_a_loaded_producer_stays_for_at_least_half_of_the_expiration() {
+    let config = expiring_after(1000).with_expiry_time(ExpiryTime::Append);
+    for (timestamp, expires_at) in
+        [(-1, 50_500), (10, 50_500), (49_800, 50_800), (i64::MAX, 51_000)]
+    {
+        let mut log = Log::new(config.clone());
+        let batch = with_timestamp(data_batch(1, 0, 0, 0, 0), timestamp);
+        assert_eq!(log.append_from_client(&batch), ACCEPTED);
+        let entry = SnapshotEntry::new(1, log.states.producer(1).unwrap());
+        assert_eq!(log.states.load_snapshot(1, [entry], Timestamp::from_millis(50_000)), Ok(0));
+        assert_eq!((log.expire(expires_at - 1), log.expire(expires_at)), (0, 1), "{timestamp}");
+    }
+}
+
+#[test]
 fn producers_may_be_kept_for_longer_than_kafkas_config_allows() {
     const DAY: i64 = 86_400_000;
     let days = |days: u64| Duration::from_secs(days * 86_400);

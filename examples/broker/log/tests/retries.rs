@@ -7,6 +7,7 @@ use crate::self_test::client::{BatchProducer, batch, batch_from};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::LogStorage;
+use kafka_coordination::producer::ExpiryTime;
 use std::fs;
 
 /// A log whose segments have this size.
@@ -129,4 +130,23 @@ fn five_batches_of_old_records_are_duplicates_after_a_restart() {
     for sequence in 5..10 {
         assert_eq!(produce_old(&mut log, sequence), (sequence.into(), true));
     }
+}
+
+#[test]
+fn a_batch_of_old_records_that_is_deleted_is_a_duplicate_after_a_restart() {
+    let (directory, mut context) = (Directory::new("retries-gone").unwrap(), LogContext::default());
+    context.producers = context.producers.with_expiry_time(ExpiryTime::Append);
+    context.config.topic.retention_ms = Some(86_400_000);
+    let producer = BatchProducer { id: 0, epoch: 0, sequence: 0, transactional: false };
+    let old = batch_from(producer, &[NOW.as_millis(); 2], 10).unwrap();
+    let now = NOW.saturating_add(3 * 86_400_000);
+    let (mut log, _) = Log::open(&context, directory.path(), now).unwrap();
+    log.produce(&old, now).unwrap();
+    log.enforce_retention(now).unwrap();
+    assert_eq!((log.start(), log.end()), (2, 2));
+
+    let (mut opened, _) = Log::open(&context, directory.path(), now).unwrap();
+    opened.expire_producers(now);
+    let appended = opened.produce(&old, now).unwrap();
+    assert_eq!((appended.offsets.start, appended.is_duplicate), (0, true));
 }

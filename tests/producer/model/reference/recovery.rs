@@ -92,7 +92,8 @@ impl Reference {
         check_snapshot(offset, entries)?;
         self.clear(offset, offset);
         for entry in entries {
-            self.add_stored(Producer::loaded(entry), entry.timestamp.min(self.now));
+            let earliest = self.now.saturating_sub(self.settings.expiration_ms / 2);
+            self.add_stored(Producer::loaded(entry), entry.timestamp.min(self.now).max(earliest));
         }
         let expired = self.expire_producers();
         self.evict_for(0);
