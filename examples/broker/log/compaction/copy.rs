@@ -25,6 +25,8 @@ pub(crate) struct CopiedSegments {
     input: RoundInput,
     sealed: Vec<SwapSegment>,
     active: Option<NewSegment>,
+    /// Where the last sealed segment ends, or at first where the log's first segment begins.
+    next_base: i64,
     /// The base offsets of all segments that may have files.
     bases: Vec<i64>,
 }
@@ -67,8 +69,13 @@ impl CopiedSegments {
             self.seal(state, now)?;
         }
         let active = self.active.get_or_insert_with(|| {
-            self.bases.push(batch.header().base_offset);
-            NewSegment::new(batch.header().base_offset, now)
+            // The gap before the batch belongs to its segment, so that no empty one has to cover it.
+            let first = batch.header().base_offset;
+            let with_gap = NewSegment::new(self.next_base.min(first), now);
+            let is_too_far = with_gap.segment.should_roll(&summary, &config, now);
+            let new = if is_too_far { NewSegment::new(first, now) } else { with_gap };
+            self.bases.push(new.segment.base_offset);
+            new
         });
         active.index(&summary, &config);
         active.batches.extend_from_slice(batch.bytes());
@@ -82,6 +89,7 @@ impl CopiedSegments {
         let Some(mut new) = self.active.take() else { return Ok(()) };
         new.close(now);
         let markers = new.segment.base_offset..new.segment.next_offset();
+        self.next_base = markers.end;
         let aborted: Vec<_> = state.transaction_index(markers).copied().collect();
         self.sealed.push(self.input.complete(new, &aborted)?);
         Ok(())
@@ -89,6 +97,9 @@ impl CopiedSegments {
 
     /// Adds an empty segment for each old one that starts in a gap of the copy. A recovery replaces
     /// only the segments that start within a `.swap` file.
+    ///
+    /// Kafka's search by time can end at an empty segment. So the copy has gaps only after its last
+    /// batch, and where an index cannot span the offsets.
     ///
     /// `old` has their base offsets and modification times. With the current time, an empty segment
     /// would keep retention and compaction from the later ones.
@@ -134,7 +145,8 @@ impl Log {
         self.local.cleaner.is_copying = true;
         // The copy frees no space until it is complete, so it leaves the reserve to the logs.
         let input = self.local.round_input(Priority::Optional);
-        Ok(CopiedSegments { input, sealed: Vec::new(), active: None, bases: Vec::new() })
+        let next_base = self.local.segments.first_base();
+        Ok(CopiedSegments { input, sealed: Vec::new(), active: None, next_base, bases: Vec::new() })
     }
 
     /// Deletes the files of a copy that is not committed.

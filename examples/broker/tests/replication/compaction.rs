@@ -12,6 +12,7 @@ use kafka_coordination::partition::checkpoint::LEADER_EPOCH_FILE;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::partition::fetched_partitions;
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 
 const FILE: &str = "caught-up-checkpoint";
@@ -128,6 +129,23 @@ async fn a_replica_that_has_missed_a_tombstone_gets_the_leaders_log_through_a_cr
             break;
         }
     }
+}
+
+/// Kafka takes the modification time of an empty segment for its largest timestamp, and its search
+/// for an earlier time ends there.
+#[tokio::test]
+async fn a_copy_has_no_empty_segment_before_its_records() {
+    let absence = Absence::new("no-empty-segment").await;
+    let (_overtaken, files) = absence.overtaken().await;
+    let (broker, files) = absence.restart_in_isr(&files);
+    assert!(fetch(&broker).await);
+    let is_segment = |path: &Path| {
+        path.parent().is_some_and(|it| it.ends_with("orders-0"))
+            && path.extension().is_some_and(|it| it == "log")
+    };
+    let segments = files.contents().into_iter().filter(|(path, _)| is_segment(path));
+    let are_empty: Vec<_> = segments.map(|(_, bytes)| bytes.is_empty()).collect();
+    assert_eq!(are_empty, [false, true], "the last one is the active segment");
 }
 
 #[tokio::test]
