@@ -8,6 +8,8 @@
 use core::fmt::{self, Display, Write};
 use tracing::field::DisplayValue;
 
+use crate::time::Monotonic;
+
 /// Rewrites the fields one by one into the brackets, and then emits the event.
 macro_rules! event {
     ($level:ident [$($done:tt)*] $message:literal $(,)?) => {
@@ -54,6 +56,23 @@ pub(crate) use {
     debug_event as debug, error_event as error, event, info_event as info, trace_event as trace,
     warn_event as warn,
 };
+
+/// When a warning that clients can cause thousands of times a second was last logged.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WarningInterval(Option<Monotonic>);
+
+impl WarningInterval {
+    const MS: i64 = 10_000;
+
+    /// Whether to log the warning now. If so, the next interval begins.
+    pub(crate) fn is_due(&mut self, now: Monotonic) -> bool {
+        let is_due = self.0.is_none_or(|last| now.millis_since(last) >= Self::MS);
+        if is_due {
+            self.0 = Some(now);
+        }
+        is_due
+    }
+}
 
 /// The value of a `%` field. Call it directly for a value in an `Option`.
 pub(crate) fn one_line<T: Display>(value: T) -> DisplayValue<OneLine<T>> {

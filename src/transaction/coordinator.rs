@@ -26,7 +26,7 @@ use super::stats::{TransactionCounters, UsageTotals, id_bytes, list_bytes};
 use super::time::{Deadlines, ExpirationOrder, NO_DEADLINE, Timer};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
-use crate::events::{debug, info, warn};
+use crate::events::{WarningInterval, debug, info, warn};
 use crate::request_id::RequestId;
 use crate::slab::{Named, NamedSlab};
 use crate::time::Monotonic;
@@ -90,6 +90,7 @@ pub struct TransactionCoordinator {
     /// Reused for the key and the value of each record.
     pub(super) record_buffers: (Vec<u8>, Vec<u8>),
     pub(super) list_pool: PartitionListPool,
+    limit_warning: WarningInterval,
 }
 
 impl TransactionCoordinator {
@@ -117,6 +118,7 @@ impl TransactionCoordinator {
             usage: UsageTotals::default(),
             record_buffers: (Vec::new(), Vec::new()),
             list_pool: PartitionListPool::default(),
+            limit_warning: WarningInterval::default(),
         }
     }
 
@@ -209,7 +211,7 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         if let Err(error) = self.try_init_producer_id(request, init, env) {
-            log_request_error(init.transactional_id, error);
+            log_request_error(init.transactional_id, error, &mut self.limit_warning, env.now);
             self.fail_request(DeferredEvent::InitProducerId, Some(request), error);
         }
     }
@@ -300,7 +302,7 @@ impl TransactionCoordinator {
     ) {
         let mut buffer = self.list_pool.take();
         if let Err(error) = self.try_add_partitions(request, add, &mut buffer, env) {
-            log_request_error(add.transactional_id, error);
+            log_request_error(add.transactional_id, error, &mut self.limit_warning, env.now);
             self.fail_request(DeferredEvent::AddPartitions, Some(request), error);
         }
         self.list_pool.recycle(buffer);
@@ -365,7 +367,7 @@ impl TransactionCoordinator {
             }
             Ok((_, TransactionDecision::Abort)) => debug_assert!(false, "only a start fences"),
             Err(error) => {
-                log_request_error(end.transactional_id, error);
+                log_request_error(end.transactional_id, error, &mut self.limit_warning, env.now);
                 self.fail_request(DeferredEvent::EndTxn, Some(request), error);
             }
         }
@@ -469,7 +471,12 @@ impl TransactionCoordinator {
 }
 
 /// Logs the request errors that matter to an operator: fencing and limits.
-fn log_request_error(transactional_id: &str, error: TransactionError) {
+fn log_request_error(
+    transactional_id: &str,
+    error: TransactionError,
+    limit_warning: &mut WarningInterval,
+    now: Monotonic,
+) {
     match error {
         TransactionError::Fenced { received, current } => info!(
             transactional_id,
@@ -481,7 +488,9 @@ fn log_request_error(transactional_id: &str, error: TransactionError) {
         TransactionError::TooManyIds { .. }
         | TransactionError::TooManyBytes { .. }
         | TransactionError::TooManyPendingWrites { .. }
-        | TransactionError::RecordTooLarge { .. } => {
+        | TransactionError::RecordTooLarge { .. }
+            if limit_warning.is_due(now) =>
+        {
             warn!(transactional_id, %error, "request refused at a limit");
         }
         _ => {}

@@ -211,6 +211,19 @@ fn aborts_fenced_producers_limits_and_skipped_records_are_logged() {
     }
 }
 
+#[cfg(feature = "std")]
+#[test]
+fn refusals_at_a_limit_are_logged_at_most_once_in_ten_seconds() {
+    let mut host = Host::new(TransactionConfig::default().with_ids_max(1));
+    host.init_new_producer("a");
+    let warnings = [0, 9_999, 1].map(|ms| {
+        host.advance(ms);
+        let events = crate::events::events(|| _ = host.init_producer_id("b", None));
+        events.iter().filter(|event| event.starts_with("WARN")).count()
+    });
+    assert_eq!(warnings, [1, 0, 1]);
+}
+
 #[test]
 fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
     let mut host = Host::default();

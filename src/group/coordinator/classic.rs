@@ -99,6 +99,9 @@ impl GroupCoordinator {
             Ok(Some(identity).zip(event?))
         });
         let event = joined.unwrap_or_else(|error| {
+            if let ClassicGroupError::Limit(limit) = error {
+                self.warn_of_limit(join.group_id, limit, env.now);
+            }
             let omits_member_id = matches!(
                 error,
                 ClassicGroupError::Full { .. }
@@ -196,6 +199,9 @@ impl GroupCoordinator {
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         if let Err(error) = outcome {
+            if let ClassicGroupError::Limit(limit) = error {
+                self.warn_of_limit(sync.group_id, limit, env.now);
+            }
             self.respond(request, GroupResponse::SyncGroup(Err(error)));
         }
     }
@@ -419,6 +425,9 @@ impl GroupCoordinator {
         match event {
             Ok(event) => self.finish_operation(Some(event), env),
             Err((error, member_id)) => {
+                if let ClassicGroupError::Limit(limit) = error {
+                    self.warn_of_limit(join.group_id, limit, env.now);
+                }
                 self.roll_back_operation();
                 let response = JoinAnswer::error(error, member_id);
                 self.respond(request, GroupResponse::JoinGroup(response));

@@ -32,6 +32,7 @@ use crate::group::streams::StreamsConfig;
 /// [`GroupLimit`](crate::group::GroupLimit). Joins get `GROUP_MAX_SIZE_REACHED` and commits get
 /// `POLICY_VIOLATION`. The pending bytes limit returns `COORDINATOR_NOT_AVAILABLE` instead, on
 /// which clients retry. No limit applies to leaving, deleting, ending a transaction, or loading.
+/// A coordinator emits a `WARN` event for a rejection, at most once in ten seconds.
 ///
 /// ```
 /// use kafka_coordination::group::GroupConfig;

@@ -52,6 +52,9 @@ impl GroupCoordinator {
                 if matches!(error, ConsumerGroupError::Epoch { .. } | ConsumerGroupError::Fenced) {
                     info!(group, member, reason = %error, "member fenced");
                 }
+                if let ConsumerGroupError::Limit(limit) = error {
+                    self.warn_of_limit(heartbeat.group_id, limit, env.now);
+                }
                 self.roll_back_operation();
                 self.respond(request, GroupResponse::ConsumerGroupHeartbeat(Err(error)));
             }

@@ -34,14 +34,15 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::error_code::ErrorCode;
+use crate::events::{WarningInterval, warn};
 use crate::group::classic::{ClassicEvent, ClassicGroupError};
 use crate::group::heap::HeapSize;
 use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Charge, Deadline, GroupEnv, GroupIdentity, GroupKey, GroupStats, GroupWriteId, GroupWriteKind,
-    Quota, Runtime, TimerKey, Usage, WriteFailure,
+    Charge, Deadline, GroupEnv, GroupIdentity, GroupKey, GroupLimit, GroupStats, GroupWriteId,
+    GroupWriteKind, Quota, Runtime, TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
 use crate::metadata::ChangedTopic;
@@ -172,6 +173,7 @@ pub struct GroupCoordinator {
     next_expiration: Option<Deadline>,
     /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
+    limit_warning: WarningInterval,
     /// The event counters. `stats()` computes the gauges on demand.
     stats: GroupStats,
 }
@@ -195,6 +197,7 @@ impl GroupCoordinator {
             emptied_groups: Vec::new(),
             next_expiration: None,
             expiration_cursor: None,
+            limit_warning: WarningInterval::default(),
             stats: GroupStats::default(),
         }
     }
@@ -361,6 +364,13 @@ impl GroupCoordinator {
     /// Responds to a request at once.
     fn respond(&mut self, request: RequestId, response: GroupResponse) {
         self.runtime.effects.push_back(GroupOutput::Respond { request, response });
+    }
+
+    /// Tells the operator of a refusal, since many clients hide a failed commit or retry a failed join.
+    fn warn_of_limit(&mut self, group: &str, limit: GroupLimit, now: Monotonic) {
+        if self.limit_warning.is_due(now) {
+            warn!(group, %limit, "request refused at a limit");
+        }
     }
 
     /// Calls [`put_group`](Self::put_group), and adds the undo entry to the current operation.

@@ -221,6 +221,9 @@ impl GroupCoordinator {
         {
             handle.renew_session(member);
         }
+        if let Err(OffsetsError::Limit(limit)) = result {
+            self.warn_of_limit(commit.group_id, limit, env.now);
+        }
         let response = OffsetsAnswer::Commit(result.map(|(rejected, _)| rejected));
         self.finish_offsets(context.write_kind(), request, response, env);
     }

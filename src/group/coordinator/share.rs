@@ -48,6 +48,9 @@ impl GroupCoordinator {
                     let (group, member) = (heartbeat.group_id, heartbeat.member_id);
                     info!(group, member, reason = %error, "member fenced");
                 }
+                if let ShareGroupError::Limit(limit) = error {
+                    self.warn_of_limit(heartbeat.group_id, limit, env.now);
+                }
                 self.roll_back_operation();
                 self.respond(request, GroupResponse::ShareGroupHeartbeat(Err(error)));
             }

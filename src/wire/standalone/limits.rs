@@ -6,15 +6,13 @@ use core::net::IpAddr;
 
 use super::format::{Damage, Object};
 use crate::error_code::ErrorCode;
-use crate::events::warn;
+use crate::events::{WarningInterval, warn};
 use crate::time::Monotonic;
 use crate::wire::Preamble;
 
-const WARNING_INTERVAL_MS: i64 = 10_000;
-
 /// When each warning was last logged.
 #[derive(Debug, Default)]
-pub(super) struct Limits(BTreeMap<&'static str, Monotonic>);
+pub(super) struct Limits(BTreeMap<&'static str, WarningInterval>);
 
 impl Limits {
     /// `limit` names a field of the config.
@@ -52,11 +50,6 @@ impl Limits {
     }
 
     fn is_due(&mut self, warning: &'static str, now: Monotonic) -> bool {
-        let last = self.0.get(warning);
-        let is_due = last.is_none_or(|last| now.millis_since(*last) >= WARNING_INTERVAL_MS);
-        if is_due {
-            self.0.insert(warning, now);
-        }
-        is_due
+        self.0.entry(warning).or_default().is_due(now)
     }
 }

@@ -4,6 +4,8 @@ use super::host::{GROUP, Host, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::offset;
 use crate::events::events;
 use crate::streams_host;
+use bytes::Bytes;
+use kafka_coordination::ErrorCode;
 use kafka_coordination::group::streams::StreamsHeartbeat;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
@@ -56,6 +58,29 @@ fn rejected_commits_and_deleted_offsets_are_logged_but_successful_commits_are_no
         r#"INFO deleted a group that is empty and has no offsets group="g""#,
     ];
     assert_events(&events, &expected);
+}
+
+#[test]
+fn a_refusal_at_a_limit_is_a_warning_at_most_once_in_ten_seconds() {
+    let mut host = Host::new(GroupConfig::default().with_groups_max(1));
+    host.commit_offsets(GROUP, None, &[offset("a", 0)]);
+    let requests: [fn(&mut Host) -> ErrorCode; 3] = [
+        |host| host.commit_offsets("other", None, &[offset("a", 0)]),
+        |host| host.join_consumer("other", "m", &["a"]),
+        |host| host.join_classic("other", None, &Bytes::new()),
+    ];
+    for request in requests {
+        let mut events = events(|| {
+            request(&mut host);
+            host.advance(9_999);
+            request(&mut host);
+            host.advance(1);
+        });
+        events.retain(|event| event.starts_with("WARN"));
+        let expected = r#"WARN request refused at a limit group="other" *limit of 1 groups"#;
+        assert_events(&events, &[expected]);
+        assert_eq!(events.len(), 1, "{events:#?}");
+    }
 }
 
 #[test]
