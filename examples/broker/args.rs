@@ -88,8 +88,8 @@ pub(crate) struct Args {
     #[arg(long, alias = "advertise", help_heading = NETWORK_HEADING, verbatim_doc_comment)]
     #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
     pub(crate) advertised: Option<Endpoint>,
-    /// Maximum number of connections, capped by `ulimit -n`
-    #[arg(long, help_heading = NETWORK_HEADING, value_name = "N", default_value_t = 10_000)]
+    /// Limit on connections, capped by `ulimit -n`
+    #[arg(long, help_heading = NETWORK_HEADING, value_name = "N", default_value = "2147483647")]
     pub(crate) connections: usize,
 
     #[command(flatten)]

@@ -15,8 +15,8 @@ use kafka_coordination::wire::group::error_response;
 use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
 use std::sync::Arc;
 
-/// The maximum size of a member's protocol metadata in `JoinGroup`. The log would reject a larger
-/// group record.
+/// The maximum size of the metadata of one protocol in `JoinGroup`. The group's record has that of
+/// the selected protocol, and the log would reject a larger one.
 const MAX_PROTOCOL_METADATA_BYTES: usize = 1 << 20;
 
 /// Returns the response to a request, or `None` if the request is not for a coordinator.
@@ -85,8 +85,7 @@ fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
 fn check_request(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     match request {
         RequestKind::JoinGroup(join)
-            if join.protocols.iter().map(|it| it.metadata.len()).sum::<usize>()
-                > MAX_PROTOCOL_METADATA_BYTES =>
+            if join.protocols.iter().any(|it| it.metadata.len() > MAX_PROTOCOL_METADATA_BYTES) =>
         {
             Err(ErrorCode::UnknownServerError)
         }

@@ -24,6 +24,7 @@ use std::time::Instant;
 const MAX_TIMESTAMP: i64 = -3;
 
 static REQUEST_TOO_LARGE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static NO_RESPONSE_MEMORY_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Reads the API key of a request frame.
 fn api_key(frame: &[u8]) -> Option<ApiKey> {
@@ -80,19 +81,22 @@ impl Handler for Broker {
         let (network, key) = (&self.network, api_key(&frame));
         let decoded_bytes =
             request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
-        if !is_within_limit(&self.limits, decoded_bytes) {
+        let is_produce = key == Some(ApiKey::Produce);
+        if !is_within_limit(decoded_bytes, self.limits.decoded_bytes)
+            || !(is_produce || is_within_limit(frame.len(), self.limits.pool_bytes))
+        {
             return RequestOutcome::Close;
         }
         // Produced records are copied once. The bytes of other requests may also be copied into a
         // coordinator's state, its pending write, and a record batch.
-        let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
+        let copies = if is_produce { 2 } else { 4 };
         let mut working_memory =
             Some(network.working_memory.reserve(decoded_bytes + copies * frame.len()).await);
         drop(request_reservation);
         if let Some(permits) = query_permits(network, &frame) {
             return handle_query(self, peer, &frame, permits).await;
         }
-        let outcome = if key == Some(ApiKey::Produce) {
+        let outcome = if is_produce {
             peer.working_memory =
                 working_memory.take().map(|reservation| (reservation, decoded_bytes));
             let outcome = super::route(self, peer, frame).await;
@@ -118,6 +122,9 @@ impl Handler for Broker {
         if bytes
             > SMALL_RESERVATION_BYTES.max(working_memory.as_ref().map_or(0, Reservation::bytes))
         {
+            NO_RESPONSE_MEMORY_WARNING.warn(format_args!(
+                "a connection is closed: --memory-bytes leaves no room for its response of {bytes} bytes"
+            ));
             return RequestOutcome::Close;
         }
         peer.response_memory = Some(network.responses.reserve(bytes).await);
@@ -189,9 +196,8 @@ fn try_reserve_response(
     peer.response_memory.is_none().then_some(bytes)
 }
 
-/// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
-fn is_within_limit(limits: &Limits, bytes: usize) -> bool {
-    let max = limits.decoded_bytes;
+/// Whether `bytes` is within a memory limit for one request. Warns if it is not.
+fn is_within_limit(bytes: usize, max: usize) -> bool {
     if bytes > max {
         REQUEST_TOO_LARGE_WARNING.warn(format_args!(
             "a connection is closed: its request would take {bytes} bytes, and --memory-bytes \
@@ -213,7 +219,7 @@ pub(super) fn is_offset_commit_within_limit(limits: &Limits, request: &RequestKi
         }
         _ => return true,
     };
-    is_within_limit(limits, partitions.saturating_mul(3 * group_id.len()))
+    is_within_limit(partitions.saturating_mul(3 * group_id.len()), limits.decoded_bytes)
 }
 
 /// Whether a request may decompress or compress records.

@@ -6,9 +6,6 @@ use kafka_coordination::group::{GroupConfig, GroupConfigError};
 use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
 
-/// The maximum number of transactional ids per coordinator, since clients choose the ids.
-const MAX_TRANSACTIONAL_IDS: usize = 100_000;
-
 /// The timeout of a call to the topology description plugin (KIP-1331). A call that
 /// `--stall-plugin` has stalled blocks its group this long.
 const PLUGIN_TIMEOUT_MS: u32 = 600_000;
@@ -43,10 +40,7 @@ pub(super) fn topology(args: &Args) -> TopologyConfig {
 }
 
 pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, TransactionConfigError> {
-    let config = args
-        .static_config()
-        .transactions(TransactionConfig::default())
-        .with_ids_max(MAX_TRANSACTIONAL_IDS);
+    let config = args.static_config().transactions(TransactionConfig::default());
     config.validate().map(|()| config)
 }
 
@@ -66,4 +60,15 @@ pub(super) fn shares(
         *value = static_config.get(&format!("share.coordinator.{name}")).unwrap_or(*value);
     }
     config.validate().map(|()| config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Some clients take a new id for each transaction, and an id is kept for a week.
+    #[test]
+    fn the_broker_does_not_lower_the_limit_on_transactional_ids() {
+        assert_eq!(transactions(&Args::default()), Ok(TransactionConfig::default()));
+    }
 }

@@ -40,6 +40,7 @@ const MIN_DIRTY_RATIO_INVERSE: usize = 8;
 /// the dirty part of the log.
 const OVERFLOW_FACTOR: usize = 5;
 
+static PRODUCER_LIMIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 static MEMORY_FULL_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 static STORAGE_ERROR_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
@@ -193,15 +194,28 @@ impl Log {
 
     /// Updates the limit on the producer count. While the producer memory is used up, a new
     /// producer evicts the producer that has been idle longest.
+    ///
+    /// If all have a transaction open, none can be evicted, and these transactions may end only
+    /// together with that of the new producer. So there is as much memory again for that case.
     pub(super) fn update_producer_limit(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
-        let is_full = local.resources.producer_memory.available() == 0;
-        let max_when_full = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
+        let (memory, count) = (&local.resources.producer_memory, producers.producer_count());
+        let is_full = memory.available() == 0;
+        let may_grow = is_full
+            && memory.used() / 2 < memory.max()
+            && producers.stats().ongoing_transactions == count;
+        let max_when_full = u32::try_from((count + usize::from(may_grow)).max(MIN_PRODUCERS));
         let max = max_when_full
             .ok()
             .filter(|_| is_full)
             .unwrap_or(u32::MAX)
             .min(local.resources.producers_max);
+        if count >= max as usize {
+            PRODUCER_LIMIT_WARNING.warn(format_args!(
+                "a partition is at its limit of {max} producers: a new one evicts an idle one, or \
+                 waits for a transaction to end (--memory-bytes)"
+            ));
+        }
         if max != local.usage.producers_max
             && let Ok(config) = producers.config().clone().with_producers_max(max)
         {

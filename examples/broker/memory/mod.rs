@@ -65,6 +65,8 @@ pub(crate) struct Limits {
     /// pool also has `small_reservations` bytes for small reservations.
     pub(crate) pool_bytes: usize,
     pub(crate) small_reservations: usize,
+    /// One `Produce` request, which may be larger than a pool. No other request may.
+    pub(crate) produce_bytes: usize,
     /// One decoded request with its response.
     pub(crate) decoded_bytes: usize,
 }
@@ -90,6 +92,9 @@ impl Limits {
             connections: args.connections.min(share(64, 6) / CONNECTION_BYTES),
             pool_bytes: share(16, 4),
             small_reservations: share(256, 1),
+            // Three times this, for one that arrives and one that is handled, is about as much as the
+            // largest other requests take.
+            produce_bytes: memory / 16 * 3 + 4 * MIB,
             decoded_bytes: share(4, 12),
         }
     }

@@ -27,7 +27,10 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 const MIN_HANDSHAKES: usize = 4;
 const MAX_HANDSHAKES: usize = 1_024;
 
+const LIMITED_BY: &str = "--connections, --memory-bytes, ulimit -n";
+
 static CONNECTION_LIMIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static EVICTION_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The open connections.
 #[derive(Debug)]
@@ -90,7 +93,7 @@ impl Connections {
             }
             if wait_start.elapsed() >= WARN_AFTER {
                 CONNECTION_LIMIT_WARNING.warn(format_args!(
-                    "clients have to wait, for {} are connected and busy (--connections, ulimit -n)",
+                    "clients have to wait, for {} are connected and busy ({LIMITED_BY})",
                     self.slot_count
                 ));
             }
@@ -111,6 +114,10 @@ impl Connections {
         if let Some((_, activity)) =
             evictable.min_by_key(|(since, it)| (it.is_authenticated, *since))
         {
+            EVICTION_WARNING.warn(format_args!(
+                "idle connections are closed for new ones, at the limit of {} ({LIMITED_BY})",
+                self.slot_count
+            ));
             activity.must_close.notify_one();
         }
     }

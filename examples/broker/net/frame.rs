@@ -4,8 +4,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The maximum request size. The batches of one `Produce` request are a few megabytes at most.
-pub(crate) const MAX_REQUEST_BYTES: usize = 32 << 20;
+/// Kafka's `socket.request.max.bytes`. franz-go fills a `Produce` request up to it.
+pub(crate) const MAX_REQUEST_BYTES: usize = 100 << 20;
 
 /// The initial buffer size for a frame, enough for a batch of the Java producer's default size. The
 /// length prefix is untrusted, so the rest is allocated only as bytes are received.

@@ -5,6 +5,7 @@
 //! newest waiter is served first, so that a client does not queue behind many clients that never
 //! read their responses.
 
+use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
 use std::collections::BTreeMap;
@@ -18,6 +19,10 @@ pub(crate) const SMALL_RESERVATION_BYTES: usize = 8 << 10;
 /// How often a waiter retries, and how long a failed reservation keeps the pool under pressure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const PRESSURE_DURATION: Duration = Duration::from_secs(2);
+/// How long a request waits before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(5);
+
+static LONG_WAIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {
@@ -103,6 +108,10 @@ impl MemoryPool {
                 && let Some(reservation) = self.try_reserve(bytes)
             {
                 return reservation;
+            }
+            if arrived.elapsed() >= WARN_AFTER {
+                LONG_WAIT_WARNING
+                    .warn("requests have to wait for memory (--memory-bytes), or for a slow query");
             }
             let _ = timeout(RETRY_INTERVAL, freed.notified()).await;
         }

@@ -54,6 +54,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const QUERY_PERMIT: usize = 1 << 20;
 
 static REQUEST_TOO_LARGE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static SLOW_PEER_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The memory of all requests and responses in flight.
 #[derive(Debug)]
@@ -88,7 +89,7 @@ impl Network {
     pub(crate) fn new(limits: &Limits) -> Self {
         let pool = || MemoryPool::new(limits.pool_bytes, limits.small_reservations);
         Self {
-            max_request_bytes: MAX_REQUEST_BYTES.min(limits.pool_bytes),
+            max_request_bytes: MAX_REQUEST_BYTES.min(limits.produce_bytes),
             requests: pool(),
             working_memory: pool(),
             responses: pool(),
@@ -149,8 +150,14 @@ impl Transfer {
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
         let stalled_since = Instant::now();
-        while stalled_since.elapsed() < IDLE_TIMEOUT && !self.should_close(stalled_since.elapsed())
-        {
+        while stalled_since.elapsed() < IDLE_TIMEOUT {
+            if self.should_close(stalled_since.elapsed()) {
+                SLOW_PEER_WARNING.warn(
+                    "a connection is closed: its peer is slow, and others wait for its memory \
+                     (--memory-bytes)",
+                );
+                break;
+            }
             if let Ok(bytes_transferred) = timeout(CHECK_INTERVAL, &mut io).await {
                 let bytes_transferred = bytes_transferred?;
                 self.transferred += bytes_transferred as u64;

@@ -4,6 +4,7 @@ pub(crate) mod batch_fields;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use crate::console::RateLimitedWarning;
 use crate::memory::codec::{CodecMemory, CodecReservation};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{LogError, RecordCodec, RecordSummary};
@@ -13,6 +14,8 @@ use kafka_coordination::producer::{Compression, RecordBatch};
 use std::borrow::Cow;
 use std::error::Error;
 use std::io;
+
+static CODEC_LIMIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The `RecordCodec` for `LogValidator`. The field is the memory limit in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -54,10 +57,11 @@ impl RecordCodec for Codec {
     }
 }
 
-/// Adds to the error for an exceeded limit how to raise it.
+/// Adds to the error for an exceeded limit how to raise it, and logs it: few clients show the message.
 fn name_flag(mut error: LogError) -> LogError {
     if let LogError::Codec { code: ErrorCode::MessageTooLarge, message } = &mut error {
         message.push_str(", which depends on --memory-bytes");
+        CODEC_LIMIT_WARNING.warn(format_args!("a batch is refused: {message}"));
     }
     error
 }

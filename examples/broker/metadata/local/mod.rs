@@ -9,6 +9,7 @@ pub(crate) mod topics;
 use super::{Journal, Publisher};
 use crate::api_error::ApiError;
 use crate::config::{self, BrokerDefaults, ConfigOverrides, TopicConfig, overrides_in};
+use crate::console::RateLimitedWarning;
 use crate::internal::is_internal;
 use crate::net::Listeners;
 use crate::random::SystemRandom;
@@ -204,7 +205,8 @@ impl LocalController {
         self.put_topic(|topics| {
             let partitions = topics.check_new_topic(name, partitions)?;
             Ok::<_, ErrorCode>((id, StoredTopic { name: name.to_owned(), partitions, configs }))
-        })?;
+        })
+        .inspect_err(|error| warn_of_limit(name, *error))?;
         info!(topic = %name, partitions, "topic created");
         Ok(())
     }
@@ -356,4 +358,14 @@ fn config_records<'a>(
 
 fn new_topic_id() -> TopicId {
     TopicId::from_u128(SystemRandom::new().next_u128())
+}
+
+/// A producer whose topic is not created may report only a timeout.
+fn warn_of_limit(topic: &str, error: ErrorCode) {
+    static WARNING: RateLimitedWarning = RateLimitedWarning::new();
+    if error == ErrorCode::PolicyViolation {
+        WARNING.warn(format_args!(
+            "topic {topic} is not created: the broker is at its limit on partitions or their memory"
+        ));
+    }
 }

@@ -3,6 +3,7 @@
 
 mod admin;
 mod group_configs;
+mod limits;
 mod partitions;
 mod versions;
 
