@@ -162,7 +162,7 @@ async fn handle_query(
             && (api_key(frame) == Some(ApiKey::OffsetFetch) || is_streams_describe(frame));
     loop {
         // A request that already holds memory for its response queues as the newest waiter, which
-        // is served first.
+        // has every other turn.
         let mut permit = Some(permits.reserve(QUERY_PERMIT).await);
         let outcome = {
             let mut outcome = pin!(super::route(broker, peer, frame.clone()));

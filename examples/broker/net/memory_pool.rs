@@ -2,8 +2,8 @@
 //!
 //! A connection waits if the pool has too little free memory for its reservation. The pool is then
 //! under pressure, and connections that hold a reservation but make no progress are closed. The
-//! newest waiter is served first, so that a client does not queue behind many clients that never
-//! read their responses.
+//! newest waiter and the oldest take turns. So a client does not queue behind many clients that
+//! never read their responses, and does not wait for as long as others keep sending large requests.
 
 use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
@@ -37,6 +37,17 @@ struct Queue {
     waiters: BTreeMap<QueueKey, Arc<Notify>>,
     last_id: u64,
     last_failure: Option<Instant>,
+    is_turn_of_oldest: bool,
+}
+
+impl Queue {
+    fn next_waiter(&self) -> Option<(&QueueKey, &Arc<Notify>)> {
+        if self.is_turn_of_oldest {
+            self.waiters.first_key_value()
+        } else {
+            self.waiters.last_key_value()
+        }
+    }
 }
 
 /// Reserved bytes of a pool, which are released on drop.
@@ -103,10 +114,11 @@ impl MemoryPool {
         let freed = Arc::new(Notify::new());
         let waiter = self.enqueue(arrived, Arc::clone(&freed));
         loop {
-            let is_next = lock(&self.queue).waiters.keys().next_back() == Some(&waiter.1);
+            let is_next = lock(&self.queue).next_waiter().is_some_and(|(key, _)| *key == waiter.1);
             if (is_next || bytes <= SMALL_RESERVATION_BYTES)
                 && let Some(reservation) = self.try_reserve(bytes)
             {
+                lock(&self.queue).is_turn_of_oldest ^= is_next;
                 return reservation;
             }
             if arrived.elapsed() >= WARN_AFTER {
@@ -125,8 +137,8 @@ impl MemoryPool {
         Waiter(self, key)
     }
 
-    fn wake_newest(&self) {
-        if let Some((_, freed)) = lock(&self.queue).waiters.last_key_value() {
+    fn wake_next(&self) {
+        if let Some((_, freed)) = lock(&self.queue).next_waiter() {
             freed.notify_one();
         }
     }
@@ -146,7 +158,7 @@ impl Reservation {
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
         self.bytes = self.bytes.min(bytes);
         self.allocation.set(self.bytes);
-        self.pool.wake_newest();
+        self.pool.wake_next();
     }
 
     /// Whether a reservation in the pool has failed recently.
@@ -158,13 +170,37 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.allocation.set(0);
-        self.pool.wake_newest();
+        self.pool.wake_next();
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         lock(&self.0.queue).waiters.remove(&self.1);
-        self.0.wake_newest();
+        self.0.wake_next();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::task::{JoinSet, yield_now};
+
+    #[tokio::test]
+    async fn the_newest_and_the_oldest_waiter_take_turns() {
+        const BYTES: usize = 1 << 20;
+        let (pool, mut waiters) = (MemoryPool::new(BYTES, 0), JoinSet::new());
+        let held = pool.try_reserve(BYTES);
+        for index in 0..5 {
+            let pool = Arc::clone(&pool);
+            waiters.spawn(async move { (index, pool.reserve(BYTES).await) });
+            yield_now().await;
+        }
+        drop(held);
+        let mut order = Vec::new();
+        while let Some(served) = waiters.join_next().await {
+            order.push(served.unwrap().0);
+        }
+        assert_eq!(order, [4, 0, 3, 1, 2]);
     }
 }
