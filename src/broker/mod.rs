@@ -207,6 +207,8 @@ pub(crate) use stepwise_checkpoint::StepwiseCheckpoint;
 // The released paths. If they were hidden, the API check would no longer follow these items.
 #[cfg(feature = "wire")]
 pub(crate) use read::{ReadLimits, Selection};
+#[cfg(feature = "wire")]
+pub(crate) use refusals::EarlierBatches;
 #[cfg(feature = "cluster")]
 #[doc(no_inline)]
 pub use replication::*;

@@ -25,6 +25,17 @@ impl LogError {
     }
 }
 
+/// What a batch's connection knows of the earlier batches of its producer in its partition.
+#[cfg(feature = "wire")]
+#[derive(Debug)]
+pub(crate) struct EarlierBatches {
+    /// Whether the client will send none of them again.
+    pub(crate) are_finished: bool,
+    pub(crate) refused: Option<RefusedBatches>,
+    /// Whether one was refused for an unknown topic id, which may have been that of this topic.
+    pub(crate) has_unknown_topic_id: bool,
+}
+
 impl PartitionLog {
     /// Reports that the host responds to a batch with `code`, without an [append](Self::append): as
     /// after `Replication::begin_append` has failed. Returns the error for the response. If clients
@@ -36,21 +47,34 @@ impl PartitionLog {
         self.refused(batch.header(), LogError::Storage { code }, now)
     }
 
-    /// Fails if a produced batch would overtake one that was `refused` on its connection. `staged` has
+    /// Fails if a produced batch would overtake one that was refused on its connection. `staged` has
     /// the batches before it in a combined write.
     #[cfg(feature = "wire")]
     pub(crate) fn check_order(
         &mut self,
         header: &BatchHeader,
-        refused: &RefusedBatches,
+        earlier: &EarlierBatches,
         staged: Option<&Append>,
         now: Timestamp,
     ) -> Result<(), LogError> {
         let Some(sequence) = BatchSequence::of_header(header) else { return Ok(()) };
+        if earlier.are_finished {
+            self.producers.forget_refusals_before(sequence);
+            return Ok(());
+        }
         // The log may have the same refusal. Its time must not begin only when the connection's ends.
         let batch = producer_batch(header, data_content(header));
         self.producers.check_order_in(staged, &batch, now)?;
-        Ok(refused.check(sequence, self.producers.producer_after(staged, sequence.producer_id))?)
+        let entry = self.producers.producer_after(staged, sequence.producer_id);
+        if let Some(refused) = &earlier.refused {
+            refused.check(sequence, entry)?;
+        }
+        // The refused batch may be of any topic. Only a log without the producer would store this
+        // one in its place.
+        if earlier.has_unknown_topic_id && entry.is_none() {
+            return Err(sequence.held_back(ErrorCode::UnknownTopicId).into());
+        }
+        Ok(())
     }
 
     /// Fails if a produced batch would overtake the one that its connection has begun before it.

@@ -168,15 +168,19 @@
 //! A refusal ends:
 //! - when the log has that sequence or a later epoch, also by replication;
 //! - a minute after the producer's next batch, and at the latest after five minutes. Only another
-//!   refusal of the same batch renews it, so a client that gives the batch up gets on.
+//!   refusal of the same batch renews it, so a client that gives the batch up gets on;
+//! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
+//!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
-//! It never holds back a batch of another epoch. `CORRUPT_MESSAGE` is no refusal, since librdkafka does
-//! not retry it.
+//! It never holds back a batch of another epoch. `CORRUPT_MESSAGE` and `MESSAGE_TOO_LARGE` are no
+//! refusals of a log, since librdkafka gives such a batch up. Java's client splits a batch that is too
+//! large, and a `ProduceOrder` keeps later batches from overtaking the parts.
 //!
 //! A log remembers the refusals of 1,024 producers, or of [as many as it may
 //! have](ProducerConfig::with_producers_max). Beyond that the error is
 //! [`TooManyRefusals`](ProducerAppendError::TooManyRefusals), and the host closes the connection. For
 //! as long as such a refusal would have lasted, each batch that may follow a gap gets that error too.
+//! No retry shortens that time.
 //!
 //! Refusals are not in snapshots or exported states. If there is no state for the partition, or it is
 //! replaced after a write with an unknown outcome, close the connection and serve none of its later

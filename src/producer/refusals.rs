@@ -55,9 +55,22 @@ impl BatchSequence {
         self.epoch == other.epoch && compare(self.sequence, other.sequence) == Ordering::Less
     }
 
+    /// Whether this batch is the oldest that its client still sends, if it comes directly after
+    /// `previous` on one connection. It is then a retry, and clients retry from their oldest batch.
+    #[cfg(any(feature = "wire", test))]
+    fn goes_back_from(self, previous: Self) -> bool {
+        self == previous || self.precedes(previous)
+    }
+
     /// Whether a log that has `stored` has this batch too, or will never take it.
     fn is_settled_by(self, stored: Self) -> bool {
         self.epoch < stored.epoch || self == stored || self.precedes(stored)
+    }
+
+    pub(crate) fn held_back(self, code: ErrorCode) -> ProducerAppendError {
+        let Self { producer_id, sequence: base_sequence, .. } = self;
+        debug!(producer_id, base_sequence, "a batch waits for the retry of an earlier one");
+        ProducerAppendError::AfterRefusal { producer_id, base_sequence, code }
     }
 
     pub(crate) fn is_settled_in(self, entry: Option<&ProducerEntry>) -> bool {
@@ -86,6 +99,23 @@ impl Refusal {
         is_retried.then_some(Self { batch, code, deadline, is_held_back: false })
     }
 
+    /// A batch whose error is not retriable, but whose records some clients send again. Others give
+    /// it up, so only a connection may remember it: a log cannot tell that from their retries.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) const fn of_rejected(batch: BatchSequence, code: ErrorCode, now: Timestamp) -> Self {
+        Self { batch, code, deadline: now.saturating_add(MAX_AGE_MS), is_held_back: false }
+    }
+
+    /// The error for the later batches, if they have to wait in a log that has `entry`.
+    fn error_in(&self, entry: Option<&ProducerEntry>) -> Option<ErrorCode> {
+        if self.code.is_retriable() {
+            return (!self.batch.is_settled_in(entry)).then_some(self.code);
+        }
+        // A log that knows the producer rejects the gap by itself. Otherwise the error must be one
+        // that all clients retry, also those that go on in the same epoch.
+        entry.is_none().then_some(ErrorCode::NotEnoughReplicas)
+    }
+
     /// Starts the time for which it holds back later batches, and returns whether any is left. A
     /// clock that has gone back does not extend that time.
     pub(crate) fn holds_at(&mut self, now: Timestamp) -> bool {
@@ -99,7 +129,11 @@ impl Refusal {
         !self.is_held_back || self.batch.precedes(next) || next.epoch < self.batch.epoch
     }
 
-    fn has_ended(&self, now: Timestamp) -> bool {
+    pub(crate) fn precedes(&self, next: BatchSequence) -> bool {
+        self.batch.precedes(next)
+    }
+
+    pub(crate) fn has_ended(&self, now: Timestamp) -> bool {
         self.deadline <= now
     }
 
@@ -111,20 +145,26 @@ impl Refusal {
 /// The first of a producer's refused batches in one partition, and of the others the one that was
 /// refused or held back last. That one matters if another broker has stored the first meanwhile.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RefusedBatches(ArrayVec<Refusal, 2>);
+pub(crate) struct RefusedBatches {
+    refusals: ArrayVec<Refusal, 2>,
+    /// The batch that has come last, whatever became of it. Only a connection has one, since a log
+    /// also gets late copies from connections that their client has closed.
+    #[cfg(any(feature = "wire", test))]
+    latest: Option<BatchSequence>,
+}
 
 impl RefusedBatches {
     fn insert(&mut self, new: Refusal) {
         // A late request of an earlier epoch must not displace the refusals of the current one.
-        if self.0.iter().any(|it| it.batch.epoch > new.batch.epoch) {
+        if self.refusals.iter().any(|it| it.batch.epoch > new.batch.epoch) {
             return;
         }
-        self.0.retain(|it| it.batch.epoch == new.batch.epoch && it.batch != new.batch);
-        match &mut *self.0 {
+        self.refusals.retain(|it| it.batch.epoch == new.batch.epoch && it.batch != new.batch);
+        match &mut *self.refusals {
             [first, _] if new.batch.precedes(first.batch) => *first = new,
             [_, last] => *last = new,
-            [only] if new.batch.precedes(only.batch) => self.0.insert(0, new),
-            _ => self.0.push(new),
+            [only] if new.batch.precedes(only.batch) => self.refusals.insert(0, new),
+            _ => self.refusals.push(new),
         }
     }
 
@@ -134,11 +174,8 @@ impl RefusedBatches {
         batch: BatchSequence,
         entry: Option<&ProducerEntry>,
     ) -> Result<(), ProducerAppendError> {
-        let mut missing = self.0.iter().filter(|it| !it.batch.is_settled_in(entry));
-        let Some(refusal) = missing.find(|it| it.batch.precedes(batch)) else { return Ok(()) };
-        let BatchSequence { producer_id, sequence: base_sequence, .. } = batch;
-        debug!(producer_id, base_sequence, "a batch waits for the retry of an earlier one");
-        Err(ProducerAppendError::AfterRefusal { producer_id, base_sequence, code: refusal.code })
+        let mut earlier = self.refusals.iter().filter(|it| it.precedes(batch));
+        earlier.find_map(|it| it.error_in(entry)).map_or(Ok(()), |code| Err(batch.held_back(code)))
     }
 }
 
@@ -185,7 +222,7 @@ impl<K: Ord> Refusals<K> {
     /// Returns whether there is such a refusal.
     pub(crate) fn insert_held_back(&mut self, key: &K, batch: BatchSequence) -> bool {
         let Some(batches) = self.0.get_mut(key) else { return false };
-        let earlier = batches.0.iter().filter(|it| it.batch.precedes(batch));
+        let earlier = batches.refusals.iter().filter(|it| it.precedes(batch));
         let Some(&cause) = earlier.max_by_key(|it| it.deadline) else { return false };
         batches.insert(Refusal { batch, is_held_back: true, ..cause });
         true
@@ -198,13 +235,44 @@ impl<K: Ord> Refusals<K> {
         keep: impl FnMut(&mut Refusal) -> bool,
     ) -> Option<RefusedBatches> {
         let batches = self.0.get_mut(key)?;
-        batches.0.retain(keep);
-        if !batches.0.is_empty() {
+        batches.refusals.retain(keep);
+        if !batches.refusals.is_empty() {
             return Some(batches.clone());
         }
         self.0.remove(key);
         self.release_if_empty();
         None
+    }
+
+    /// The refusals of these keys.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn range(
+        &self,
+        keys: impl core::ops::RangeBounds<K>,
+    ) -> impl Iterator<Item = (&K, &Refusal)> {
+        self.0.range(keys).flat_map(|(key, it)| it.refusals.iter().map(move |it| (key, it)))
+    }
+
+    /// Notes the batch that has come last on a connection, if its key has refusals.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn set_latest(&mut self, key: &K, batch: BatchSequence) {
+        if let Some(batches) = self.0.get_mut(key) {
+            batches.latest = Some(batch);
+        }
+    }
+
+    /// Whether the client will send no batch before `next`, which follows the
+    /// [latest](Self::set_latest) on its connection.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn is_oldest(&self, key: &K, next: BatchSequence) -> bool {
+        self.0.get(key).and_then(|it| it.latest).is_some_and(|it| next.goes_back_from(it))
+    }
+
+    /// Forgets the refusals before a client's [oldest](Self::is_oldest) batch. It has given those
+    /// batches up, or another broker has stored them.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn forget_before(&mut self, key: &K, oldest: BatchSequence) {
+        self.retain_of(key, |it| !it.precedes(oldest));
     }
 
     /// Forgets the refusals that an appended batch has settled.
@@ -219,8 +287,8 @@ impl<K: Ord> Refusals<K> {
 
     fn retain(&mut self, keep: impl Fn(&Refusal) -> bool) {
         self.0.retain(|_, batches| {
-            batches.0.retain(|it| keep(it));
-            !batches.0.is_empty()
+            batches.refusals.retain(|it| keep(it));
+            !batches.refusals.is_empty()
         });
         self.release_if_empty();
     }
@@ -282,7 +350,7 @@ impl ProducerStates {
         }
         let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
         let entry = self.producer_after(append, batch.producer_id);
-        match unremembered.as_ref().and_then(|it| it.0.first()) {
+        match unremembered.as_ref().and_then(|it| it.refusals.first()) {
             // Any gap may be a batch that was refused beyond the limit.
             Some(&Refusal { code, .. }) if leaves_gap(entry, batch) => {
                 Err(ProducerAppendError::TooManyRefusals { code })
@@ -315,7 +383,7 @@ impl ProducerStates {
 
     /// Takes over the refusals of a log that this one replaces.
     pub(crate) fn inherit_refusals(&mut self, refusals: Refusals<i64>) {
-        for refusal in refusals.0.into_values().flat_map(|it| it.0) {
+        for refusal in refusals.0.into_values().flat_map(|it| it.refusals) {
             if !refusal.batch.is_settled_in(self.table.get(refusal.batch.producer_id)) {
                 self.refusals.insert(refusal.batch.producer_id, refusal);
             }
@@ -362,6 +430,12 @@ impl ProducerStates {
     pub(crate) fn forget_staged_refusals(&mut self, append: &Append, producer_id: i64) {
         let entry = append.staged_entry(producer_id);
         self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
+    }
+
+    /// Forgets the refusals before the [oldest](Refusals::is_oldest) batch of a client.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn forget_refusals_before(&mut self, oldest: BatchSequence) {
+        self.refusals.forget_before(&oldest.producer_id, oldest);
     }
 
     pub(super) fn expire_refusals(&mut self, now: Timestamp) {
@@ -425,6 +499,35 @@ mod tests {
             refusals.settle(&7, sequence(7, 5));
             assert_eq!(refusals.is_empty(), !has_cause, "{batch:?}");
         }
+    }
+
+    #[test]
+    fn a_batch_that_goes_back_is_the_oldest_and_ends_the_refusals_before_it() {
+        let mut refusals = Refusals::default();
+        assert!(try_refuse(&mut refusals, 7, NOW));
+        assert!(!refusals.is_oldest(&7, sequence(7, 5)), "no batch is the latest");
+        refusals.set_latest(&7, sequence(7, 7));
+        assert_eq!(
+            [6, 7, 8].map(|it| refusals.is_oldest(&7, sequence(7, it))),
+            [true, true, false]
+        );
+        assert!(!refusals.is_oldest(&7, BatchSequence { epoch: 1, ..sequence(7, 6) }));
+
+        let mut states = ProducerStates::default();
+        states.inherit_refusals(refusals);
+        for (oldest, remaining) in [(5, 1), (6, 0)] {
+            states.forget_refusals_before(sequence(7, oldest));
+            assert_eq!(states.refusals.range(..).count(), remaining);
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_too_large_holds_back_only_those_of_an_unknown_producer() {
+        let mut refused = RefusedBatches::default();
+        refused.insert(Refusal::of_rejected(sequence(7, 5), ErrorCode::MessageTooLarge, NOW));
+        let known = replicated(&[batch(7, 0, 0)]);
+        let check = |entry| refused.check(sequence(7, 8), entry).map_err(|error| error.code());
+        assert_eq!([None, known.producer(7)].map(check), [Err(CODE), Ok(())]);
     }
 
     #[test]

@@ -36,6 +36,9 @@ mod host_mistakes;
 mod idempotent_producer;
 mod internal_topics;
 mod log;
+#[cfg(feature = "wire")]
+#[path = "../support/refusal_cases.rs"]
+mod refusal_cases;
 mod replica;
 mod restart_mistakes;
 #[path = "../support/seed.rs"]

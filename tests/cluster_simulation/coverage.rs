@@ -60,6 +60,7 @@ rare_states! {
     NotEnoughReplicas,
     FiveRequestsInFlight,
     PipelineMetFailedWrite,
+    PipelineMetSizeLimit,
     PipelineMetTooFewReplicas,
     PipelineMetOtherLeader,
     PipelineMetUnknownTopic,

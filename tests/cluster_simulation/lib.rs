@@ -35,6 +35,7 @@ mod contents;
 mod controller;
 mod coverage;
 mod fault_injector;
+#[allow(dead_code, reason = "other simulations use the rest")]
 #[path = "../support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod network;

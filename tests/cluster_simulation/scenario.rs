@@ -31,6 +31,9 @@ pub(crate) const SHARE_PARTITIONS: u32 = 2;
 pub(crate) const DEAD_LETTER_TOPIC: TopicId = TopicId::from_u128(6);
 pub(crate) const ORDERS_TOPIC: TopicId = TopicId::from_u128(7);
 pub(crate) const ORDERS_PARTITIONS: usize = 3;
+/// How many records fit into a batch of that topic: each has 15 bytes, after a header of 61.
+pub(crate) const ORDERS_MAX_RECORDS: usize = 3;
+pub(crate) const ORDERS_MAX_MESSAGE_BYTES: usize = 61 + 15 * ORDERS_MAX_RECORDS;
 pub(crate) const RECORD_LOCK_MS: u32 = 1_000;
 pub(crate) const DELIVERY_LIMIT: u16 = 4;
 /// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.

@@ -8,6 +8,8 @@
     reason = "a test has the standard library, and may fail by panicking"
 )]
 
+extern crate alloc;
+
 mod admin;
 mod authorization;
 mod backpressure;
@@ -33,7 +35,10 @@ mod limits;
 mod lookups;
 mod mutations;
 mod order;
+#[path = "../support/refusal_cases.rs"]
+mod refusal_cases;
 mod refusals;
+mod refused_clients;
 mod released;
 mod responses;
 mod retention;

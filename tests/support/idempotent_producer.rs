@@ -10,6 +10,9 @@
 //! | the oldest batch is out of order | is fatal | starts a new epoch in that partition |
 //! | a later batch is out of order | starts a new epoch in all partitions, once nothing is in flight | is retried |
 //! | a batch expires | not in flight; starts a new epoch too | at any time; starts a new epoch if it was a retry |
+//! | the application purges | gives up all that is not in flight, and keeps the epoch | |
+//! | a batch is too large | gives it up, and starts a new epoch | splits it, and the parts keep their sequences |
+//! | a request names its topic | by its name | by the id that its metadata has at that time |
 //!
 //! A new epoch gives new sequences to batches that may be stored already, so a broker must not
 //! provoke one.
@@ -32,6 +35,14 @@ pub(crate) enum Library {
 }
 
 impl Library {
+    /// The version of its requests. From version 13 on, they have topic ids in place of names.
+    pub(crate) const fn produce_version(self) -> i16 {
+        match self {
+            Self::Librdkafka => 10,
+            Self::Java => 13,
+        }
+    }
+
     /// `NETWORK_EXCEPTION` stands for a closed connection.
     fn retries(self, error: ErrorCode) -> bool {
         use ErrorCode as E;
@@ -81,6 +92,7 @@ enum State {
     InFlight(i32),
     Delivered,
     Expired,
+    Purged,
     Failed(ErrorCode),
 }
 
@@ -92,7 +104,8 @@ struct Batch {
     deadline: i64,
     /// In the partition's epoch. `None` until the batch is first sent.
     sequence: Option<i32>,
-    is_retry: bool,
+    /// The error after which it is retried.
+    retried_after: Option<ErrorCode>,
     /// Whether an attempt has ended with an unknown outcome.
     may_be_stored: bool,
     /// Whether this is the producer's first batch, and a later one went to another broker while it
@@ -201,7 +214,7 @@ impl Partition {
             match library {
                 Library::Librdkafka if batch.broker().is_some() => continue,
                 Library::Librdkafka => self.needs_new_epoch = true,
-                Library::Java if batch.is_retry => {
+                Library::Java if batch.retried_after.is_some() => {
                     let end = batch.sequence.map(|it| sequence_after(it, &batch.records));
                     self.unresolved = self.unresolved.max(end);
                 }
@@ -213,6 +226,31 @@ impl Partition {
         if !self.has_pending_sequence() && self.unresolved.take().is_some() {
             self.needs_new_epoch |= self.acknowledged != self.next_sequence;
         }
+    }
+
+    /// librdkafka derives a sequence from the number of a record, so one that was never sent leaves a
+    /// gap too.
+    fn purge(&mut self) {
+        for batch in self.batches.iter_mut().filter(|it| matches!(it.state, State::Queued(_))) {
+            if batch.sequence.is_none() && self.next_sequence > 0 {
+                self.next_sequence = sequence_after(self.next_sequence, &batch.records);
+            }
+            batch.state = State::Purged;
+            batch.may_fail = true;
+            self.has_given_up |= self.next_sequence > 0;
+        }
+    }
+
+    /// Java sends the halves at once. They have the deadline of the whole.
+    fn split(&mut self, index: usize, now: i64) {
+        let first = &mut self.batches[index];
+        let Range { start, end } = first.records;
+        first.records.end = start.midpoint(end);
+        first.state = State::Queued(now);
+        first.retried_after = Some(ErrorCode::MessageTooLarge);
+        let sequence = first.sequence.map(|it| sequence_after(it, &first.records));
+        let second = Batch { records: first.records.end..end, sequence, ..first.clone() };
+        self.batches.insert(index + 1, second);
     }
 
     fn succeed(&mut self, library: Library, index: usize, attempt: &Attempt) {
@@ -249,6 +287,9 @@ impl Partition {
         let is_retried = match error {
             E::None => return self.succeed(library, index, attempt),
             _ if !self.batches[index].is_pending() => return,
+            E::MessageTooLarge if library == Library::Java && attempt.records.len() > 1 => {
+                return self.split(index, now);
+            }
             E::OutOfOrderSequenceNumber => self.handle_out_of_order(library, attempt),
             _ => library.retries(error),
         };
@@ -262,7 +303,7 @@ impl Partition {
         );
         if is_retried {
             batch.state = State::Queued(now + RETRY_BACKOFF_MS);
-            batch.is_retry = true;
+            batch.retried_after = Some(error);
             self.is_draining = true;
         } else {
             batch.state = State::Failed(error);
@@ -299,12 +340,54 @@ impl IdempotentProducer {
             state: State::Queued(0),
             deadline,
             sequence: None,
-            is_retry: false,
+            retried_after: None,
             may_be_stored: false,
             is_overtaken: false,
             may_fail: may_expire,
             may_repeat: false,
         });
+    }
+
+    /// Gives up the oldest batch of a partition, as if its time had come.
+    pub(crate) fn expire_oldest(&mut self, partition: usize, now: i64) {
+        if let Some(batch) = self.partitions[partition].pending().next() {
+            batch.deadline = now;
+            batch.may_fail = true;
+        }
+        self.partitions[partition].expire(self.library, now);
+    }
+
+    /// Gives up all batches that are not in flight. Only librdkafka has this call.
+    pub(crate) fn purge(&mut self) {
+        if self.library == Library::Librdkafka {
+            self.partitions.iter_mut().for_each(Partition::purge);
+        }
+    }
+
+    pub(crate) const fn library(&self) -> Library {
+        self.library
+    }
+
+    /// How many batches have their report.
+    pub(crate) fn reports(&self) -> usize {
+        self.partitions.iter().flat_map(|it| &it.batches).filter(|it| !it.is_pending()).count()
+    }
+
+    /// Whether the application has the report of this record.
+    pub(crate) fn is_reported(&self, partition: usize, record: usize) -> bool {
+        let mut batches = self.partitions[partition].batches.iter();
+        !batches.any(|it| it.is_pending() && it.records.contains(&record))
+    }
+
+    /// Whether Java retries a batch behind a gap of its own. On Apache Kafka too, that ends only when
+    /// the batch expires.
+    pub(crate) fn is_behind_own_gap(&self, partition: usize) -> bool {
+        let partition = &self.partitions[partition];
+        let oldest = partition.batches.iter().find(|it| it.is_pending());
+        self.library == Library::Java
+            && partition.has_own_gap()
+            && oldest
+                .is_some_and(|it| it.retried_after == Some(ErrorCode::OutOfOrderSequenceNumber))
     }
 
     /// Whether each batch has its report.

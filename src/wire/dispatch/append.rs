@@ -7,14 +7,14 @@ use bytes::Bytes;
 use super::call::{ReplyKind, check_log};
 use super::{CallId, Reply};
 use crate::broker::{
-    Admission, AdmissionOutcome, Admitted, Appended, Checked, Decompress, DetachedBatch, LogBatch,
-    LogError, LogValidator, OwnedBatch, PartitionLog, PendingWrite, Provisional, RecordCodec,
-    ValidBatch, WriteBuilder, WriteStart,
+    Admission, AdmissionOutcome, Admitted, Appended, Checked, Decompress, DetachedBatch,
+    EarlierBatches, LogBatch, LogError, LogValidator, OwnedBatch, PartitionLog, PendingWrite,
+    Provisional, RecordCodec, ValidBatch, WriteBuilder, WriteStart,
 };
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::{Append, BatchSequence, RefusedBatches};
+use crate::producer::{Append, BatchSequence};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -42,8 +42,8 @@ pub struct AppendCall {
     pub(super) timeout_ms: i32,
     /// `Some` if an earlier call for these records has started a transaction verification.
     pub(super) verification: Option<Box<Verification>>,
-    /// The producer's batches for this partition that were refused on the same connection.
-    pub(super) refused: Option<Box<RefusedBatches>>,
+    /// `Some` if batches of the producer were refused on the same connection.
+    pub(super) earlier: Option<Box<EarlierBatches>>,
     /// The latest of its earlier batches whose requests had not ended when this one began.
     pub(super) predecessor: Option<BatchSequence>,
 }
@@ -430,8 +430,8 @@ impl PreparedAppend {
             }
         };
         let header = batch.header();
-        if let Some(refused) = call.refused.as_ref().filter(|_| leader_check.is_ok()) {
-            let order = log.check_order(header, refused, staged, now);
+        if let Some(earlier) = call.earlier.as_ref().filter(|_| leader_check.is_ok()) {
+            let order = log.check_order(header, earlier, staged, now);
             order.map_err(|error| call.reject(error, log))?;
         }
         // The log does not have the transaction yet if its first batch is in the same write.

@@ -20,7 +20,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, TopicId,
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName, TransactionalId};
 
-const ORDERS_ID: TopicId = TopicId::from_u128(1);
+pub(super) const ORDERS_ID: TopicId = TopicId::from_u128(1);
 
 pub(super) fn image() -> ClusterImage {
     let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));

@@ -24,6 +24,8 @@ mod recoveries;
 #[cfg(feature = "wire")]
 mod refusals;
 #[cfg(feature = "wire")]
+mod refused_clients;
+#[cfg(feature = "wire")]
 mod two_steps;
 #[cfg(feature = "wire")]
 mod write_queue;

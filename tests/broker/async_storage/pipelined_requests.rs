@@ -2,27 +2,30 @@
 //! storage assigns the offsets.
 
 use super::fixtures::{ORDERS, new_log};
-use super::host::image;
+use super::host::{ORDERS_ID, image};
 use crate::assert_logs;
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library};
 use crate::replica::{NOW, batch};
 use crate::seed::cases;
 use alloc::collections::{BTreeMap, VecDeque};
+use core::ops::Range;
 use kafka_coordination::broker::{AdmissionOutcome, LogValidator, PartitionLog};
-use kafka_coordination::metadata::ClusterImage;
-use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::metadata::{ClusterImage, ImageDelta};
+use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use kafka_coordination::transaction::{ProducerKey, TransactionResponse};
 use kafka_coordination::wire::dispatch::{
     Call, CallId, CombinedAppend, Context, PreparedAppend, ProduceExchange, ProduceOrder,
     ProduceOutcome, Reply,
 };
-use kafka_coordination::{ErrorCode, Timestamp};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, RequestHeader, TopicName, TransactionalId};
 use proptest::prelude::*;
 
 const IN_FLIGHT: usize = 5;
 const BROKER: i32 = 1;
+/// A batch of two records fits, and one of three does not.
+const MAX_MESSAGE_BYTES: usize = 100;
 /// The index of a client, the correlation id of its request, and the call.
 type Caller = (usize, i32, CallId);
 
@@ -48,8 +51,11 @@ enum Outcome {
 
 struct Host {
     image: ClusterImage,
+    topic_id: TopicId,
     log: PartitionLog,
     stored: Vec<Vec<u8>>,
+    /// How many of the stored batches are of deleted topics.
+    deleted: usize,
     connections: BTreeMap<usize, Connection>,
     /// The appends of closed connections stay here too.
     waiting: Vec<(Caller, PreparedAppend)>,
@@ -65,8 +71,10 @@ impl Host {
     fn new() -> Self {
         let mut host = Self {
             image: image(),
+            topic_id: ORDERS_ID,
             log: new_log(),
             stored: Vec::new(),
+            deleted: 0,
             connections: BTreeMap::new(),
             waiting: Vec::new(),
             write: None,
@@ -81,21 +89,44 @@ impl Host {
 
     fn recover(&mut self) {
         self.log = new_log();
-        for bytes in &self.stored {
+        for bytes in &self.stored[self.deleted..] {
             self.log.replay(&RecordBatch::read(bytes).unwrap(), self.now).unwrap();
         }
         self.log.set_leader_epoch(Some(0));
     }
 
+    /// Deletes the topic, and creates it again with another id.
+    fn recreate_topic(&mut self) {
+        let reply = |(caller, _)| (caller, ErrorCode::NotLeaderOrFollower.into());
+        let replies = self.waiting.drain(..).map(reply).collect();
+        self.complete(replies);
+        self.topic_id = TopicId::from_u128(self.now.as_millis().try_into().unwrap());
+        let mut delta = ImageDelta::new(1);
+        delta.create_topic(self.topic_id, ORDERS).add_partition(self.topic_id, 0, &[1]);
+        self.image = ClusterImage::new();
+        self.image.apply(&delta).unwrap();
+        self.deleted = self.stored.len();
+        self.recover();
+    }
+
     fn receive(&mut self, client: usize, records: Vec<u8>) {
+        self.receive_for(None, client, records);
+    }
+
+    /// Without an id, the request has the topic's name.
+    fn receive_for(&mut self, topic_id: Option<TopicId>, client: usize, records: Vec<u8>) {
         let data = PartitionProduceData::default().with_records(Some(records.into()));
-        let topic = TopicProduceData::default().with_name(TopicName(ORDERS.into()));
+        let topic = TopicProduceData::default();
+        let (version, topic) = match topic_id {
+            Some(id) => (13, topic.with_topic_id(id.into())),
+            None => (12, topic.with_name(TopicName(ORDERS.into()))),
+        };
         let topics = vec![topic.with_partition_data(vec![data])];
         let request = ProduceRequest::default().with_acks(-1).with_topic_data(topics);
         let request = request.with_transactional_id(Some(TransactionalId("id".into())));
         self.last_request += 1;
         let connection = self.connections.entry(client).or_default();
-        let exchange = with_context(&self.image, self.last_request, |context| {
+        let exchange = with_context(&self.image, version, self.last_request, |context| {
             connection.order.begin(request, context, self.now)
         });
         connection.requests.push_back((self.last_request, exchange));
@@ -107,8 +138,9 @@ impl Host {
         while let Some((id, call)) = exchange.next_call() {
             match call {
                 Call::Append(call) => {
-                    let append =
-                        call.validate(&LogValidator::default(), self.now, &mut |_, _| None);
+                    let mut validator = LogValidator::default();
+                    validator.max_message_bytes = MAX_MESSAGE_BYTES;
+                    let append = call.validate(&validator, self.now, &mut |_, _| None);
                     self.waiting.push(((client, request, id), append));
                 }
                 Call::Admission(call) if core::mem::take(&mut self.loses_verification) => {
@@ -169,7 +201,7 @@ impl Host {
         connection.requests.front().filter(|(_, exchange)| exchange.is_complete())?;
         let (request, mut exchange) = connection.requests.pop_front()?;
         connection.order.end(&mut exchange, self.now);
-        Some(with_context(&self.image, request, |context| exchange.into_response(context, 0)))
+        Some(with_context(&self.image, 12, request, |context| exchange.into_response(context, 0)))
     }
 
     fn errors(&mut self, client: usize) -> Vec<ErrorCode> {
@@ -195,8 +227,14 @@ impl Host {
     }
 }
 
-fn with_context<T>(image: &ClusterImage, request: i32, call: impl FnOnce(&Context<'_>) -> T) -> T {
-    let header = RequestHeader::default().with_request_api_version(12).with_correlation_id(request);
+fn with_context<T>(
+    image: &ClusterImage,
+    version: i16,
+    request: i32,
+    call: impl FnOnce(&Context<'_>) -> T,
+) -> T {
+    let header = RequestHeader::default().with_request_api_version(version);
+    let header = header.with_correlation_id(request);
     call(&Context::new(&header, [10, 0, 0, 1].into(), image, 1, 1))
 }
 
@@ -289,7 +327,7 @@ fn a_request_beyond_the_limit_stores_nothing() {
     assert_logs(&["ERROR a Produce has begun before"], || host.receive(7, record(7, 5, false)));
     assert_eq!(host.waiting.len(), 5);
     let (request, exchange) = host.connections.get_mut(&7).unwrap().requests.pop_back().unwrap();
-    let outcome = with_context(&host.image, request, |it| exchange.into_response(it, 0));
+    let outcome = with_context(&host.image, 12, request, |it| exchange.into_response(it, 0));
     assert_eq!(error(&outcome), None);
 }
 
@@ -391,16 +429,35 @@ const BATCHES: usize = 12;
 struct Client {
     producer: IdempotentProducer,
     is_transactional: bool,
-    requests: VecDeque<Vec<u8>>,
+    /// The id in its metadata, if its requests have one.
+    topic_id: Option<TopicId>,
+    requests: VecDeque<(Option<TopicId>, Vec<u8>)>,
     /// `None` closes the connection.
     responses: VecDeque<Option<ErrorCode>>,
 }
 
 impl Client {
     fn new((library, is_transactional): (Library, bool)) -> Self {
-        let mut producer = IdempotentProducer::new(library, 1);
-        (0..BATCHES).for_each(|_| producer.send(0, 1, i64::MAX, false));
-        Self { producer, is_transactional, requests: VecDeque::new(), responses: VecDeque::new() }
+        Self {
+            producer: IdempotentProducer::new(library, 1),
+            is_transactional,
+            topic_id: (library.produce_version() >= 13).then_some(ORDERS_ID),
+            requests: VecDeque::new(),
+            responses: VecDeque::new(),
+        }
+    }
+
+    /// The value of each record is its number.
+    fn encode(&self, index: usize, attempt: &Attempt) -> Vec<u8> {
+        let header = BatchHeader {
+            producer_id: index as i64,
+            producer_epoch: attempt.epoch,
+            base_sequence: attempt.sequence,
+            is_transactional: self.is_transactional,
+            ..BatchHeader::new(NOW)
+        };
+        let values: Vec<_> = attempt.records.clone().map(|it| (it as i64).to_be_bytes()).collect();
+        encode_records(header, values.iter().map(|it| (&b"key"[..], Some(&it[..])))).unwrap()
     }
 }
 
@@ -423,6 +480,12 @@ enum Event {
     LoseVerification,
     /// More time passes than a refusal holds batches back.
     Stall,
+    /// The application adds a batch of this many records.
+    Queue(usize, usize),
+    ExpireOldest(usize),
+    Purge(usize),
+    RecreateTopic,
+    RefreshMetadata(usize),
 }
 
 /// Most events are of one client, so that its requests meet.
@@ -446,22 +509,33 @@ fn event(busy: usize) -> impl Strategy<Value = Event> {
     ]
 }
 
+/// Also the events after which a client does not send a refused batch again as it was.
+fn event_with_changes(busy: usize) -> impl Strategy<Value = Event> {
+    prop_oneof![
+        71 => event(busy),
+        6 => Just(Event::Queue(busy, 1)),
+        1 => (2..6_usize).prop_map(move |count| Event::Queue(busy, count)),
+        1 => Just(Event::ExpireOldest(busy)),
+        1 => Just(Event::Purge(busy)),
+        2 => Just(Event::RecreateTopic),
+        4 => Just(Event::RefreshMetadata(busy)),
+    ]
+}
+
 fn apply(event: Event, host: &mut Host, clients: &mut [Client]) {
     host.now = host.now.saturating_add(20);
     let now = host.now.millis_since(NOW);
     match event {
         Event::Send(index, count) => {
-            let Client { producer, is_transactional, requests, .. } = &mut clients[index];
-            let sent = core::iter::from_fn(|| producer.next_request(&[Some(BROKER)], now));
-            requests.extend(sent.take(count).map(|(_, attempts)| {
-                let Attempt { records, epoch, sequence, .. } = &attempts[0];
-                let key = ProducerKey::new(index as i64, *epoch);
-                batch(key, *sequence, *is_transactional, records.start as i64)
-            }));
+            let client = &mut clients[index];
+            let sent = core::iter::from_fn(|| client.producer.next_request(&[Some(BROKER)], now));
+            for (_, attempts) in Vec::from_iter(sent.take(count)) {
+                client.requests.push_back((client.topic_id, client.encode(index, &attempts[0])));
+            }
         }
         Event::ReceiveRequest(index) => {
-            if let Some(records) = clients[index].requests.pop_front() {
-                host.receive(index, records);
+            if let Some((topic_id, records)) = clients[index].requests.pop_front() {
+                host.receive_for(topic_id, index, records);
             }
         }
         Event::Respond(index) => {
@@ -490,9 +564,42 @@ fn apply(event: Event, host: &mut Host, clients: &mut [Client]) {
         Event::BeginWrite(max_appends) => host.begin_write(max_appends),
         Event::EndWrite(outcome) => host.end_write(outcome),
         Event::Recover if host.write.is_none() => host.recover(),
-        Event::Overtake | Event::Recover => {}
+        Event::Queue(index, count) => {
+            let producer = &mut clients[index].producer;
+            let is_given_up = count > 2 && producer.library() == Library::Librdkafka;
+            producer.send(0, count, i64::MAX, is_given_up);
+        }
+        Event::ExpireOldest(index) => clients[index].producer.expire_oldest(0, now),
+        Event::Purge(index) => clients[index].producer.purge(),
+        // A new topic cannot recognize the retry of a batch that the deleted one has stored.
+        Event::RecreateTopic if host.write.is_none() && is_all_reported(host, clients) => {
+            host.recreate_topic();
+        }
+        Event::RefreshMetadata(index) => {
+            clients[index].topic_id = clients[index].topic_id.and(Some(host.topic_id));
+        }
+        Event::Overtake | Event::Recover | Event::RecreateTopic => {}
     }
 }
+
+/// Whether the clients have reported all stored records to their applications.
+fn is_all_reported(host: &Host, clients: &[Client]) -> bool {
+    let mut clients = clients.iter().enumerate();
+    clients.all(|(index, it)| host.values(index).iter().all(|at| it.producer.is_reported(0, *at)))
+}
+
+/// A request and its response for each of these clients, without a fault.
+fn round(clients: Range<usize>) -> impl Iterator<Item = Event> + Clone {
+    let turns = clients.flat_map(|it| {
+        let request = [Event::Send(it, 1), Event::ReceiveRequest(it)];
+        request.into_iter().chain([Event::Respond(it), Event::ReceiveResponse(it)])
+    });
+    turns.chain([Event::BeginWrite(usize::MAX), Event::EndWrite(Outcome::Stored)])
+}
+
+/// For how long a client may report nothing once the faults have ended. That is time for the
+/// responses to five requests, and for a few retries of 240 ms each.
+const PATIENCE_MS: i64 = 4_000;
 
 proptest! {
     #![proptest_config(cases(400))]
@@ -503,12 +610,10 @@ proptest! {
     ) {
         let mut host = Host::new();
         let mut clients = KINDS.map(Client::new);
-        let turns = (0..CLIENTS).flat_map(|it| {
-            let request = [Event::Send(it, 1), Event::ReceiveRequest(it)];
-            request.into_iter().chain([Event::Respond(it), Event::ReceiveResponse(it)])
-        });
-        let round = turns.chain([Event::BeginWrite(usize::MAX), Event::EndWrite(Outcome::Stored)]);
-        let rounds = core::iter::repeat_n(round, 5 * BATCHES).flatten();
+        for Client { producer, .. } in &mut clients {
+            (0..BATCHES).for_each(|_| producer.send(0, 1, i64::MAX, false));
+        }
+        let rounds = core::iter::repeat_n(round(0..CLIENTS), 5 * BATCHES).flatten();
         for event in events.into_iter().chain(rounds) {
             apply(event, &mut host, &mut clients);
         }
@@ -519,5 +624,32 @@ proptest! {
             // behind a retry while those between them are in flight, and retries that one too.
             prop_assert_eq!(producer.new_epochs(), 0);
         }
+    }
+
+    /// The model has no transactions that could end with a batch that is given up.
+    #[test]
+    fn a_client_that_gives_up_splits_or_readdresses_batches_loses_none_and_goes_on(
+        (busy, events) in prop::sample::select(&[0, 2][..]).prop_flat_map(|busy| {
+            (Just(busy), prop::collection::vec(event_with_changes(busy), 0..300))
+        }),
+    ) {
+        let mut host = Host::new();
+        let mut clients = KINDS.map(Client::new);
+        for event in events.into_iter().chain([Event::RefreshMetadata(busy), Event::Queue(busy, 1)]) {
+            apply(event, &mut host, &mut clients);
+        }
+        let mut progress = (0, host.now);
+        while !clients[busy].producer.is_flushed() {
+            round(busy..busy + 1).for_each(|event| apply(event, &mut host, &mut clients));
+            let reports = clients[busy].producer.reports();
+            if reports > progress.0 {
+                progress = (reports, host.now);
+            } else if host.now.millis_since(progress.1) > PATIENCE_MS {
+                let producer = &clients[busy].producer;
+                prop_assert!(producer.is_behind_own_gap(0), "stalls: {producer:?}");
+                apply(Event::ExpireOldest(busy), &mut host, &mut clients);
+            }
+        }
+        prop_assert_eq!(clients[busy].producer.check(0, &host.values(busy)), Ok(()));
     }
 }

@@ -5,7 +5,8 @@ use crate::coverage::RareState;
 use crate::network::{Context, Reply, ReplyTo};
 use crate::protocol::{EncodedRequest, EncodedResponse};
 use crate::scenario::{
-    LISTENER, ORDERS_TOPIC, SEGMENT_BYTES, SHARE_PARTITIONS, TRANSACTION_PARTITIONS,
+    LISTENER, ORDERS_MAX_MESSAGE_BYTES, ORDERS_TOPIC, SEGMENT_BYTES, SHARE_PARTITIONS,
+    TRANSACTION_PARTITIONS,
 };
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{AdmissionOutcome, LogValidator};
@@ -160,6 +161,9 @@ impl Broker {
         // `max.message.bytes` is above `segment.bytes`, so that only the latter limits a batch.
         let mut validator = LogValidator::default();
         validator.max_message_bytes = 2 * SEGMENT_BYTES;
+        if call.topic_id() == ORDERS_TOPIC {
+            validator.max_message_bytes = ORDERS_MAX_MESSAGE_BYTES;
+        }
         let id = TopicIdPartition::new(call.topic_id(), call.partition().partition);
         let mut call = call.validate(&validator, cx.time(), &mut |_, _| None);
         let Some(log) = self.logs.get_mut(&id) else {

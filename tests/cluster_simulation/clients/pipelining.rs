@@ -7,8 +7,7 @@ use crate::controller::Controller;
 use crate::coverage::RareState;
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library, Violation};
 use crate::network::{Context, Event, Node, Request, Response, START_TIME};
-use crate::protocol::TOPIC_IDS_VERSION;
-use crate::scenario::{ORDERS_PARTITIONS, ORDERS_TOPIC};
+use crate::scenario::{ORDERS_MAX_RECORDS, ORDERS_PARTITIONS, ORDERS_TOPIC};
 use crate::storage::first_value;
 use bytes::Bytes;
 use kafka_coordination::producer::RecordBatch;
@@ -16,9 +15,9 @@ use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::{BTreeMap, VecDeque};
 
-/// No batch may expire with it. It outlasts the faults, and the minute for which a broker waits for
-/// a refused batch that its client has given up.
-const DELIVERY_TIMEOUT_MS: i64 = 80_000;
+/// No batch may expire with it. It outlasts the faults and a client's retries after them, but not the
+/// minute for which a broker would wait for a refused batch that its client has given up.
+const DELIVERY_TIMEOUT_MS: i64 = 30_000;
 /// Some producers give their batches up after this time, while there are faults.
 const SHORT_DELIVERY_TIMEOUT_MS: i64 = 900;
 
@@ -35,8 +34,6 @@ struct Stream {
 struct Producer {
     id: i64,
     model: IdempotentProducer,
-    /// The version of its requests.
-    version: i16,
     is_impatient: bool,
     remaining_batches: i64,
     streams: BTreeMap<i32, Stream>,
@@ -93,8 +90,19 @@ impl PipeliningClient {
         let producer = self.producers.last_mut().unwrap();
         let timeout_ms =
             if producer.is_impatient { SHORT_DELIVERY_TIMEOUT_MS } else { DELIVERY_TIMEOUT_MS };
+        if producer.is_impatient && cx.rng.percent(5) {
+            producer.model.purge();
+        }
         for _ in 0..cx.rng.between(0, 2).min(producer.remaining_batches) {
-            let (partition, count) = (cx.rng.below(ORDERS_PARTITIONS), 1 + cx.rng.below(3));
+            let partition = cx.rng.below(ORDERS_PARTITIONS);
+            // librdkafka gives such a batch up, so only an impatient one sends it.
+            let is_too_large = (producer.is_impatient || producer.model.library() == Library::Java)
+                && cx.rng.percent(5);
+            let count = 1 + if is_too_large {
+                ORDERS_MAX_RECORDS
+            } else {
+                cx.rng.below(ORDERS_MAX_RECORDS)
+            };
             let deadline = cx.now.as_millis() + timeout_ms;
             producer.model.send(partition, count, deadline, producer.is_impatient);
             producer.remaining_batches -= 1;
@@ -130,12 +138,10 @@ impl PipeliningClient {
 
 impl Producer {
     fn new(cx: &mut Context) -> Self {
-        let (library, version) =
-            cx.rng.pick(&[(Library::Librdkafka, 10), (Library::Java, TOPIC_IDS_VERSION)]);
+        let library = cx.rng.pick(&[Library::Librdkafka, Library::Java]);
         Self {
             id: cx.unique_id() as i64,
             model: IdempotentProducer::new(library, ORDERS_PARTITIONS),
-            version,
             is_impatient: cx.rng.percent(15),
             remaining_batches: cx.rng.pick(&[4, 10, 30]),
             streams: BTreeMap::new(),
@@ -156,7 +162,7 @@ impl Producer {
         let leaders: Vec<_> = (0..ORDERS_PARTITIONS).map(leader).collect();
         while let Some((broker, attempts)) = self.model.next_request(&leaders, cx.now.as_millis()) {
             tracing::debug!(producer = self.id, broker, ?attempts, "sends");
-            let mut sender = Sender::of_version(self.version, None);
+            let mut sender = Sender::of_version(self.model.library().produce_version(), None);
             let batches = attempts.iter().map(|it| self.encode(it)).collect();
             let Request::Encoded(request) = sender.request(-1, batches, cx) else { panic!() };
             let connect = || Stream { id: cx.unique_id(), sent: 0, in_flight: VecDeque::new() };
@@ -215,6 +221,7 @@ impl Producer {
 const fn refusal(error: ErrorCode) -> Option<RareState> {
     Some(match error {
         ErrorCode::KafkaStorageError => RareState::PipelineMetFailedWrite,
+        ErrorCode::MessageTooLarge => RareState::PipelineMetSizeLimit,
         ErrorCode::NotEnoughReplicas => RareState::PipelineMetTooFewReplicas,
         ErrorCode::NotLeaderOrFollower => RareState::PipelineMetOtherLeader,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition => {

@@ -5,11 +5,11 @@ use super::data_host::{DataHost, NOW, batch, batch_with, idempotent, request, re
 use super::host::log;
 use super::produce::next_append;
 use kafka_coordination::ErrorCode::{
-    self, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut,
-    UnknownTopicOrPartition,
+    self, MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber,
+    RequestTimedOut, UnknownTopicId, UnknownTopicOrPartition,
 };
 use kafka_coordination::broker::PartitionLog;
-use kafka_coordination::metadata::ImageDelta;
+use kafka_coordination::metadata::{ImageDelta, MetadataImage as _};
 use kafka_coordination::producer::{ProducerConfig, RecordBatch};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::wire::dispatch::{ProduceExchange, ProduceOrder, ProduceOutcome};
@@ -23,15 +23,18 @@ fn write(topic: &str, producer_id: i64, sequence: i32) -> ProduceRequest {
 struct Connection {
     host: DataHost,
     order: ProduceOrder,
+    version: i16,
 }
 
 impl Connection {
     fn new() -> Self {
-        Self { host: DataHost::new(), order: ProduceOrder::default() }
+        Self { host: DataHost::new(), order: ProduceOrder::default(), version: 12 }
     }
 
     fn begin(&mut self, request: ProduceRequest) -> ProduceExchange {
-        self.host.coordinators.with_context(12, |it| self.order.begin(request, it, self.host.now))
+        self.host
+            .coordinators
+            .with_context(self.version, |it| self.order.begin(request, it, self.host.now))
     }
 
     fn end(&mut self, mut exchange: ProduceExchange) -> ProduceOutcome {
@@ -50,6 +53,21 @@ impl Connection {
 
     fn produce(&mut self, topic: &str, sequence: i32) -> ErrorCode {
         results(self.send(write(topic, 7, sequence)))[0].0
+    }
+
+    fn produce_by_id(&mut self, id: TopicId, sequence: i32) -> ErrorCode {
+        let mut request = write("", 7, sequence);
+        request.topic_data[0].topic_id = id.into();
+        self.version = 13;
+        results(self.send(request))[0].0
+    }
+
+    /// Refuses a batch of `orders-0` as its follower, and then becomes its leader.
+    fn refuse_as_follower(&mut self, sequence: i32) {
+        let epoch = self.host.orders(0).leader_epoch();
+        self.host.orders(0).set_leader_epoch(None);
+        assert_eq!(self.produce("orders", sequence), NotLeaderOrFollower);
+        self.host.orders(0).set_leader_epoch(epoch.map(|it| it + 1));
     }
 
     /// Refuses a batch of `orders-0` while the broker has no log for it.
@@ -164,9 +182,7 @@ fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
     for has_log in [false, true] {
         let mut connection = Connection::new();
         if has_log {
-            connection.host.orders(0).set_leader_epoch(None);
-            assert_eq!(connection.produce("orders", 0), NotLeaderOrFollower);
-            connection.host.orders(0).set_leader_epoch(Some(1));
+            connection.refuse_as_follower(0);
         } else {
             connection.refuse_without_log(0);
         }
@@ -183,6 +199,89 @@ fn a_client_that_gives_up_a_refused_batch_gets_on_after_a_minute() {
         connection.order = ProduceOrder::default();
         assert_eq!(connection.produce("orders", 7), OK);
     }
+}
+
+#[test]
+fn a_retry_ends_a_refusal_unless_the_refused_batch_has_come_before_it() {
+    let mut connection = Connection::new();
+    for _ in 0..3 {
+        connection.refuse_as_follower(0);
+        assert_eq!([1, 2].map(|it| connection.produce("orders", it)), [NotLeaderOrFollower; 2]);
+    }
+    assert_eq!([1, 2].map(|it| connection.produce("orders", it)), [OK; 2]);
+}
+
+/// One of the two copies may be from a connection that the client has closed.
+#[test]
+fn a_batch_that_comes_on_two_connections_is_no_retry() {
+    let mut connection = Connection::new();
+    connection.refuse_as_follower(0);
+    for _ in 0..2 {
+        connection.order = ProduceOrder::default();
+        assert_eq!(connection.produce("orders", 1), NotLeaderOrFollower);
+    }
+    assert_eq!(connection.produce("orders", 1), OK);
+}
+
+#[test]
+fn a_client_that_keeps_its_epoch_after_a_batch_that_is_too_large_loses_one_retry_at_most() {
+    for (is_known, count, expected) in [
+        (false, 1, [OK, OK]),
+        (false, 2, [NotEnoughReplicas, OK]),
+        (true, 2, [OutOfOrderSequenceNumber; 2]),
+    ] {
+        let mut connection = Connection::new();
+        if is_known {
+            assert_eq!(connection.produce("orders", 0), OK);
+        }
+        let max_message_bytes = core::mem::take(&mut connection.host.validator.max_message_bytes);
+        let large = batch_with(idempotent(ProducerKey::new(7, 0), 1), count);
+        assert_eq!(results(connection.send(request([("orders", 0, large)])))[0].0, MessageTooLarge);
+        connection.host.validator.max_message_bytes = max_message_bytes;
+        assert_eq!([3, 3].map(|it| connection.produce("orders", it)), expected);
+    }
+}
+
+#[test]
+fn a_new_log_stores_no_batch_ahead_of_one_that_was_out_of_order() {
+    let mut connection = Connection::new();
+    assert_eq!([0, 2].map(|it| connection.produce("orders", it)), [OK, OutOfOrderSequenceNumber]);
+    *connection.host.orders(0) = log("orders", 0);
+    assert_eq!([3, 2, 3].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
+}
+
+#[test]
+fn a_deleted_topic_delays_another_only_for_a_producer_that_is_unknown_and_not_at_its_start() {
+    for (is_known, sequence, age_ms, expected) in [
+        (true, 1, 0, OK),
+        (false, 0, 0, OK),
+        (false, 1, 299_999, UnknownTopicId),
+        (false, 1, 300_000, OK),
+    ] {
+        let mut connection = Connection::new();
+        let orders = connection.host.coordinators.image.topic_by_name("orders").unwrap().id();
+        if is_known {
+            assert_eq!(connection.produce_by_id(orders, 0), OK);
+        }
+        assert_eq!(connection.produce_by_id(TopicId::from_u128(99), 0), UnknownTopicId);
+        connection.host.now = NOW.saturating_add(age_ms);
+        assert_eq!([(); 2].map(|()| connection.produce_by_id(orders, sequence)), [expected, OK]);
+    }
+}
+
+#[test]
+fn no_batch_overtakes_one_that_came_before_its_topic_id_however_late_it_is_read() {
+    let mut connection = Connection::new();
+    let (id, mut delta) = (TopicId::from_u128(9), ImageDelta::new(2));
+    assert_eq!(connection.produce_by_id(id, 0), UnknownTopicId);
+    delta.create_topic(id, "new").add_partition(id, 0, &[1]);
+    connection.host.coordinators.image.apply(&delta).unwrap();
+    connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
+    connection.host.now = NOW.saturating_add(600_000);
+    assert_eq!([1, 0, 1].map(|it| connection.produce_by_id(id, it)), [UnknownTopicId, OK, OK]);
+
+    connection.host.logs.insert(TopicPartition::new("new", 0), log("new", 0));
+    assert_eq!(connection.produce_by_id(id, 2), OK, "the refusal has ended");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod damage;
 mod durability;
 mod faulty_store;
 mod growth;
+#[allow(dead_code, reason = "other simulations use the rest")]
 #[path = "../../../../tests/support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod limits;

@@ -22,7 +22,7 @@ use super::call::ReplyKind;
 use super::repeats::Repeats;
 use super::{AdmissionCall, AppendCall, Call, CallId, Context, Operation, Reply, Resource};
 use crate::broker::{Admission, LogError, MAX_RECORD_ERRORS};
-use crate::codec::RecordBatch;
+use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
 use crate::producer::{BatchSequence, TransactionSupport};
@@ -301,7 +301,8 @@ impl ProduceExchange {
                 Ok(topic) if is_internal(topic.name()) => ErrorCode::InvalidTopicException,
                 Ok(topic) => {
                     let name = name.get_or_insert_with(|| TopicName::from(topic.name()));
-                    let has_producer = batch_sequence(records.as_ref()).is_some();
+                    let header = first_header(records.as_ref());
+                    let has_producer = header.as_ref().and_then(BatchSequence::of_header).is_some();
                     let call = AppendCall {
                         id: self.call_id(self.writes.len(), 0),
                         partition: TopicPartition::new(name.clone(), index),
@@ -311,7 +312,7 @@ impl ProduceExchange {
                         acks: self.acks,
                         timeout_ms,
                         verification: None,
-                        refused: None,
+                        earlier: None,
                         predecessor: None,
                     };
                     let (position, state) =
@@ -571,15 +572,14 @@ impl ProduceExchange {
 
 /// The producer id and epoch of a partition's first batch, if it is transactional.
 fn transactional_producer(data: &PartitionProduceData) -> Option<(i64, i16)> {
-    let (batch, _) = RecordBatch::read_first(data.records.as_ref()?).ok()?;
-    let header = batch.header();
+    let header = first_header(data.records.as_ref())?;
     header.is_transactional.then_some((header.producer_id, header.producer_epoch))
 }
 
-/// The place of a partition's first batch among those of its producer.
-fn batch_sequence(records: Option<&Bytes>) -> Option<BatchSequence> {
+/// The header of a partition's first batch.
+fn first_header(records: Option<&Bytes>) -> Option<BatchHeader> {
     let (batch, _) = RecordBatch::read_first(records?).ok()?;
-    BatchSequence::of_header(batch.header())
+    Some(*batch.header())
 }
 
 /// Leaves one entry for each topic and partition. As in Kafka, the last records of a partition win,

@@ -4,11 +4,13 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
+use core::ops::RangeInclusive;
 use foldhash::fast::FixedState;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::TopicProduceData;
 
-use super::{ProduceExchange, State, batch_sequence};
+use super::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceExchange, State, first_header};
+use crate::broker::EarlierBatches;
 use crate::error_code::ErrorCode;
 use crate::events::{error, info};
 use crate::producer::{BatchSequence, Refusal, Refusals};
@@ -23,6 +25,15 @@ use crate::wire::dispatch::Context;
 /// refusals](crate::producer#refusals), but the broker may not know the topic yet, or have no log
 /// for it, or replace the log. This value remembers all retriable errors of the connection, by the
 /// same rules. A batch that its log has held back for a refusal on another connection counts as refused.
+///
+/// A client may never send a refused batch again: it can give the batch up, or have it stored by
+/// another broker. Clients retry from their oldest batch, so a batch whose sequence is not after the
+/// previous one of the connection ends all refusals before it, also those that its log remembers.
+///
+/// A topic has one order under its name and under each id that it has had. Clients also send records
+/// again after `OUT_OF_ORDER_SEQUENCE_NUMBER`, and after `MESSAGE_TOO_LARGE` for a batch of several. Such
+/// a batch, and one with an unknown topic id, hold back later ones only in a log that does not know their
+/// producer: any other log rejects the gap.
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
@@ -55,11 +66,28 @@ struct Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    /// A hash of the name or id in the request, since the name of an unknown topic can be long. A
-    /// collision only delays a batch of this connection.
-    topic: u64,
-    partition: i32,
     producer_id: i64,
+    partition: i32,
+    topic: Topic,
+}
+
+/// A client has one order for a topic's name, whichever id it sends. These are hashes, since the
+/// name of an unknown topic can be long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    Name(u64),
+    /// The topic is deleted, or this broker does not have it yet.
+    UnknownId(u64),
+}
+
+impl Key {
+    /// The keys of the same producer and partition index whose topics may have any name.
+    const fn with_unknown_ids(self) -> RangeInclusive<Self> {
+        Self { topic: Topic::UnknownId(0), ..self }..=Self {
+            topic: Topic::UnknownId(u64::MAX),
+            ..self
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -67,7 +95,10 @@ struct Batch {
     /// The indexes of the topic and of its partition in the response.
     position: (usize, usize),
     key: Key,
+    /// The key that the batch would have had before this broker knew the topic id in its request.
+    unknown_id_key: Key,
     sequence: BatchSequence,
+    has_several_records: bool,
     /// Whether the time of one of its producer's refusals has ended.
     has_old_refusal: bool,
 }
@@ -94,7 +125,7 @@ impl ProduceOrder {
     /// Begins a request, as [`ProduceExchange::new`] does. If the previous request has not
     /// [ended](Self::end), or a [pipelined](Self::pipelined) value is at its limit, it logs an error,
     /// stores nothing, and closes the connection. O(n log n) in the partitions, times the requests
-    /// that have not ended.
+    /// that have not ended and the refusals of unknown topic ids.
     pub fn begin(
         &mut self,
         request: ProduceRequest,
@@ -107,8 +138,9 @@ impl ProduceOrder {
             self.is_closed = true;
         }
         let mut batches = core::mem::take(&mut self.spare_batches);
-        let mut exchange =
-            ProduceExchange::inspecting(request, context, |it| list_batches(it, &mut batches));
+        let mut exchange = ProduceExchange::inspecting(request, context, |it| {
+            list_batches(it, context, &mut batches)
+        });
         if self.is_closed {
             exchange.close();
         } else if !self.refusals.is_empty() || !self.requests.is_empty() {
@@ -126,27 +158,59 @@ impl ProduceOrder {
         exchange: &mut ProduceExchange,
         now: Timestamp,
     ) {
-        for Batch { position, key, sequence, has_old_refusal } in batches {
-            let refused = self.refusals.retain_of(key, |it| {
-                *has_old_refusal |= !it.holds_at(now);
-                it.outlasts(*sequence)
+        for batch in batches {
+            let Batch { key, sequence, .. } = *batch;
+            // A request that has not ended has a batch that came after the latest.
+            let is_oldest =
+                self.refusals.is_oldest(&key, sequence) && self.unended(key..=key).next().is_none();
+            if is_oldest {
+                self.refusals.forget_before(&key, sequence);
+            }
+            let refused = self.refusals.retain_of(&key, |it| {
+                batch.has_old_refusal |= !it.holds_at(now);
+                it.outlasts(sequence)
             });
-            if let Some(write) = exchange.write_at(*position)
+            if let Some(write) = exchange.write_at(batch.position)
                 && let State::New(call) = &mut write.state
             {
-                call.refused = refused.map(Box::new);
-                call.predecessor = self.predecessor(key, *sequence);
+                let has_unknown_topic_id = self.follows_unknown_id(batch, now);
+                call.earlier =
+                    (is_oldest || refused.is_some() || has_unknown_topic_id).then(|| {
+                        Box::new(EarlierBatches {
+                            are_finished: is_oldest,
+                            refused,
+                            has_unknown_topic_id,
+                        })
+                    });
+                call.predecessor = self.predecessor(key, sequence);
             }
         }
     }
 
+    /// The sequences of the batches with these keys in the requests that have not ended.
+    fn unended(&self, keys: RangeInclusive<Key>) -> impl Iterator<Item = BatchSequence> {
+        let (first, last) = keys.into_inner();
+        self.requests.iter().flat_map(move |Request { batches, .. }| {
+            let from_first = batches.iter().skip(batches.partition_point(|it| it.key < first));
+            from_first.take_while(move |it| it.key <= last).map(|it| it.sequence)
+        })
+    }
+
+    /// Whether an earlier batch had a topic id that was unknown, and may be of this batch's topic.
+    fn follows_unknown_id(&self, batch: &Batch, now: Timestamp) -> bool {
+        let keys = batch.key.with_unknown_ids();
+        // Nothing settles the refusal for a deleted topic, so it counts only for its time.
+        let counts = |key: &Key, it: &Refusal| *key == batch.unknown_id_key || !it.has_ended(now);
+        self.refusals
+            .range(keys.clone())
+            .any(|(key, it)| it.precedes(batch.sequence) && counts(key, it))
+            || self.unended(keys).any(|it| it.precedes(batch.sequence))
+    }
+
     /// The latest batch before `sequence` in the requests that have not ended. It is not stored
     /// before those that precede it.
-    fn predecessor(&self, key: &Key, sequence: BatchSequence) -> Option<BatchSequence> {
-        let batches = self.requests.iter().filter_map(|Request { batches, .. }| {
-            batches.get(batches.binary_search_by_key(key, |it| it.key).ok()?)
-        });
-        let earlier = batches.map(|it| it.sequence).filter(|it| it.precedes(sequence));
+    fn predecessor(&self, key: Key, sequence: BatchSequence) -> Option<BatchSequence> {
+        let earlier = self.unended(key..=key).filter(|it| it.precedes(sequence));
         earlier.reduce(|latest, it| if latest.precedes(it) { it } else { latest })
     }
 
@@ -162,48 +226,79 @@ impl ProduceOrder {
             self.is_closed = true;
         }
         let mut batches = request.map(|it| it.batches).unwrap_or_default();
-        for Batch { position, key, sequence, has_old_refusal } in batches.drain(..) {
+        for batch in batches.drain(..) {
             // Nothing is stored any more, and each further refusal would search for room again.
             if self.is_closed {
                 break;
             }
-            // Only the log may have the refusal that has held a batch back, or an earlier request may
-            // have settled it since. The batch then needs its own, or the next one could overtake it.
-            if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
-                && self.refusals.insert_held_back(&key, sequence)
-            {
-                // The client has given the earlier batch up, or this request has waited that long to
-                // be read. In both cases it gets on with a new connection, and loses nothing.
-                self.is_closed = has_old_refusal;
-                exchange.must_close |= has_old_refusal;
-                continue;
-            }
-            let Some(code) = exchange.append_result(position) else { continue };
-            if code == ErrorCode::None {
-                self.refusals.settle(&key, sequence);
-            } else if let Some(refusal) = Refusal::new(sequence, code, now)
-                && !self.refusals.try_insert(key, refusal, now)
-            {
-                info!("too many batches are refused: the connection is closed");
-                self.is_closed = true;
-            }
+            self.remember(&batch, exchange, now);
+            self.refusals.set_latest(&batch.key, batch.sequence);
         }
         batches.shrink_to(MAX_RETAINED_BATCHES);
         self.spare_batches = batches;
         // This connection now keeps later batches from being stored, whatever the logs remember.
         exchange.must_close &= self.is_closed;
     }
+
+    fn remember(&mut self, batch: &Batch, exchange: &mut ProduceExchange, now: Timestamp) {
+        let Batch { position, key, sequence, has_old_refusal, .. } = *batch;
+        // Only the log may have the refusal that has held a batch back, or an earlier request may
+        // have settled it since. The batch then needs its own, or the next one could overtake it.
+        if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
+            && self.refusals.insert_held_back(&key, sequence)
+        {
+            // The client has given the earlier batch up, or this request has waited that long to
+            // be read. In both cases it gets on with a new connection, and loses nothing.
+            self.is_closed = has_old_refusal;
+            exchange.must_close |= has_old_refusal;
+            return;
+        }
+        let refusal = match exchange.append_result(position) {
+            Some(ErrorCode::None) => {
+                self.refusals.settle(&key, sequence);
+                self.refusals.settle(&batch.unknown_id_key, sequence);
+                None
+            }
+            // Java's client splits it, and the parts keep their sequences.
+            Some(code @ ErrorCode::MessageTooLarge) if batch.has_several_records => {
+                Some(Refusal::of_rejected(sequence, code, now))
+            }
+            // The log may lose the producer before the next batch. If it then stored that one,
+            // librdkafka would report both as delivered.
+            Some(code @ ErrorCode::OutOfOrderSequenceNumber) => {
+                Some(Refusal::of_rejected(sequence, code, now))
+            }
+            code => code.and_then(|code| Refusal::new(sequence, code, now)),
+        };
+        if refusal.is_some_and(|it| !self.refusals.try_insert(key, it, now)) {
+            info!("too many batches are refused: the connection is closed");
+            self.is_closed = true;
+        }
+    }
 }
 
-fn list_batches(topics: &[TopicProduceData], batches: &mut Vec<Batch>) {
+fn list_batches(topics: &[TopicProduceData], context: &Context<'_>, batches: &mut Vec<Batch>) {
+    let hasher = FixedState::default();
     for (topic_index, data) in topics.iter().enumerate() {
-        let topic = FixedState::default().hash_one((&data.name, data.topic_id));
+        let name = if context.version() >= FIRST_VERSION_WITH_TOPIC_IDS {
+            context.image.topic_by_id(data.topic_id.into()).map(|it| it.name())
+        } else {
+            Some(data.name.as_str())
+        };
+        let unknown_id = Topic::UnknownId(hasher.hash_one(data.topic_id));
+        let topic = name.map_or(unknown_id, |it| Topic::Name(hasher.hash_one(it)));
         for (index, partition) in data.partition_data.iter().enumerate() {
-            let Some(sequence) = batch_sequence(partition.records.as_ref()) else { continue };
-            let producer_id = sequence.producer_id;
-            let key = Key { topic, partition: partition.index, producer_id };
-            let position = (topic_index, index);
-            batches.push(Batch { position, key, sequence, has_old_refusal: false });
+            let Some(header) = first_header(partition.records.as_ref()) else { continue };
+            let Some(sequence) = BatchSequence::of_header(&header) else { continue };
+            let key = Key { producer_id: sequence.producer_id, partition: partition.index, topic };
+            batches.push(Batch {
+                position: (topic_index, index),
+                key,
+                unknown_id_key: Key { topic: unknown_id, ..key },
+                sequence,
+                has_several_records: header.count > 1,
+                has_old_refusal: false,
+            });
         }
     }
     batches.sort_unstable_by_key(|it| it.key);

@@ -1,0 +1,84 @@
+//! Clients that do not simply retry a refused batch.
+
+use crate::client::{metadata, produced};
+use crate::host::{Host, config};
+use crate::refusal_cases::{self, Broker, MAX_MESSAGE_BYTES, TOPIC};
+use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
+use kafka_coordination::wire::standalone::ConnectionId;
+use kafka_coordination::{ErrorCode, TopicId};
+
+struct Standalone {
+    host: Host,
+    client: ConnectionId,
+    deleted_values: Vec<String>,
+}
+
+impl Default for Standalone {
+    fn default() -> Self {
+        let mut host = Host::new(config());
+        Self { client: host.connect(), host, deleted_values: Vec::new() }
+    }
+}
+
+impl Broker for Standalone {
+    fn create_topic(&mut self) -> TopicId {
+        self.host.add_topic(TOPIC, 1, &[("max.message.bytes", &MAX_MESSAGE_BYTES.to_string())]);
+        self.host.request(12, metadata(TOPIC)).topics[0].topic_id.into()
+    }
+
+    fn delete_topic(&mut self) {
+        self.deleted_values = self.values();
+        self.host.remove_topic(TOPIC);
+    }
+
+    /// This broker leads each partition that it has.
+    fn pause(&mut self) {
+        self.delete_topic();
+    }
+
+    fn resume(&mut self) {
+        self.create_topic();
+    }
+
+    fn advance(&mut self, ms: i64) {
+        self.host.advance(ms);
+    }
+
+    fn produce(&mut self, version: i16, request: ProduceRequest) -> ErrorCode {
+        produced(&self.host.call(self.client, version, request)).err().unwrap_or(ErrorCode::None)
+    }
+
+    fn values(&mut self) -> Vec<String> {
+        [self.deleted_values.clone(), self.host.fetch(TOPIC, 0, 0).unwrap()].concat()
+    }
+}
+
+#[test]
+fn java_goes_on_after_a_refused_batch_has_expired() {
+    refusal_cases::expired_batch::<Standalone>();
+}
+
+#[test]
+fn librdkafka_goes_on_after_it_has_purged_a_refused_batch() {
+    refusal_cases::purged_batch::<Standalone>();
+}
+
+#[test]
+fn a_client_goes_on_after_another_broker_has_stored_a_refused_batch() {
+    refusal_cases::batch_stored_elsewhere::<Standalone>();
+}
+
+#[test]
+fn no_batch_overtakes_a_first_one_that_is_split() {
+    refusal_cases::first_batch_too_large::<Standalone>();
+}
+
+#[test]
+fn no_batch_with_a_new_topic_id_overtakes_one_with_the_old() {
+    refusal_cases::new_topic_id::<Standalone>();
+}
+
+#[test]
+fn the_name_and_the_id_of_a_topic_have_one_order() {
+    refusal_cases::name_and_id::<Standalone>();
+}
