@@ -41,6 +41,7 @@ from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
+from turns import Turns, add_turn_option
 
 # The timeout of the whole run, including installation.
 RUN_SECONDS = 1800
@@ -48,6 +49,8 @@ LOGS, DATA = WORK / "logs", WORK / "data"
 # Flags of the example broker: drop Produce responses, and assign groups without delay.
 LOSSES = "--drop-responses=0.05"
 SHORT_INTERVALS = "--heartbeat=500", "--rebalance-delay=0"
+# The name prefixes of the scenarios that `--turn` never leaves out.
+IN_EACH_TURN = "idempotent", "transactions", "diskless-s3", "refusals-node", "refusals-diskless"
 
 
 def main():
@@ -60,6 +63,7 @@ def main():
     program = (options.program or build("broker")) if is_example else None
     commands = installed(report, options.clients)
     kinds = [kind for kind in commands if kind in KINDS]
+    turns = Turns(options.turn)
 
     def example(log, *flags):
         """Starts the broker of a scenario: the example broker, unless the options select another."""
@@ -71,7 +75,9 @@ def main():
 
     def run_scenario(name, steps, *parameters, flags=(), start=example, by_default=True):
         """Runs the steps against a new broker. An exception counts as one failure of the scenario."""
-        if not name.startswith(tuple(options.only.split(","))) or not (by_default or options.only):
+        # The turn is dealt first, so that `--only` moves no scenario to another one.
+        is_due = (name.startswith(IN_EACH_TURN) or turns.takes_next()) if by_default else bool(options.only)
+        if not is_due or not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
         try:
@@ -252,6 +258,7 @@ def arguments():
     parser.add_argument("--program", metavar="PATH", help="a broker that is built already")
     parser.add_argument("--record", action="store_true", help="record what the tools print instead of comparing it")
     parser.add_argument("--outcomes", metavar="FILE", help="where to write the result of each check, as JSON")
+    add_turn_option(parser)
     options = parser.parse_args()
     if unknown := set(options.clients) - set(names):
         parser.error(f"no such client: {', '.join(sorted(unknown))}")
