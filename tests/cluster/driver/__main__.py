@@ -32,6 +32,7 @@ from secured import secured, secured_cluster
 from shapes import ShapesCluster, shapes
 from share import share
 from swap import swap, swap_cluster
+from turns import TURNS, add_turn_option
 
 Scenario = Callable[[Report, Cluster], None]
 
@@ -105,18 +106,22 @@ def main() -> int:
         kill_all()
         forget_logs()
 
+    def in_turn(turn: int, scenarios: dict[str, Scenario]) -> dict[str, Scenario]:
+        """A turn has neighbours in the order below, so that they share a cluster as in a whole run."""
+        return scenarios if options.turn is None or options.turn % TURNS == turn else {}
+
     # These come first, since they expect nothing that a stopped node makes others log.
     undisturbed = {"metadata": metadata, "partitions": partial(partitions, moves=options.moves, seed=options.seed)}
     shared = [operations, leaders, shutdowns, coordinators, streams, descriptions, racks, recreation, memory, checker]
-    scenarios: dict[str, Scenario] = undisturbed | {scenario.__name__: scenario for scenario in shared}
+    scenarios = in_turn(0, undisturbed | {scenario.__name__: scenario for scenario in shared})
     scenarios["faults"] = partial(faults, count=options.faults, seed=options.seed)
-    run(mixed, scenarios | {"share": share, "refusals": refusals})
-    run(without_brokers, {"migration": migration})
-    run(partial(secured_cluster, program), {"secured": secured})
-    run(without_brokers, {"in_place": in_place})
-    run(partial(ShapesCluster, program), {"shapes": partial(shapes, is_kafka=options.kafka), "docs": docs})
+    run(mixed, scenarios | in_turn(2, {"share": share, "refusals": refusals}))
+    run(without_brokers, in_turn(1, {"migration": migration}))
+    run(partial(secured_cluster, program), in_turn(1, {"secured": secured}))
+    run(without_brokers, in_turn(1, {"in_place": in_place}))
+    run(partial(ShapesCluster, program), in_turn(1, {"shapes": partial(shapes, is_kafka=options.kafka), "docs": docs}))
     swapped = partial(swap_cluster, program, BROKER | REPLICATED, CONTROLLER | REPLICATED)
-    run(swapped, {"swap": partial(swap, count=options.faults, seed=options.seed)})
+    run(swapped, in_turn(2, {"swap": partial(swap, count=options.faults, seed=options.seed)}))
     report.close()
     return 1 if report.failed or not report.passed else 0
 
@@ -130,6 +135,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of faults and moves")
     parser.add_argument("--controllers", type=int, default=1, choices=(1, 3), help="with 3, `faults` hits them too")
     parser.add_argument("--kafka", action="store_true", help="`shapes` starts Kafka in place of the example broker")
+    add_turn_option(parser)
     return parser.parse_args()
 
 

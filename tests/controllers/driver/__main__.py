@@ -23,6 +23,7 @@ from observer import observer
 from process import Died, kill_all
 from programs import Missing, build, limit
 from report import Report
+from turns import Turns, add_turn_option
 from upgraded import upgraded, upgraded_alone
 
 # The timeout of the whole run, including installation.
@@ -68,10 +69,14 @@ def main():
         # The example's snapshots hold raw records, not a metadata image, so it takes none among Kafka's controllers.
         alone = partial(kind, snapshot_records=SNAPSHOT_RECORDS)
 
+    turns = Turns(options.turn)
+
     def run_scenario(steps, voter_kind, voter_count, contact, *more):
         """Runs a scenario with `voter_count` initial voters of `voter_kind`, and one node for each kind in `more`."""
         name = steps.__name__
-        if not name.startswith(options.only):
+        # `mixed` kills, stops and restarts nodes of both kinds, so each turn has it.
+        is_in_turn = steps is mixed or turns.takes_next()
+        if not (is_in_turn and name.startswith(options.only)):
             return
         with scenario(name) as directory:
             node_identities = identities(range(1, voter_count + len(more) + 1))
@@ -98,6 +103,7 @@ def arguments():
     parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios with this name prefix (all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example controller that is built already")
     parser.add_argument("--kafka", action="store_true", help="Kafka's own controllers instead of the example's")
+    add_turn_option(parser)
     return parser.parse_args()
 
 
