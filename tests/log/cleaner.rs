@@ -142,7 +142,7 @@ fn a_batch_that_cannot_be_decoded_fails_either_pass() {
 #[test]
 fn a_compressed_batch_needs_a_codec_that_can_hold_its_records() {
     let large = "x".repeat(1_000);
-    let batches = [batch(Compression::Zstd, &[record(0, "key", Some(&large))])];
+    let batches = [batch(Compression::Gzip, &[record(0, "key", Some(&large))])];
     let run = |codec: Option<&dyn StreamCodec>| round(plan(&batches, None), &batches, codec);
     assert_eq!(run(None), Err(RecordBatchError::Compressed.into()));
     let error = run(Some(&Codecs { record_bytes_max: 1_009, ..CODECS })).unwrap_err();

@@ -1,10 +1,14 @@
-//! The four compression libraries as a `StreamCodec`, and a decoder of records.
+//! The compression libraries as a `StreamCodec`, and a decoder of records. Without the feature
+//! `codecs` there is only gzip, which needs no C compiler.
 
 use crate::stored_log::{OwnedRecord, encode_batch, encode_records};
 use kafka_coordination::log::{BatchSummary, Decoder, StreamCodec};
 use kafka_coordination::producer::{BatchHeader, Compression, RecordBatch, TimestampType};
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, Read, Write};
 
+#[cfg(not(feature = "codecs"))]
+pub(crate) const COMPRESSIONS: [Compression; 2] = [Compression::None, Compression::Gzip];
+#[cfg(feature = "codecs")]
 pub(crate) const COMPRESSIONS: [Compression; 5] = [
     Compression::None,
     Compression::Gzip,
@@ -27,11 +31,15 @@ fn reader(compression: Compression, bytes: &[u8]) -> io::Result<Box<dyn Read + '
     Ok(match compression {
         Compression::None => Box::new(bytes),
         Compression::Gzip => Box::new(flate2::bufread::GzDecoder::new(bytes)),
+        #[cfg(feature = "codecs")]
         Compression::Snappy => {
-            Box::new(Cursor::new(snap::raw::Decoder::new().decompress_vec(bytes)?))
+            Box::new(io::Cursor::new(snap::raw::Decoder::new().decompress_vec(bytes)?))
         }
-        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(bytes)),
-        _ => Box::new(ruzstd::decoding::StreamingDecoder::new(bytes).map_err(io::Error::other)?),
+        #[cfg(feature = "codecs")]
+        Compression::Lz4 => Box::new(lz4::Decoder::new(bytes)?),
+        #[cfg(feature = "codecs")]
+        Compression::Zstd => Box::new(zstd::Decoder::with_buffer(bytes)?),
+        _ => panic!("{compression:?} is not among the compressions"),
     })
 }
 
@@ -44,13 +52,19 @@ pub(crate) fn compress(compression: Compression, bytes: &[u8]) -> Vec<u8> {
             encoder.write_all(bytes).unwrap();
             encoder.finish().unwrap()
         }
+        #[cfg(feature = "codecs")]
         Compression::Snappy => snap::raw::Encoder::new().compress_vec(bytes).unwrap(),
+        #[cfg(feature = "codecs")]
         Compression::Lz4 => {
-            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            let mut encoder = lz4::EncoderBuilder::new().build(Vec::new()).unwrap();
             encoder.write_all(bytes).unwrap();
-            encoder.finish().unwrap()
+            let (frame, result) = encoder.finish();
+            result.unwrap();
+            frame
         }
-        _ => zstd::encode_all(bytes, 1).unwrap(),
+        #[cfg(feature = "codecs")]
+        Compression::Zstd => zstd::encode_all(bytes, 1).unwrap(),
+        _ => panic!("{compression:?} is not among the compressions"),
     }
 }
 

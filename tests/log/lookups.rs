@@ -55,7 +55,7 @@ enum Operation {
 const MAX_TIMESTAMP: i64 = 30;
 
 fn operation() -> impl Strategy<Value = Operation> {
-    let compression = prop_oneof![9 => Just(Compression::None), 1 => Just(Compression::Snappy)];
+    let compression = prop_oneof![9 => Just(Compression::None), 1 => Just(Compression::Gzip)];
     let timestamps = prop::collection::vec(-1..MAX_TIMESTAMP, 1..4);
     let append = (0..3_i64, timestamps, prop::bool::weighted(0.15), compression);
     prop_oneof![

@@ -14,7 +14,6 @@ mod host;
 mod inherited_refusals;
 #[cfg(feature = "wire")]
 mod metadata;
-mod model;
 #[cfg(feature = "wire")]
 mod pipelined_requests;
 #[cfg(feature = "wire")]

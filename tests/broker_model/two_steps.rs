@@ -2,9 +2,7 @@
 //! results come late or go to the wrong log. A write of several batches may be stored in part.
 
 use super::partition::{Batch, Partition, Verdict, ensure};
-use super::{World, explore};
-use crate::async_storage::fixtures::at;
-use crate::replica::NOW;
+use super::{NOW, World, explore};
 use core::hash::{Hash, Hasher};
 use core::ops::Range;
 use kafka_coordination::ErrorCode::{KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower};
@@ -160,7 +158,10 @@ impl Host {
         let partition = &mut self.partitions[write.log];
         let base_offset = partition.stored_end_offset() + gap;
         let batches = match &write.pending {
-            Pending::Single(write) => vec![at(base_offset, &write.batch().parts().concat())],
+            Pending::Single(write) => {
+                let batch = write.batch().parts().concat();
+                vec![[&base_offset.to_be_bytes(), &batch[8..]].concat()]
+            }
             Pending::Combined(write, _) => {
                 write.batches_at(base_offset).map(|it| it.parts().concat()).collect()
             }

@@ -1,11 +1,13 @@
 //! A log, the batches that its storage has, and the clients that write to it.
 
-use crate::replica::{NOW, validated};
+use super::NOW;
 use bytes::Bytes;
 use core::hash::{Hash, Hasher};
 use core::ops::Range;
 use kafka_coordination::TopicPartition;
-use kafka_coordination::broker::{Appended, PartitionLog, PendingCheckpoint, ValidBatch};
+use kafka_coordination::broker::{
+    Appended, LogValidator, PartitionLog, PendingCheckpoint, ValidBatch,
+};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use std::sync::LazyLock;
 
@@ -37,8 +39,11 @@ impl Batch {
                 encode_records(header, vec![(&b"key"[..], None); count]).unwrap()
             })
         });
-        static VALID: LazyLock<[ValidBatch<'static>; 3]> =
-            LazyLock::new(|| BYTES.each_ref().map(|it| validated(it, 12)));
+        static VALID: LazyLock<[ValidBatch<'static>; 3]> = LazyLock::new(|| {
+            BYTES
+                .each_ref()
+                .map(|it| LogValidator::default().validate(it, 12, NOW, &mut |_, _| None).unwrap())
+        });
         &VALID[self as usize]
     }
 

@@ -1,8 +1,7 @@
 //! Two logs in one write queue. One write fails or is dropped, and results come in any order.
 
 use super::partition::{Batch, Partition, Verdict, ensure};
-use super::{World, explore};
-use crate::replica::NOW;
+use super::{NOW, World, explore};
 use core::hash::{Hash, Hasher};
 use kafka_coordination::ErrorCode::{NotEnoughReplicas, NotLeaderOrFollower};
 use kafka_coordination::broker::{OwnedBatch, QueueUpdate, QueuedWrite, WriteQueue};

@@ -9,7 +9,8 @@
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
 //!
-//! `tests/cluster_simulation` tests the layer under injected faults.
+//! `tests/broker_model` searches the states of asynchronous storage, and `tests/cluster_simulation`
+//! tests the layer under injected faults.
 
 #![allow(
     clippy::unwrap_used,
@@ -43,6 +44,7 @@ mod replica;
 mod restart_mistakes;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "share")]
 mod share_coordinator;
 mod topology;
 

@@ -7,15 +7,28 @@
 //! 3. The high watermark and each released checkpoint cover only stored batches.
 //! 4. If no further fault happens, each batch is acknowledged.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    clippy::cast_sign_loss,
+    reason = "a test fails by panicking, and its numbers are small"
+)]
+
 mod partition;
 mod queue;
 mod two_steps;
 
 use core::fmt::Debug;
 use core::hash::{Hash, Hasher};
+use kafka_coordination::Timestamp;
 use partition::{Partition, Verdict};
 use stateright::{Checker, Model, Property};
 use std::hash::DefaultHasher;
+
+const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 /// A host with its logs, its storage and its clients. Its hash is what the search takes for its state.
 trait World: Hash + 'static {
