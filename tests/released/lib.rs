@@ -1,5 +1,5 @@
-//! What was written for the released commits `0f22f80`, `5678956`, `a37e4295`, `72c2ba45` and
-//! `91446f24`, and what they wrote, still works.
+//! What was written for the released commits `0f22f80`, `5678956`, `a37e4295`, `72c2ba45`,
+//! `91446f24` and `d5cd30ce`, and what they wrote, still works.
 
 #![allow(
     clippy::indexing_slicing,
@@ -27,6 +27,7 @@ mod program;
     reason = "they stay as they are, whatever has changed since"
 )]
 mod programs;
+mod standalone;
 mod states;
 mod transactions;
 

@@ -60,7 +60,10 @@ fn example(name: &str) -> PathBuf {
         let profile = test.ancestors().nth(2).unwrap();
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["build", "--locked", "--quiet", "--all-features"]);
-        cargo.args(["--example", "broker", "--example", "controller"]);
+        cargo.args(
+            ["broker", "controller", "diskless", "exactly_once"]
+                .map(|it| format!("--example={it}")),
+        );
         cargo.current_dir(REPOSITORY);
         cargo.arg("--target-dir").arg(profile.parent().unwrap());
         if profile.ends_with("release") {
@@ -86,8 +89,15 @@ pub(crate) struct Program {
 
 impl Program {
     pub(crate) fn start(name: &str, directory: &Directory, arguments: &[&str]) -> Self {
+        Self::with_arguments(
+            name,
+            &[&["--data-dir", directory.0.to_str().unwrap()], arguments].concat(),
+        )
+    }
+
+    pub(crate) fn with_arguments(name: &str, arguments: &[&str]) -> Self {
         let mut command = Command::new(example(name));
-        command.arg("--data-dir").arg(&directory.0).args(arguments).stdout(Stdio::piped());
+        command.args(arguments).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap());
         Self { process, lines }

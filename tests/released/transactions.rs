@@ -34,6 +34,7 @@ pub(crate) fn abort_one_and_commit_one(client: &mut Client) {
         let produce = ProduceRequest::default()
             .with_transactional_id(Some(name("copier")))
             .with_acks(-1)
+            .with_timeout_ms(30_000)
             .with_topic_data(vec![topic]);
         assert_eq!(client.call(12, &produce).responses[0].partition_responses[0].error_code, 0);
 

@@ -1,0 +1,368 @@
+//! A complete broker in one file: sockets, a file, and `wire::standalone::Broker`. It serves idempotent
+//! and transactional producers, groups of both protocols, retention, and the admin APIs of topics.
+//!
+//! `cargo run --example exactly_once --features wire,codecs -- [--data-dir=DIR] PORT [ADVERTISED PORT]`
+//!
+//! It has one lock and a thread for each connection, and keeps all records in memory. With a data
+//! directory, all that it has acknowledged survives `kill -9`, though not a power failure. Without
+//! `codecs` it rejects compressed batches. Add a `tracing` subscriber to your copy, for the broker's log.
+
+#![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
+
+use kafka_coordination::wire::bytes::{Buf, Bytes};
+use kafka_coordination::wire::standalone::{
+    Broker, BrokerConfig, ConnectionId, Import, Output, StorageRequest, StorageResponse,
+};
+use kafka_coordination::{Clock, SeededRandom, SystemClock, TopicPartition};
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, mpsc};
+use std::time::Duration;
+
+type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
+
+const HOST: &str = "127.0.0.1";
+const MAX_REQUEST_BYTES: u32 = 100 << 20;
+
+/// Stops the process after a failure of the storage, or a panic. The restart finds out what is stored.
+fn or_exit<T>(result: Result<T, impl std::fmt::Display>) -> T {
+    result.unwrap_or_else(|error| {
+        eprintln!("the broker has stopped: {error}");
+        std::process::exit(1)
+    })
+}
+
+/// The broker's objects. The file `objects` has each change of them: a name and its bytes, each after its
+/// length. No bytes mean a deletion.
+#[derive(Default)]
+struct Store {
+    objects: BTreeMap<String, Bytes>,
+    file: Option<(File, PathBuf)>,
+    /// The size of all objects in the file, and of those among them that are deleted.
+    written_bytes: usize,
+    deleted_bytes: usize,
+}
+
+impl Store {
+    fn open(directory: &Path) -> Result<Self> {
+        let mut store = Self::default();
+        if !directory.join("objects").try_exists()? {
+            store.objects.extend(import_partition_files(directory)?);
+        }
+        let mut rest = Bytes::from(read_file(&directory.join("objects"))?);
+        while let Some((name, bytes)) = take_change(&mut rest) {
+            store.put(String::from_utf8(name.into())?, Bytes::copy_from_slice(&bytes))?;
+        }
+        keep_torn(directory, "objects", &rest)?;
+        store.rewrite(directory)?;
+        // This keeps 0.1.2 from serving the files that are out of date now.
+        fs::write(directory.join("producer-ids"), "see the file `objects`")?;
+        Ok(store)
+    }
+
+    fn put(&mut self, name: String, bytes: Bytes) -> Result<()> {
+        if let Some((file, _)) = &mut self.file {
+            file.write_all(&encode_change(&name, &bytes)?)?;
+        }
+        self.written_bytes += bytes.len();
+        if bytes.is_empty() {
+            self.deleted_bytes += self.objects.remove(&name).map_or(0, |it| it.len());
+        } else {
+            self.objects.insert(name, bytes);
+        }
+        let is_half_deleted = self.deleted_bytes > self.written_bytes / 2;
+        self.file
+            .take_if(|_| is_half_deleted)
+            .map_or(Ok(()), |(_, directory)| self.rewrite(&directory))
+    }
+
+    /// Replaces the file with one that has no deleted object. A crash leaves either of the two.
+    fn rewrite(&mut self, directory: &Path) -> Result<()> {
+        let mut file = File::create(directory.join("new"))?;
+        for (name, bytes) in &self.objects {
+            file.write_all(&encode_change(name, bytes)?)?;
+        }
+        file.sync_all()?;
+        fs::rename(directory.join("new"), directory.join("objects"))?;
+        self.file = Some((file, directory.to_owned()));
+        self.written_bytes = self.objects.values().map(Bytes::len).sum();
+        self.deleted_bytes = 0;
+        Ok(())
+    }
+
+    fn execute(&mut self, request: StorageRequest) -> Result<StorageResponse> {
+        let found =
+            |it: Option<Bytes>| it.map_or(StorageResponse::NotFound, StorageResponse::Bytes);
+        Ok(match request {
+            StorageRequest::Create { name, .. } if self.objects.contains_key(&name) => {
+                StorageResponse::AlreadyExists
+            }
+            // To survive a power failure too, sync the file before this response.
+            StorageRequest::Create { name, buffers, .. } => {
+                self.put(name, buffers.concat().into()).map(|()| StorageResponse::Done)?
+            }
+            StorageRequest::Delete { name, .. } => {
+                self.put(name, Bytes::new()).map(|()| StorageResponse::Done)?
+            }
+            StorageRequest::Read { name, .. } => found(self.objects.get(&name).cloned()),
+            StorageRequest::ReadRange { name, range, .. } => {
+                found(self.objects.get(&name).and_then(|it| Some(it.slice_ref(it.get(range)?))))
+            }
+            StorageRequest::List { prefix, .. } => {
+                let names = self.objects.keys().filter(|name| name.starts_with(&prefix));
+                StorageResponse::Names(names.cloned().collect())
+            }
+        })
+    }
+}
+
+fn encode_change(name: &str, bytes: &[u8]) -> Result<Vec<u8>> {
+    let length = |bytes: &[u8]| u32::try_from(bytes.len()).map(u32::to_be_bytes);
+    Ok([&length(name.as_bytes())?, name.as_bytes(), &length(bytes)?, bytes].concat())
+}
+
+/// Splits off the first change, unless it is incomplete.
+fn take_change(bytes: &mut Bytes) -> Option<(Bytes, Bytes)> {
+    let mut rest = bytes.clone();
+    let mut field = || {
+        let length = rest.try_get_u32().ok()? as usize;
+        (length <= rest.len()).then(|| rest.split_to(length))
+    };
+    let change = (field()?, field()?);
+    *bytes = rest;
+    Some(change)
+}
+
+/// A missing file is empty.
+fn read_file(path: &Path) -> Result<Vec<u8>> {
+    Ok(if path.try_exists()? { fs::read(path)? } else { Vec::new() })
+}
+
+/// Keeps the bytes of a write that a crash has torn, since a corrupt length looks the same.
+fn keep_torn(directory: &Path, file: &str, bytes: &[u8]) -> Result<()> {
+    if !bytes.is_empty() {
+        eprintln!("{file}: {} bytes of a torn write are moved to `torn`", bytes.len());
+        File::options().create(true).append(true).open(directory.join("torn"))?.write_all(bytes)?;
+    }
+    Ok(())
+}
+
+/// Converts a directory of 0.1.2. It has a file with the batches of each partition, the file `topics` with
+/// a line for each topic, and the file `producer-ids`. These can be deleted afterwards.
+fn import_partition_files(directory: &Path) -> Result<Vec<(String, Bytes)>> {
+    let read = |name: &str| read_file(&directory.join(name));
+    let next_id = String::from_utf8(read("producer-ids")?)?;
+    let next_id = if next_id.is_empty() { Ok(0) } else { next_id.parse() };
+    let next_id = next_id.or(Err("the file `objects` is missing, or `producer-ids` is corrupt"))?;
+    let mut import = Import::new("exactly-once", next_id, SystemClock::new().timestamp());
+    let mut logs = Vec::from(
+        ["__consumer_offsets", "__transaction_state"].map(|it| TopicPartition::new(it, 0)),
+    );
+    for line in String::from_utf8(read("topics")?)?.lines() {
+        let [name, id, partitions] = line.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(format!("expected NAME ID PARTITIONS: {line}").into());
+        };
+        import.add_topic(name, id.parse()?, partitions.parse()?, [])?;
+        logs.extend((0..partitions.parse()?).map(|index| TopicPartition::new(name, index)));
+    }
+    for log in logs {
+        let file = format!("{}-{}", log.topic, log.partition);
+        keep_torn(directory, &file, import.add_batches(&log, &read(&file)?)?)?;
+    }
+    Ok(import.finish()?)
+}
+
+/// What the lock protects.
+struct Host {
+    broker: Broker,
+    store: Store,
+    clock: SystemClock,
+    /// The socket of each connection, and the way to its thread.
+    clients: HashMap<ConnectionId, (Arc<TcpStream>, mpsc::Sender<Vec<Bytes>>)>,
+}
+
+impl Host {
+    /// Executes the broker's outputs until it has none.
+    fn poll(&mut self) -> Result<()> {
+        while let Some(output) = self.broker.poll(&self.clock)? {
+            match output {
+                Output::Storage { id, request, .. } => {
+                    self.broker.complete(id, self.store.execute(request)?)?;
+                }
+                Output::Send { connection, response, .. } => {
+                    self.clients.get(&connection).map(|(_, thread)| thread.send(response));
+                }
+                Output::Close { connection, .. } => {
+                    self.clients
+                        .remove(&connection)
+                        .map(|(socket, _)| socket.shutdown(Shutdown::Both));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+struct Server {
+    host: Mutex<Host>,
+    /// Signals that the broker's deadline has come closer.
+    timer: Condvar,
+}
+
+impl Server {
+    /// Makes a call of the broker, and polls it.
+    fn call<T>(&self, call: impl FnOnce(&mut Host) -> T) -> T {
+        let mut host = or_exit(self.host.lock());
+        let deadline = host.broker.next_deadline();
+        let result = call(&mut host);
+        or_exit(host.poll());
+        if deadline.is_none() || host.broker.next_deadline() < deadline {
+            self.timer.notify_one();
+        }
+        result
+    }
+
+    fn run_timer(&self) {
+        let mut host = or_exit(self.host.lock());
+        loop {
+            or_exit(host.poll());
+            let now = host.clock.monotonic();
+            let wait_ms =
+                host.broker.next_deadline().map_or(1_000, |at| at.millis_since(now).max(1));
+            let wait = Duration::from_millis(wait_ms.unsigned_abs());
+            host = or_exit(self.timer.wait_timeout(host, wait)).0;
+        }
+    }
+
+    /// Serves one request after the other, until the connection ends.
+    fn serve(&self, socket: &Arc<TcpStream>) -> Result<()> {
+        socket.set_nodelay(true)?;
+        let (sender, responses) = mpsc::channel();
+        let client = (Arc::clone(socket), sender);
+        let address = socket.peer_addr()?.ip();
+        let connection = self.call(|host| {
+            host.broker.connect(address).inspect(|id| drop(host.clients.insert(*id, client)))
+        })?;
+        let mut reader = BufReader::new(&**socket);
+        let mut exchange = || -> Result<()> {
+            let mut length = [0; 4];
+            while reader.read_exact(&mut length).is_ok() {
+                let length = u32::from_be_bytes(length);
+                // Memory is taken only for the bytes that have come.
+                let mut frame = Vec::with_capacity(length.min(64 << 10) as usize);
+                let mut body = reader.by_ref().take(length.into());
+                if length > MAX_REQUEST_BYTES || body.read_to_end(&mut frame)? < length as usize {
+                    return Err(
+                        format!("a request of {length} bytes is too large or cut short").into()
+                    );
+                }
+                self.call(|host| host.broker.receive(connection, frame.into()))?;
+                reader
+                    .get_mut()
+                    .write_all(&responses.recv().or(Err("the broker has closed it"))?.concat())?;
+                self.call(|host| host.broker.sent(connection))?;
+            }
+            Ok(())
+        };
+        let result = exchange();
+        self.call(|host| {
+            host.clients.remove(&connection);
+            host.broker.disconnect(connection);
+        });
+        result
+    }
+}
+
+fn main() -> Result<()> {
+    const USAGE: &str = "usage: exactly_once [--data-dir=DIR] PORT [ADVERTISED PORT]";
+    let mut arguments = std::env::args().skip(1).peekable();
+    let directory = arguments.next_if(|it| it.starts_with("--data-dir="));
+    let directory = directory.as_ref().and_then(|it| it.strip_prefix("--data-dir=")).map(Path::new);
+    let ports: Vec<u16> =
+        arguments.map(|it| it.parse().or(Err(USAGE))).collect::<Result<_, _>>()?;
+    let (&port, &advertised_port) = ports.first().zip(ports.last()).ok_or(USAGE)?;
+    let listener = TcpListener::bind((HOST, port))?;
+    let port = listener.local_addr()?.port();
+    directory.map(fs::create_dir_all).transpose()?;
+    let lock = directory.map(|it| File::create(it.join("lock"))).transpose()?;
+    lock.iter().try_for_each(File::try_lock).or(Err("another broker has the data directory"))?;
+
+    let mut config =
+        BrokerConfig::new(HOST, if advertised_port == 0 { port } else { advertised_port });
+    config.default_partitions = 3;
+    config.ignores_replication_factor = true;
+    config.connections_max = 10_000;
+    // No initial rebalance delay, which suits development.
+    config.groups = config.groups.with_initial_rebalance_delay_ms(0);
+    // With untrusted clients, use a cryptographically secure generator.
+    let broker = Broker::new(config, SeededRandom::new(RandomState::new().hash_one(0)))?;
+    let store = directory.map(Store::open).transpose()?.unwrap_or_default();
+    let mut host = Host { broker, store, clock: SystemClock::new(), clients: HashMap::new() };
+    host.poll()?;
+    let server = &Server { host: Mutex::new(host), timer: Condvar::new() };
+    println!("listening on {HOST}:{port}");
+    std::thread::scope(|threads| {
+        threads.spawn(|| server.run_timer());
+        for socket in listener.incoming() {
+            let Ok(socket) = socket.map(Arc::new) else {
+                // The process may be out of descriptors until a client leaves.
+                std::thread::sleep(Duration::from_millis(100));
+                continue;
+            };
+            threads
+                .spawn(move || server.serve(&socket).map_err(|it| eprintln!("disconnected: {it}")));
+        }
+    });
+    Ok(())
+}
+
+/// Serves one client, which `run` drives.
+fn serve_one(store: Store, run: impl FnOnce(&mut crate::program::Client)) {
+    let mut config = BrokerConfig::new(HOST, 9092);
+    config.default_partitions = 2;
+    let broker = Broker::new(config, SeededRandom::new(7)).unwrap();
+    let mut host = Host { broker, store, clock: SystemClock::new(), clients: HashMap::new() };
+    host.poll().unwrap();
+    let server = Server { host: Mutex::new(host), timer: Condvar::new() };
+    let listener = TcpListener::bind((HOST, 0)).unwrap();
+    let mut client = crate::program::Client::connect(listener.local_addr().unwrap());
+    let socket = Arc::new(listener.accept().unwrap().0);
+    let serving = std::thread::spawn(move || server.serve(&socket).unwrap());
+    run(&mut client);
+    drop(client);
+    serving.join().unwrap();
+}
+
+/// In place of `main`, which never returns: a client aborts one transaction and commits the next.
+#[test]
+fn only_committed_records_and_offsets_are_read() {
+    use kafka_protocol::messages::MetadataRequest;
+    use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+
+    serve_one(Store::default(), |client| {
+        let name = crate::coordinators::name("orders");
+        let topics = vec![MetadataRequestTopic::default().with_name(Some(name))];
+        client.call(12, &MetadataRequest::default().with_topics(Some(topics)));
+        crate::transactions::abort_one_and_commit_one(client);
+    });
+}
+
+#[test]
+fn it_opens_its_own_directory() {
+    let directory = crate::program::Directory::copy("standalone/exactly_once");
+    serve_one(Store::open(directory.path()).unwrap(), crate::standalone::check_contents);
+}
+
+#[test]
+fn it_imports_a_directory_of_the_release_before() {
+    let directory = crate::program::Directory::copy("exactly_once");
+    serve_one(Store::open(directory.path()).unwrap(), |client| {
+        let fetched = crate::directories::fetch(client, "firsts", 0);
+        assert_eq!(fetched.records.unwrap(), fs::read(directory.path().join("firsts-0")).unwrap());
+    });
+}
