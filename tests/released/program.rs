@@ -64,6 +64,13 @@ fn example(name: &str) -> PathBuf {
             ["broker", "controller", "diskless", "exactly_once"]
                 .map(|it| format!("--example={it}")),
         );
+        // Cargo sets these for a test, and the build script of `ring` watches them. This build and
+        // the next one would each compile `ring` again, and all that depends on it.
+        let is_of_package =
+            |name: &str| name.starts_with("CARGO_MANIFEST_") || name.starts_with("CARGO_PKG_");
+        for (name, _) in std::env::vars_os().filter(|it| it.0.to_str().is_some_and(is_of_package)) {
+            cargo.env_remove(name);
+        }
         cargo.current_dir(REPOSITORY);
         cargo.arg("--target-dir").arg(profile.parent().unwrap());
         if profile.ends_with("release") {
