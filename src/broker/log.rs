@@ -98,7 +98,7 @@ pub struct PartitionLog {
     pub(super) aborted: VecDeque<AbortedTransaction>,
     leader_epoch: Option<i32>,
     /// The log end offset when `leader_epoch` began.
-    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `ListOffsets` reads it"))]
+    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only `wire` reads it"))]
     pub(crate) epoch_start_offset: i64,
     start_offset: i64,
     pub(super) end_offset: i64,

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
 
 use super::Broker;
 use super::connection::Client;
-use super::logs::{Logs, Partition};
+use super::logs::Logs;
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
 use crate::metadata::MetadataImage as _;
@@ -36,15 +36,14 @@ impl Broker {
 fn end_of_epoch(logs: &Logs, query: EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
     let topic = logs.image.topic_by_name(query.topic).and_then(|it| logs.topics.0.get(&it.id()));
     let partition = topic.and_then(|it| it.partition(query.partition));
-    let Partition { log, index } = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let log = &partition.ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
     let own_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     check_leader_epoch(query.current_leader_epoch, own_epoch)?;
     if !(0..=own_epoch).contains(&query.leader_epoch) {
         return Ok(None);
     }
     let is_earlier = query.leader_epoch < own_epoch;
-    let next_start = index.first_offset_from(logs.epoch_start_write).filter(|_| is_earlier);
     // A batch that is only queued may never be stored, so the log ends at its high watermark.
-    let offset = next_start.unwrap_or_else(|| log.high_watermark()).max(log.start_offset());
-    Ok(Some(OffsetAndEpoch::new(offset, query.leader_epoch)))
+    let offset = if is_earlier { log.epoch_start_offset } else { log.high_watermark() };
+    Ok(Some(OffsetAndEpoch::new(offset.max(log.start_offset()), query.leader_epoch)))
 }

@@ -104,12 +104,6 @@ impl BatchIndex {
         self.batches.range(self.position(offset)..).map(|(batch, _)| *batch)
     }
 
-    /// The offset of the first batch that this write or a later one has. O(log n).
-    pub(super) fn first_offset_from(&self, write: u64) -> Option<i64> {
-        let position = self.batches.partition_point(|(batch, _)| batch.write < write);
-        self.batches.get(position).map(|(batch, _)| batch.base_offset)
-    }
-
     /// The size of the batches that begin before the end of `offsets`. O(log n).
     pub(super) fn available(&self, offsets: &Range<i64>) -> AvailableBytes {
         let end = self.batches.partition_point(|(batch, _)| batch.base_offset < offsets.end);

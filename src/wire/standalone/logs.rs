@@ -80,8 +80,6 @@ pub(super) struct Logs {
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
     pub(super) epoch: i32,
-    /// The number of the first write after that fence, once the broker is ready.
-    pub(super) epoch_start_write: u64,
     /// All writes below it are stored and applied.
     pub(super) next_write: u64,
     pub(super) topic_defaults: BTreeMap<String, String>,
@@ -103,7 +101,6 @@ impl Logs {
             objects: Objects::default(),
             cluster_id: String::new(),
             epoch: 0,
-            epoch_start_write: 1,
             next_write: 1,
             topic_defaults: config.effective_topic_defaults(),
             producers: config.producers.clone(),
@@ -318,7 +315,6 @@ impl Logs {
         }
         self.next_write = next_write;
         self.epoch = epoch;
-        self.epoch_start_write = next_write;
         self.cluster_id = cluster_id;
     }
 }
