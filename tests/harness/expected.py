@@ -351,6 +351,25 @@ for what, provoked in ON_BOTH_EXAMPLES.items():
     PROVOKED_BY_CLIENTS[f"standalone-{what}-exactly-once"] = provoked
     PROVOKED_BY_CLIENTS[f"standalone-{what}-diskless"] = [*provoked, *LATE_LEASE]
 
+IN_SITUATIONS = {
+    "restart": LOST_CONNECTIONS,
+    # Producers wait for room in `diskless`.
+    "backlog": [r'a limit of the broker is reached limit="(queued_bytes_max|memory of (Produce|large) requests)"'],
+    "large-first": [],
+    "large-later": [],
+    "recreation": [],
+    "given-up": PROVOKED_BY_CLIENTS["refusals-cluster"],
+}
+KAFKA_IN_SITUATIONS = [
+    # Several clients ask for a topic at the same time.
+    r"Auto topic creation failed for \S+ with error 'TOPIC_ALREADY_EXISTS'",
+    # A batch follows one that was refused or deleted. The outcome has what the application makes of that.
+    r"Error processing append operation[^\n]*\n\S+\.OutOfOrderSequenceException",
+]
+for situation, provoked in IN_SITUATIONS.items():
+    for broker, own in {"kafka": KAFKA_IN_SITUATIONS, "diskless": LATE_LEASE, "broker": []}.items():
+        PROVOKED_BY_CLIENTS[f"situation-{situation}-{broker}"] = [*provoked, *own]
+
 
 def of_clients(scenario: str) -> list[str | After]:
     return [*CLIENTS, *PROVOKED_BY_CLIENTS.get(scenario, [])]

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import threading
 import time
+from collections.abc import Iterator
 
 from causes import Cause, causing
 from logs import mark_shutdown, watch
@@ -78,6 +79,11 @@ class Process:
         if line is None:
             raise Died(f"{self.name} ended early; {self.last_output()}")
         return line
+
+    def lines_so_far(self) -> Iterator[str]:
+        """The lines of output that have arrived. Raises `Died` if the process has exited."""
+        while not self._lines.empty():
+            yield self.until(0)
 
     def processor_seconds(self):
         """The user and system CPU time of the process so far."""

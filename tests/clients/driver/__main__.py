@@ -30,17 +30,19 @@ import share
 import standalone
 import streams
 import streams_groups
+import table
 import tools
 import transform
 from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
 from kafka import KafkaNode
-from kinds import CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK, Kind
+from kinds import ALL_KINDS, CONFLUENT, FRANZ_GO, JAVA, KCAT, KINDS, OLD_KINDS, WORK, Kind
 from launcher import Launcher
 from logs import check_logs, forget_logs
 from process import Died, kill_all
 from programs import Missing, build, limit
+from situations import BACKLOG, SITUATIONS
 from turns import Turns, add_turn_option
 
 # The timeout of the whole run, including installation.
@@ -50,7 +52,7 @@ LOGS, DATA = WORK / "logs", WORK / "data"
 LOSSES = "--drop-responses=0.05"
 SHORT_INTERVALS = "--heartbeat=500", "--rebalance-delay=0"
 # The name prefixes of the scenarios that `--turn` never leaves out.
-IN_EACH_TURN = "idempotent", "transactions", "diskless-s3", "refusals-node", "refusals-diskless"
+IN_EACH_TURN = "idempotent", "transactions", "diskless-s3", "refusals-node", "refusals-diskless", table.PREFIX
 
 
 def main():
@@ -94,8 +96,14 @@ def main():
             kill_all()
             forget_logs()
 
-    memory = partial(in_memory, run_scenario, commands, options.record, program)
-    files = partial(with_files, run_scenario, kinds, options, program)
+    def memory() -> None:
+        in_memory(run_scenario, commands, options.record, program)
+        table.run_situations(run_scenario, [it for it in SITUATIONS if it is not BACKLOG], commands, options, program)
+
+    def files() -> None:
+        with_files(run_scenario, kinds, options, program)
+        table.run_situations(run_scenario, [BACKLOG], commands, options, program)
+
     # Kafka's node has one directory, and an external broker one set of topics.
     if is_example:
         side_by_side(report, memory, files)
@@ -247,7 +255,7 @@ def with_files(run_scenario, kinds, options, program):
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/clients/run", description=__doc__)
-    names = [kind.name for kind in KINDS + OLD_KINDS]
+    names = [kind.name for kind in ALL_KINDS]
     parser.add_argument("clients", nargs="*", default=names, metavar="CLIENT", help=f"of {', '.join(names)} (all)")
     parser.add_argument("--kafka", action="store_true", help="one node of Apache Kafka instead of the example broker")
     parser.add_argument("--against", metavar="HOST:PORT", help="a broker that runs already, without its counters")
@@ -256,12 +264,15 @@ def arguments():
         "--records", type=int, default=100_000, metavar="N", help="of each partition in `idempotent` (100000)"
     )
     parser.add_argument("--program", metavar="PATH", help="a broker that is built already")
-    parser.add_argument("--record", action="store_true", help="record what the tools print instead of comparing it")
+    parser.add_argument("--record", action="store_true", help="record Kafka's results in `tools` and the situations")
     parser.add_argument("--outcomes", metavar="FILE", help="where to write the result of each check, as JSON")
     add_turn_option(parser)
     options = parser.parse_args()
     if unknown := set(options.clients) - set(names):
         parser.error(f"no such client: {', '.join(sorted(unknown))}")
+    # The situations need it to read what is stored.
+    if options.only.startswith(table.PREFIX.rstrip("-")):
+        options.clients.append(KCAT.name)
     return options
 
 
@@ -274,7 +285,7 @@ def storage_flags():
 def installed(report, names):
     """Installs the clients and returns their commands. A failed installation is skipped, or with CI=true fails."""
     commands = {}
-    for kind in KINDS + OLD_KINDS:
+    for kind in ALL_KINDS:
         if kind.name in names:
             try:
                 commands[kind] = kind.install()

@@ -1,12 +1,17 @@
 """Runs the scenarios against one node of Apache Kafka and against the example broker.
 
 Prints the checks whose results differ. The arguments are those of tests/clients/run.
+
+With `--table` first, it runs the situations instead, and prints their table. Kafka's outcomes are the recorded ones,
+which `--record` renews.
 """
 
 import json
+import shutil
 import subprocess
 import sys
 
+import table
 from kinds import HERE, WORK
 
 KAFKA, EXAMPLE = "Apache Kafka", "the example broker"
@@ -17,6 +22,8 @@ KNOWN = HERE.parents[1] / "docs" / "broker.md"
 def main():
     arguments = sys.argv[1:]
     WORK.mkdir(exist_ok=True)
+    if arguments[:1] == ["--table"]:
+        return print_table(arguments[1:])
     kafka = outcomes(KAFKA, "--kafka", *arguments)
     # Scenarios that need the example broker are left out.
     scenarios = ["--only", ",".join(kafka)] if kafka else []
@@ -29,6 +36,18 @@ def main():
         print(f"\n{scenario}, {check}{' (known)' if is_known else ''}\n  {KAFKA}: {theirs}\n  {EXAMPLE}: {ours}")
     print(f"\n{unknown} differences that docs/{KNOWN.name} does not name")
     return 1 if unknown else 0
+
+
+def print_table(arguments: list[str]) -> int:
+    shutil.rmtree(table.RESULTS, ignore_errors=True)
+    arguments = ["--only", table.PREFIX, *arguments]
+    results = outcomes(KAFKA, "--kafka", *arguments) if "--record" in arguments else {}
+    results |= outcomes("the examples", *arguments)
+    print(f"\n{table.markdown()}")
+    failures = [(name, *check) for name, checks in results.items() for check in checks.items() if check[1]]
+    for scenario, check, detail in failures:
+        print(f"\nFAIL {scenario}, {check}: {detail}")
+    return 1 if failures else 0
 
 
 def outcomes(name, *arguments):

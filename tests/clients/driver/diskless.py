@@ -157,6 +157,9 @@ class Brokers:
         self.proxy.host_port = listen_port(process)
         return process
 
+    def has_logged(self, text: str) -> bool:
+        return text in self._log.read_text()
+
     def take_over(self, is_killed: bool) -> bool:
         """Starts a successor. Returns whether the previous owner has ended as it should."""
         previous, messages = self._owner, self._log.read_text().count("has taken over")

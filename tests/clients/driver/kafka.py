@@ -3,13 +3,14 @@
 import shutil
 import signal
 import time
+from pathlib import Path
 
 from kinds import SHORT_LIVED, java
 from ports import free_ports
 from process import Died, Process
 from programs import run
 
-START_SECONDS = 60
+START_SECONDS = 180
 PLUGIN = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
 # The flags of the example broker that have a Kafka property. Other flags, except --config, are ignored.
 PROPERTIES = {
@@ -21,18 +22,23 @@ PROPERTIES = {
 class KafkaNode:
     """Broker and controller in one process. Like an external broker it has no counters."""
 
-    def __init__(self, directory, log, *flags, options=SHORT_LIVED):
-        """Starts the node on an empty directory, with these JVM options."""
+    def __init__(self, directory, log, *flags, options=SHORT_LIVED, joining: tuple[int, str] | None = None):
+        """Starts the node on an empty directory, with these JVM options.
+
+        `joining` makes it only a broker, with that id and the controller at that address.
+        """
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         port, controller = free_ports(2)
         self.address = f"127.0.0.1:{port}"
         properties = directory / "server.properties"
-        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, flags).items())
-        properties.write_text("".join(lines))
+        values = configs(self.address, controller, directory, flags)
+        if joining:
+            values |= broker_configs(self.address, *joining)
+        properties.write_text("".join(f"{name}={value}\n" for name, value in values.items()))
         # Eligible leader replicas are of no use with one replica, and the example broker lacks the feature.
-        words = "--standalone", "--cluster-id=clients", "--feature=eligible.leader.replicas.version=0"
-        run(*java("kafka.tools.StorageTool", "format", *words, f"--config={properties}"))
+        quorum = () if joining else ("--standalone", "--feature=eligible.leader.replicas.version=0")
+        run(*java("kafka.tools.StorageTool", "format", "--cluster-id=clients", *quorum, f"--config={properties}"))
         self._command, self._log = java("kafka.Kafka", str(properties), options=options), log
         self.start()
 
@@ -60,6 +66,29 @@ class KafkaNode:
     def stop(self):
         """Stops the node, without checking its exit code."""
         self.process.signal(signal.SIGKILL)
+
+
+def start_controller(directory: Path, log: Path) -> str:
+    """Starts a node that is only a controller. Returns its address."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    overrides = (
+        "process.roles=controller",
+        f"listeners=CONTROLLER://{address}",
+        f"advertised.listeners=CONTROLLER://{address}",
+        f"controller.quorum.bootstrap.servers={address}",
+    )
+    KafkaNode(directory, log, *(f"--config={it}" for it in overrides))
+    return address
+
+
+def broker_configs(address: str, node_id: int, controller: str) -> dict[str, object]:
+    return {
+        "process.roles": "broker",
+        "node.id": node_id,
+        "listeners": f"PLAINTEXT://{address}",
+        "advertised.listeners": f"PLAINTEXT://{address}",
+        "controller.quorum.bootstrap.servers": controller,
+    }
 
 
 def configs(address, controller, directory, flags):

@@ -42,6 +42,13 @@ def java(program, *arguments, options=SHORT_LIVED, jars=JARS):
     return ["java", *options, *logging, "-cp", f"{jars}/*:{CLASSES}", program, *map(str, arguments)]
 
 
+def sibling(command: list[str], role: str) -> list[str]:
+    """Returns a client's command, with `client` replaced by the role in the program name."""
+    *start, last = command
+    path = Path(last)
+    return [*start, str(path.with_name(path.name.replace("client", role).replace("Client", role.title())))]
+
+
 @cache
 def _java():
     _run("mvn", "-B", "-q", "-f", "java/pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={JARS}")
@@ -91,6 +98,18 @@ def _kcat() -> list[str]:
 OWN_TESTS = WORK / "go" / "kgo.test"
 
 
+@cache
+def _go_applications() -> Path:
+    """Builds one program for the three clients in Go."""
+    program = WORK / "go" / "application"
+    run("go", "build", "-mod=readonly", "-o", str(program), "./application", directory=HERE / "go")
+    return program
+
+
+def _go_library(name: str) -> list[str]:
+    return ["env", f"LIBRARY={name}", str(_go_applications())]
+
+
 def _go():
     program = WORK / "go" / "client"
     run("go", "build", "-mod=readonly", "-o", str(program), ".", directory=HERE / "go")
@@ -105,16 +124,22 @@ def _go():
         "github.com/twmb/franz-go/pkg/kgo",
         directory=HERE / "go",
     )
-    return [str(program)]
+    *environment, _ = _go_library("franz-go")
+    return [*environment, str(program)]
 
 
-def _python(program):
+@cache
+def _python_environment() -> Path:
     environment = WORK / "python"
     python = environment / "bin" / "python"
     if not python.exists():
         _run(sys.executable, "-m", "venv", str(environment))
     _run(str(python), "-m", "pip", "install", "-q", "-r", "python/requirements.txt")
-    return [str(python), "-B", str(HERE / "python" / program)]
+    return python
+
+
+def _python(program):
+    return [str(_python_environment()), "-B", str(HERE / "python" / program)]
 
 
 JAVA = Kind("kafka-clients", "apache-kafka-java", "id", True, False, _java)
@@ -123,9 +148,15 @@ KAFKA_PYTHON = Kind("kafka-python", "kafka-python", "name", False, False, lambda
 CONFLUENT = Kind("confluent-kafka", "confluent-kafka-python", "", False, False, lambda: _python("confluent_client.py"))
 KINDS = [JAVA, FRANZ_GO, KAFKA_PYTHON, CONFLUENT]
 
-# These clients run only the scenario `compatibility`.
+# These clients run only the scenario `compatibility`, and kafkajs the situations too.
 JAVA_2_8 = Kind("kafka-clients-2.8", JAVA.software, "name", True, False, partial(_old_java, "2.8.2"))
 JAVA_3_7 = Kind("kafka-clients-3.7", JAVA.software, "id", True, False, partial(_old_java, "3.7.2"))
 KCAT = Kind("kcat", "librdkafka", "", False, False, _kcat)
 KAFKAJS = Kind("kafkajs", "", "", False, False, _kafkajs)
 OLD_KINDS = [JAVA_2_8, JAVA_3_7, KCAT, KAFKAJS]
+
+# These clients run only the situations.
+SARAMA = Kind("sarama", "sarama", "", False, False, partial(_go_library, "sarama"))
+KAFKA_GO = Kind("kafka-go", "", "", False, False, partial(_go_library, "kafka-go"))
+AIOKAFKA = Kind("aiokafka", "aiokafka", "", False, False, partial(_python, "aiokafka_application.py"))
+ALL_KINDS = [*KINDS, *OLD_KINDS, SARAMA, KAFKA_GO, AIOKAFKA]

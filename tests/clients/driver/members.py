@@ -2,9 +2,9 @@
 
 import time
 from collections import defaultdict
-from pathlib import Path
 
 from client import Client, difference
+from kinds import sibling
 
 # The polls per round. It bounds how long a member goes without polling.
 ROUND = 20
@@ -15,19 +15,12 @@ TIMEOUT_SECONDS = 60
 class Member(Client):
     def __init__(self, kind, command, group, protocol, address, log, configs):
         """`configs` are client configs, which only the Java client and confluent-kafka accept."""
-        super().__init__(kind, [*_program(command), group, protocol], address, log, *configs)
+        super().__init__(kind, [*sibling(command, "member"), group, protocol], address, log, *configs)
 
     def assignment(self):
         """The partitions that the member reports as assigned."""
         lines = self.do("assignment")
         return {(topic, int(partition)) for topic, partition in lines}
-
-
-def _program(command):
-    """Returns the member's command: the client's command, with `client` replaced by `member` in the program name."""
-    *start, last = command
-    path = Path(last)
-    return [*start, str(path.with_name(path.name.replace("client", "member").replace("Client", "Member")))]
 
 
 class Group:

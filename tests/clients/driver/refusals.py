@@ -7,7 +7,9 @@ import json
 import queue
 import re
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from enum import IntEnum
 from functools import partial
@@ -20,7 +22,7 @@ from broker import Broker
 from client import Batch, Client, Failed, difference
 from diskless import WAIT_SECONDS, Brokers, wait
 from hosts import PRODUCE, LossyProxy, directory
-from kafka import KafkaNode
+from kafka import start_controller
 from kinds import WORK, Kind
 from launcher import Launcher
 from ports import free_ports
@@ -34,6 +36,8 @@ RECORDS = 2 * PARTITIONS
 # A value above `batch.size` has a batch of its own. librdkafka pipelines only batches of few records.
 PADDING = "x" * 5000
 FILLER = "filler"
+# More than the queue of `diskless` holds.
+OVERFLOW_MB = 80
 LEADER, OTHER = 11, 12
 # The tagged field `current_leader` of a Produce response: its tag and size, a broker and an epoch.
 OTHER_AS_LEADER = re.compile(re.escape(pack(">bbi", 0, 9, OTHER)) + b".{4}", re.DOTALL)
@@ -59,6 +63,7 @@ class HoldingProxy(LossyProxy):
 
     def __init__(self) -> None:
         self.refusals: queue.Queue[int] = queue.Queue()
+        self.errors = 0
         self.is_open, self._connection = threading.Event(), threading.local()
         self.is_open.set()
         super().__init__(0)
@@ -69,6 +74,7 @@ class HoldingProxy(LossyProxy):
             return response
         # The first partition's error, in a flexible version: it follows the topic's id or name, and the index.
         (error,) = unpack_from(">h", response, 15 + (16 if version >= 13 else response[10]))
+        self.errors += bool(error)
         errors = getattr(self._connection, "errors", 0)
         if error and not self.is_open.is_set():
             self.refusals.put(error)
@@ -126,6 +132,19 @@ class Producers:
         self.refuse(f"{what} at the first batch", fault, error)
         self.refuse(f"{what} at a later batch", fault, error)
 
+    def refuse_unknown_topic(self, address: str) -> None:
+        @contextmanager
+        def unknown_topic() -> Iterator[None]:
+            for topic in self.topics:
+                stored.delete(address, topic)
+            yield
+            # `diskless` creates a topic when a client asks for it, with as many partitions.
+            for topic in self.topics:
+                stored.create(address, topic, partitions=PARTITIONS + 1, may_exist=True)
+
+        self.open("unknown", self.create)
+        self.refuse("an unknown topic", unknown_topic, Error.UNKNOWN_TOPIC_OR_PARTITION, Error.UNKNOWN_TOPIC_ID)
+
     def check(self, what: str) -> None:
         """`flush` fails if a record has expired."""
         for topic, client in self.topics.items():
@@ -180,18 +199,9 @@ def of_single_node(report: Report, node: ProxiedBroker, launcher: Launcher, kind
         stored.create(address, FILLER)
         await_room(address)
 
-    @contextmanager
-    def unknown_topic() -> Iterator[None]:
-        for topic in producers.topics:
-            admin.do("delete", topic)
-        yield
-        for topic in producers.topics:
-            producers.create(topic)
-
     producers.open("full", producers.create)
     producers.refuse_twice("full storage", full_storage, Error.KAFKA_STORAGE_ERROR)
-    producers.open("unknown", producers.create)
-    producers.refuse("an unknown topic", unknown_topic, Error.UNKNOWN_TOPIC_OR_PARTITION, Error.UNKNOWN_TOPIC_ID)
+    producers.refuse_unknown_topic(address)
     producers.close()
 
 
@@ -199,15 +209,8 @@ class Cluster(ProxiedBroker):
     """Kafka's controller and two example brokers. The proxy is in front of the one that the producers write to."""
 
     def __init__(self, program: Path, log: Path) -> None:
-        port, self._metrics_port = free_ports(2)
-        controller, data = f"127.0.0.1:{port}", Path(directory(WORK, "refusals"))
-        configs = (
-            "process.roles=controller",
-            f"listeners=CONTROLLER://{controller}",
-            f"advertised.listeners=CONTROLLER://{controller}",
-            f"controller.quorum.bootstrap.servers={controller}",
-        )
-        KafkaNode(data / "controller", log.with_suffix(".controller.log"), *(f"--config={it}" for it in configs))
+        (self._metrics_port,), data = free_ports(1), Path(directory(WORK, "refusals"))
+        controller = start_controller(data / "controller", log.with_suffix(".controller.log"))
 
         def flags(node_id: int) -> tuple[str, ...]:
             own = f"--id={node_id}", f"--data-dir={data / str(node_id)}"
@@ -273,21 +276,26 @@ def of_cluster(report: Report, cluster: Cluster, launcher: Launcher, kinds: Iter
 
 
 def of_diskless(report: Report, brokers: Brokers, launcher: Launcher, kinds: Iterable[Kind]) -> None:
-    """That broker creates a topic before it tells a client of it, and leads all partitions."""
+    """That broker leads all partitions, and its full queue refuses nothing."""
     producers, s3 = Producers(report, brokers.proxy, launcher, kinds), brokers.s3
     address = f"127.0.0.1:{brokers.proxy.host_port}"
     stored.create(address, FILLER)
 
-    @contextmanager
-    def full_queue() -> Iterator[None]:
-        s3.accepts_puts.clear()
-        fill(address)
-        yield
-        s3.accepts_puts.set()
-        await_room(address)
-
     producers.open("full", producers.create)
-    producers.refuse_twice("a full queue", full_queue, Error.NOT_ENOUGH_REPLICAS)
+    errors = brokers.proxy.errors
+    with ThreadPoolExecutor(OVERFLOW_MB) as threads:
+        s3.accepts_puts.clear()
+        fillers = [threads.submit(stored.probe, address, FILLER, 1_000_000) for _ in range(OVERFLOW_MB)]
+        try:
+            wait("the queue is full", lambda: brokers.has_logged('limit="queued_bytes_max"'))
+            producers.send()
+            time.sleep(1)
+        finally:
+            s3.accepts_puts.set()
+    producers.check("a full queue")
+    codes = {it.result() for it in fillers}
+    report.check("a full queue has refused nothing", codes == {0} and brokers.proxy.errors == errors, codes)
+    producers.refuse_unknown_topic(address)
     producers.open("failed", producers.create)
     for is_killed, what in ((False, "a write that is repeated"), (True, "a write with an unknown outcome")):
         with brokers.failing_write(is_killed):

@@ -3,7 +3,7 @@
 import socket
 import time
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 from struct import calcsize, pack, unpack_from
 from typing import NamedTuple
@@ -12,6 +12,8 @@ from client import Failed
 from hosts import PRODUCE, frame
 
 FETCH, METADATA, OFFSET_COMMIT, API_VERSIONS, CREATE_TOPICS, INIT_PRODUCER_ID = 1, 3, 8, 18, 19, 22
+DELETE_TOPICS, INCREMENTAL_ALTER_CONFIGS = 20, 44
+TOPIC_RESOURCE, TOPIC_ALREADY_EXISTS = 2, 36
 CODECS = "none", "gzip", "snappy", "lz4", "zstd"
 # Base offset, length, leader epoch, magic, CRC, attributes, last offset delta.
 BATCH_HEADER = ">qiibIhi"
@@ -29,14 +31,37 @@ class Topic(NamedTuple):
     partitions: int
 
 
-def create(address: str, topic: str, configs: dict[str, str] | None = None) -> None:
-    """Creates a topic of one partition."""
+def create(
+    address: str,
+    topic: str,
+    configs: dict[str, str] | None = None,
+    partitions: int = 1,
+    replicas: Sequence[int] = (),
+    may_exist: bool = False,
+) -> None:
+    """Creates a topic. With `replicas` it has one partition, on these brokers."""
     entries = [_string(name) + _string(value) for name, value in (configs or {}).items()]
-    body = pack(">i", 1) + _string(topic) + pack(">ihii", 1, 1, 0, len(entries)) + b"".join(entries)
+    if replicas:
+        placement = pack(f">ihiii{len(replicas)}i", -1, -1, 1, 0, len(replicas), *replicas)
+    else:
+        placement = pack(">ihi", partitions, 1, 0)
+    body = pack(">i", 1) + _string(topic) + placement + pack(">i", len(entries)) + b"".join(entries)
     body += pack(">i?", 30_000, False)
     (error,) = unpack_from(">h", _call(address, CREATE_TOPICS, 2, body), 8 + len(_string(topic)))
-    if error:
+    if error and not (may_exist and error == TOPIC_ALREADY_EXISTS):
         raise Failed(f"creating {topic}: error {error}")
+
+
+def delete(address: str, topic: str) -> None:
+    body = pack(">i", 1) + _string(topic) + pack(">i", 30_000)
+    if error := unpack_from(">h", _call(address, DELETE_TOPICS, 1, body), 8 + len(_string(topic)))[0]:
+        raise Failed(f"deleting {topic}: error {error}")
+
+
+def set_config(address: str, topic: str, name: str, value: str) -> None:
+    body = pack(">ib", 1, TOPIC_RESOURCE) + _string(topic) + pack(">i", 1) + _string(name) + b"\0" + _string(value)
+    if error := unpack_from(">h", _call(address, INCREMENTAL_ALTER_CONFIGS, 0, body + b"\0"), 8)[0]:
+        raise Failed(f"setting {name} of {topic}: error {error}")
 
 
 def log(address: str, topic: str, partition: int) -> bytes:
@@ -94,6 +119,11 @@ def init_producer(address: str, transactional_id: str) -> None:
 def produce(address: str, topic: str, batch: bytes) -> tuple[int, int]:
     """Writes a batch to partition 0. Returns the error code and the base offset."""
     return unpack_from(">hq", _exchange(address, _produce_request(topic, batch, acks=-1)), 12 + len(_string(topic)))
+
+
+def probe(address: str, topic: str, size: int = 1) -> int:
+    """Writes a record to partition 0. Returns the error code."""
+    return produce(address, topic, _batch(size))[0]
 
 
 def open_session(address: str) -> None:

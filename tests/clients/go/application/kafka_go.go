@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+)
+
+type kafkaGo struct {
+	broker string
+	writer *kafka.Writer
+}
+
+// newKafkaGo makes the writer as kafka-go's README does. Such a writer has `acks=0`.
+func newKafkaGo(broker, _ string) library {
+	return kafkaGo{broker, &kafka.Writer{Addr: kafka.TCP(broker)}}
+}
+
+func (client kafkaGo) send(topic string, records []record) {
+	messages := make([]kafka.Message, len(records))
+	for index, it := range records {
+		messages[index] = kafka.Message{Topic: topic, Key: it.key, Value: it.value}
+	}
+	err := client.writer.WriteMessages(context.Background(), messages...)
+	byRecord, isPartial := errors.AsType[kafka.WriteErrors](err)
+	for index, it := range records {
+		if isPartial {
+			reportDelivery(it.value, byRecord[index])
+		} else {
+			reportDelivery(it.value, err)
+		}
+	}
+}
+
+func (client kafkaGo) consume(topic string) {
+	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: []string{client.broker}, GroupID: topic, Topic: topic})
+	for {
+		// ReadMessage would drop a record whose commit fails.
+		read, err := reader.FetchMessage(context.Background())
+		if err == nil {
+			reportRead(read.Value)
+			err = reader.CommitMessages(context.Background(), read)
+		}
+		if err != nil {
+			reportError(err)
+			time.Sleep(time.Second)
+		}
+	}
+}
