@@ -68,7 +68,12 @@ impl Bucket {
         let expected = Duration::from_millis(usual_ms + object.len() as u64 / HEDGE_BYTES_PER_MS);
         let second = async {
             sleep(expected + HEDGE_DELAY).await;
-            self.put(path, object).await
+            let is_created = self.put(path, object).await?;
+            if !is_created {
+                // Some stores report a conflict with the first attempt, which must then go on.
+                self.objects.head(path).await?;
+            }
+            Ok::<_, object_store::Error>(is_created)
         };
         tokio::select! {
             biased;
@@ -82,14 +87,13 @@ impl Bucket {
         let start = Instant::now();
         let result =
             self.objects.put_opts(path, object.clone().into(), PutMode::Create.into()).await;
-        let is_created = match result {
-            Ok(_) => true,
-            Err(AlreadyExists { .. }) => false,
-            Err(error) => return Err(error),
-        };
+        if matches!(result, Err(AlreadyExists { .. })) {
+            return Ok(false);
+        }
+        result?;
         let elapsed_ms = start.elapsed().as_millis().try_into().unwrap_or(u32::MAX);
         self.last_put_ms.store(elapsed_ms.into(), Ordering::Relaxed);
-        Ok(is_created)
+        Ok(true)
     }
 
     pub(crate) async fn read(

@@ -22,8 +22,8 @@ const READ_BUFFER_BYTES: usize = 32 << 10;
 /// Each connection has this much memory of its own for requests other than `Produce`. So a heartbeat
 /// never waits for memory.
 const OWN_BYTES: usize = 64 << 10;
-/// How much of a stall each byte makes up for. So a client that sends 1 kB a second never stalls, however
-/// large its frame, and a trickle of single bytes does not keep the memory.
+/// How much of a stall each byte makes up for. So a client that sends 1 kB a second does not stall, and
+/// a trickle of single bytes does not keep the memory.
 const CREDIT_PER_BYTE: Duration = Duration::from_millis(1);
 /// For how long a client may stall within one frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);

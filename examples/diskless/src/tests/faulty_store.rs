@@ -36,6 +36,8 @@ pub(super) struct Behaviour {
     pub(super) fault_rate: f64,
     pub(super) is_down: bool,
     pub(super) ignores_conditions: bool,
+    /// Whether a put is refused, as if its name were taken by another that is under way.
+    pub(super) reports_conflicts: bool,
     pub(super) puts: usize,
     pub(super) gets: usize,
     /// The gets of a range, which only fetches make. `gets` includes them.
@@ -81,6 +83,7 @@ impl FaultyStore {
             fault_rate: 0.0,
             is_down: false,
             ignores_conditions: false,
+            reports_conflicts: false,
             puts: 0,
             gets: 0,
             range_gets: 0,
@@ -203,6 +206,9 @@ impl ObjectStore for FaultyStore {
         let bytes = Bytes::from(bytes);
         self.behaviour().puts += 1;
         self.behaviour().written_bytes += bytes.len();
+        if self.behaviour().reports_conflicts {
+            return Err(Error::AlreadyExists { path: path.to_string(), source: "conflict".into() });
+        }
         let options =
             if self.behaviour().ignores_conditions { PutMode::Overwrite.into() } else { options };
         let (store, path) = (self.clone(), path.clone());

@@ -334,3 +334,19 @@ fn a_put_that_hangs_gets_a_second_attempt_unless_all_are_slow() {
         assert_eq!(world.store.behaviour().puts, before + 1);
     });
 }
+
+#[test]
+fn a_conflict_of_the_second_attempt_does_not_end_the_first() {
+    run(0, async |world| {
+        let bucket = Bucket::new(Arc::new(world.store.clone()));
+        world.store.behaviour().latency = Duration::from_secs(8);
+        let conflict = async {
+            sleep(AT_ONCE).await;
+            world.store.behaviour().latency = Duration::from_millis(10);
+            world.store.behaviour().reports_conflicts = true;
+        };
+        let (created, ()) = tokio::join!(bucket.create("test/1".into(), "object".into()), conflict);
+        assert!(created.unwrap());
+        assert_eq!(world.store.behaviour().puts, 2);
+    });
+}
