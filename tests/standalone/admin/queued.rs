@@ -77,9 +77,10 @@ fn the_low_watermark_includes_a_deletion_that_is_queued() {
     let host = &mut Host::new(config());
     add(host, topic("orders", 1));
     host.produce("orders", 0, batch(&["a"; 10])).unwrap();
+    assert_eq!(low_watermark(&host.request(2, delete_records("orders", 0, 2))), Ok(2));
     let clients = [(); 4].map(|()| host.connect());
     host.hold_writes();
-    let pending = [(0, 8), (1, 3), (2, 9), (3, 8)]
+    let pending = [(0, 8), (1, 3), (2, 9), (3, 2)]
         .map(|(client, offset)| host.send(clients[client], 2, delete_records("orders", 0, offset)));
     assert!(!clients.iter().any(|it| host.has_response(*it)));
 

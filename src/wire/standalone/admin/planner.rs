@@ -109,15 +109,15 @@ impl<'a> Planner<'a> {
             let topic = self.logs.topics.0.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let log = &topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
             let offset = topic.log_config.deletion_offset(offset, log.high_watermark())?;
-            if offset <= log.start_offset() {
-                return Ok(log.start_offset());
-            }
             let partition = TopicIdPartition::new(id, index);
             // The response follows the queued changes, so the log starts there by then.
             let queued = self.planned.queued_start_offset(partition);
             if let Some(queued) = queued.filter(|queued| offset <= *queued) {
                 self.note_lookup(false);
                 return Ok(queued);
+            }
+            if offset <= log.start_offset() {
+                return Ok(log.start_offset());
             }
             self.check_queue().map_err(|(code, _)| code)?;
             self.changes.push(TopicChange::StartOffset { partition, offset });
