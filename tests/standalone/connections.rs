@@ -70,6 +70,18 @@ fn at_the_limit_the_connection_that_is_idle_longest_gives_way() {
 }
 
 #[test]
+fn a_connection_that_has_ended_frees_only_one_place() {
+    let mut host = with_two_places();
+    let [leaving, idle] = [host.connect(), host.connect()];
+    host.advance(30_000);
+    host.broker.disconnect(leaving);
+    host.broker.connect([127, 0, 0, 1].into()).unwrap();
+    try_connect(&mut host).unwrap();
+    assert!(host.is_closed(idle));
+    assert_eq!(host.broker.stats().connections, 2);
+}
+
+#[test]
 fn at_the_limit_a_silent_connection_gives_way_and_a_waiting_one_does_not() {
     let mut host = with_two_places();
     let [waiting, silent] = [host.connect(), host.connect()];

@@ -278,6 +278,36 @@ mod decompression {
     }
 
     #[test]
+    fn turns_reorder_neither_a_backlog_nor_the_requests_of_a_client_that_has_reconnected() {
+        const QUEUE_BYTES: usize = 1_000_000;
+        let packed = produce("orders", 0, packed_batch(32 << 20, 21));
+        for is_queue_full in [true, false] {
+            let mut config = config();
+            config.queued_bytes_max = QUEUE_BYTES;
+            let mut host = Host::with_orders(config);
+            let [first, filler] = [host.connect(), host.connect()];
+            host.hold_writes();
+            if is_queue_full {
+                host.send(
+                    filler,
+                    PRODUCE,
+                    produce("orders", 1, batch(&[&"v".repeat(QUEUE_BYTES)])),
+                );
+            }
+            for _ in 0..3 {
+                host.receive(first, PRODUCE, packed.clone());
+            }
+            if !is_queue_full {
+                host.broker.disconnect(first);
+            }
+            let second = host.broker.connect([127, 0, 0, 1].into()).unwrap();
+            let last = host.send(second, PRODUCE, produce("orders", 0, batch(&["last"])));
+            host.release();
+            assert_eq!(produced(&host.response(last)), Ok(3), "{is_queue_full}");
+        }
+    }
+
+    #[test]
     fn others_are_served_during_a_produce() {
         let (mut host, request) = with_packed_request();
         let response = call_overtaken(&mut host, PRODUCE, request);

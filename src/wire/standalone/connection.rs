@@ -85,7 +85,7 @@ pub(super) struct Connection {
     has_requests: bool,
     /// `None` if the host has made a call for it since the last poll.
     pub(super) last_activity: Option<Monotonic>,
-    is_disconnected: bool,
+    pub(super) is_disconnected: bool,
     /// Its entries in [`Connections`].
     is_runnable: bool,
     waits_for_memory: bool,
@@ -126,6 +126,8 @@ impl Connection {
 
     fn is_replaceable(&self, now: Monotonic) -> bool {
         let idle_ms = match &self.current {
+            // Its place is free already.
+            _ if self.is_disconnected => return false,
             Some(request) if request.is_waiting_fetch() => REPLACEABLE_FETCH_MS,
             _ if self.request_count() > 0 => return false,
             _ if self.has_requests => REPLACEABLE_IDLE_MS,
@@ -241,6 +243,10 @@ impl Connections {
                 connection.awaited = None;
             }
         }
+    }
+
+    pub(super) fn waits_for_turn(&self, id: ConnectionId) -> bool {
+        self.open.get(&id).and_then(Option::as_ref).is_some_and(|it| it.waits_for_turn)
     }
 
     pub(super) fn wait_for_turn(&mut self, connection: &mut Connection) {

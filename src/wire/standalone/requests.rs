@@ -271,6 +271,7 @@ impl Broker {
         loop {
             if self.codec.is_exhausted() {
                 self.connections.wait_for_turn(connection);
+                self.room.keep_place(connection, produce.arrival);
                 return false;
             }
             let Some((id, call)) = produce.blocked.take().or_else(|| produce.exchange.next_call())

@@ -12,6 +12,8 @@ pub(super) struct Arrival(u64);
 #[derive(Debug, Default)]
 pub(super) struct Room {
     last_arrival: Arrival,
+    /// The last request that had arrived while one waited for room.
+    backlog_end: Arrival,
     /// The connections whose next batch waits, each with the arrival of its request.
     waits: BTreeSet<(Arrival, ConnectionId)>,
     /// The array elements of the `Produce` requests that wait for their commit.
@@ -22,6 +24,20 @@ impl Room {
     pub(super) const fn next_arrival(&mut self) -> Arrival {
         self.last_arrival.0 += 1;
         self.last_arrival
+    }
+
+    /// Keeps a request's place while it waits for its turn at the codec. Only producers that have met no
+    /// full queue take turns with each other.
+    pub(super) fn keep_place(&mut self, connection: &mut Connection, arrival: Arrival) {
+        // The client's next connection must not overtake one that it has left.
+        if arrival <= self.backlog_end || connection.is_disconnected {
+            self.begin_wait(connection, arrival);
+        }
+    }
+
+    fn begin_wait(&mut self, connection: &mut Connection, arrival: Arrival) {
+        self.backlog_end = self.last_arrival;
+        reschedule(&mut self.waits, connection.id, &mut connection.room_wait, Some(arrival));
     }
 
     pub(super) fn end_wait(&mut self, connection: &mut Connection) {
@@ -51,15 +67,17 @@ impl Broker {
         if let Some(limit) = limit {
             self.limits.reached(limit, self.now);
         }
-        reschedule(&mut self.room.waits, connection.id, &mut connection.room_wait, Some(arrival));
+        self.room.begin_wait(connection, arrival);
         // Closing the connection as idle would drop requests whose client may not send them again.
         connection.last_activity = Some(self.now);
         false
     }
 
-    /// Takes the connection that has waited longest, if there is room.
+    /// Takes the connection that has waited longest, if there is room. One that also waits for its turn at
+    /// the codec runs with that turn.
     pub(super) fn next_for_room(&mut self) -> Option<ConnectionId> {
-        if self.room.waits.is_empty() || self.reached_queue_limit().is_some() {
+        let &(_, first) = self.room.waits.first()?;
+        if self.connections.waits_for_turn(first) || self.reached_queue_limit().is_some() {
             return None;
         }
         self.room.waits.pop_first().map(|(_, id)| id)
