@@ -13,6 +13,7 @@ use super::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceExchange, State, first_header};
 use crate::broker::EarlierBatches;
 use crate::error_code::ErrorCode;
 use crate::events::{error, info};
+use crate::metadata::TopicView;
 use crate::producer::{BatchSequence, Refusal, Refusals};
 use crate::time::Timestamp;
 use crate::wire::dispatch::Context;
@@ -139,7 +140,7 @@ impl ProduceOrder {
         }
         let mut batches = core::mem::take(&mut self.spare_batches);
         let mut exchange = ProduceExchange::inspecting(request, context, |it| {
-            list_batches(it, context, &mut batches)
+            list_batches(it, context, &mut batches);
         });
         if self.is_closed {
             exchange.close();
@@ -281,7 +282,7 @@ fn list_batches(topics: &[TopicProduceData], context: &Context<'_>, batches: &mu
     let hasher = FixedState::default();
     for (topic_index, data) in topics.iter().enumerate() {
         let name = if context.version() >= FIRST_VERSION_WITH_TOPIC_IDS {
-            context.image.topic_by_id(data.topic_id.into()).map(|it| it.name())
+            context.image.topic_by_id(data.topic_id.into()).map(TopicView::name)
         } else {
             Some(data.name.as_str())
         };
