@@ -152,7 +152,7 @@ fn waiting_producers_hold_up_no_heartbeat_commit_or_marker() {
     host.produce_as(producer, 0, "a").unwrap();
     host.request(TRANSACTIONS, producer.commit_offset("h", "orders", 0, 1));
     host.hold_writes();
-    let [busy, committer, stager, transactor] = [(); 4].map(|()| host.connect());
+    let [busy, committer, pipeline, transactor] = [(); 4].map(|()| host.connect());
     let backlog = produce("orders", 1, batch(&[&"v".repeat(QUEUE_BYTES)])).with_acks(0);
     for _ in 0..10 {
         host.send(busy, PRODUCE, backlog.clone());
@@ -160,7 +160,7 @@ fn waiting_producers_hold_up_no_heartbeat_commit_or_marker() {
     let response = host.request(1, heartbeat.with_member_epoch(epoch));
     assert_eq!(error(response.error_code), ErrorCode::None);
     let commit = host.send(committer, OFFSET_COMMIT, offset_commit("g", "orders", 0, 5));
-    let staged = host.send(stager, TRANSACTIONS, producer.commit_offset("h", "orders", 0, 2));
+    let staged = host.send(pipeline, TRANSACTIONS, producer.commit_offset("h", "orders", 0, 2));
     let end = host.send(transactor, TRANSACTIONS, producer.end(true));
     // The writes of the first batch, of the commits, and of the markers.
     for _ in 0..3 {
@@ -178,13 +178,13 @@ fn a_batch_that_waits_beyond_its_verification_leaves_no_transaction_open() {
     let mut host = with_small_queue(config());
     let producer = host.start_producer(Some("t"));
     host.hold_writes();
-    let [client, busy, aborter] = [(); 3].map(|()| host.connect());
+    let [client, busy, control] = [(); 3].map(|()| host.connect());
     // The queue fills while the coordinator adds the partition.
     let late = host.send(client, PRODUCE, producer.produce("orders", 0, 0, "late"));
     host.send(busy, PRODUCE, produce("orders", 1, batch(&["filler"])));
     host.release_one(0);
     assert!(!host.has_response(client));
-    let aborted = host.send(aborter, TRANSACTIONS, producer.end(false));
+    let aborted = host.send(control, TRANSACTIONS, producer.end(false));
     host.release();
     assert_eq!(host.response(aborted).error_code, 0);
     // The batch is either before the marker, or rejected.

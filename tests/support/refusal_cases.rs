@@ -164,7 +164,7 @@ pub(crate) fn first_batch_too_large<B: Broker>() {
         let mut run = Run::<B>::new(library);
         run.queue(6, library == Library::Librdkafka);
         (0..2).for_each(|_| run.queue(1, false));
-        run.assert_goes_on(&[], &Vec::from_iter(first_stored..8));
+        run.assert_goes_on(&[], &(first_stored..8).collect::<Vec<_>>());
     }
 }
 

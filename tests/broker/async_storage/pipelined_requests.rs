@@ -529,7 +529,7 @@ fn apply(event: Event, host: &mut Host, clients: &mut [Client]) {
         Event::Send(index, count) => {
             let client = &mut clients[index];
             let sent = core::iter::from_fn(|| client.producer.next_request(&[Some(BROKER)], now));
-            for (_, attempts) in Vec::from_iter(sent.take(count)) {
+            for (_, attempts) in sent.take(count).collect::<Vec<_>>() {
                 client.requests.push_back((client.topic_id, client.encode(index, &attempts[0])));
             }
         }
