@@ -1,7 +1,8 @@
 //! Checkpoints: when one is due, its encoding in steps, and its decoding.
 //!
-//! A checkpoint has the topics and the index as they were at its number. Its logs are taken later, one
-//! after the other, so they may have batches of later writes. It is stored only after those writes.
+//! A checkpoint has the topics and the index as they were at its number. Its logs and the topics' configs
+//! are taken later, one after the other, so they may have batches and changes of later writes. It is stored
+//! only after those writes.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -16,12 +16,17 @@
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
+//!             | 4, topic id, [config, value]
 //! rows:       [new topic: int8, topic id if new, and partition, write, position, size,
 //!             base offset, offsets and time, each less that of the row before]
 //! ```
 //!
 //! Only a write has a body: its record batches, as Kafka stores them. The header has what their own
-//! checksums do not cover. [`version_1`](super::version_1) reads the format before this one.
+//! checksums do not cover.
+//!
+//! This is version 3. It only adds to version 2, which lacks the change 4, so the same code reads both.
+//! [`version_1`](super::version_1) reads the format before these. A broker gives its own version to each
+//! object, also to its fence. A broker of an earlier release can therefore replay nothing beyond that fence.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -41,7 +46,7 @@ use crate::metadata::ImageError;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
 const MAGIC: &[u8; 4] = b"KCDL";
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 const CHECKSUM_POSITION: usize = 6;
 const LENGTH_POSITION: usize = 10;
 
@@ -211,6 +216,7 @@ impl Sealer {
 pub(super) enum Opened<'a> {
     /// The body follows the header, which has no length.
     Version1(Reader<'a>),
+    /// Version 2 or later.
     Version2 {
         header: Reader<'a>,
         body: &'a [u8],
@@ -226,9 +232,9 @@ pub(super) fn open(object: Object, bytes: &[u8]) -> Result<Opened<'_>, Damage> {
     if version == 1 {
         ensure(checksum == crc32c(&[checked]), "its checksum is wrong")?;
         return Ok(Opened::Version1(*reader));
-    } else if version != VERSION {
+    } else if !(2..=VERSION).contains(&version) {
         let reason =
-            format!("it has the format version {version}, and this broker reads {VERSION}");
+            format!("it has the format version {version}, and this broker reads 1 to {VERSION}");
         return Err(Damage { reason, is_newer: version > VERSION });
     }
     let length = reader.array("length")?;
@@ -322,6 +328,26 @@ pub(super) enum TopicChange {
         partition: TopicIdPartition,
         offset: i64,
     },
+    /// Replaces all configs. A replay may repeat it, since a checkpoint can have those of a later write.
+    Configs {
+        id: TopicId,
+        configs: BTreeMap<String, String>,
+    },
+}
+
+fn put_configs(configs: &BTreeMap<String, String>, out: &mut Vec<u8>) {
+    put_compact_count(Some(configs.len()), out);
+    for (name, value) in configs {
+        put_compact_string(Some(name), out);
+        put_compact_string(Some(value), out);
+    }
+}
+
+fn configs(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Damage> {
+    let config = |reader: &mut Reader<'_>| {
+        Ok((reader.compact_string("config")?.into(), reader.compact_string("value")?.into()))
+    };
+    Ok(array(reader, config)?.into_iter().collect())
 }
 
 impl TopicChange {
@@ -332,11 +358,7 @@ impl TopicChange {
                 out.extend(id.as_bytes());
                 put_compact_string(Some(name), out);
                 put_varlong((*partitions).into(), out);
-                put_compact_count(Some(configs.len()), out);
-                for (name, value) in configs {
-                    put_compact_string(Some(name), out);
-                    put_compact_string(Some(value), out);
-                }
+                put_configs(configs, out);
             }
             Self::AddPartitions { id, partitions } => {
                 out.push(1);
@@ -352,23 +374,26 @@ impl TopicChange {
                 put_partition(*partition, out);
                 put_varlong(*offset, out);
             }
+            Self::Configs { id, configs } => {
+                out.push(4);
+                out.extend(id.as_bytes());
+                put_configs(configs, out);
+            }
         }
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
-        let config = |reader: &mut Reader<'_>| {
-            Ok((reader.compact_string("config")?.into(), reader.compact_string("value")?.into()))
-        };
         Ok(match reader.int8("change")? {
             0 => Self::Create {
                 id: topic_id(reader)?,
                 name: reader.compact_string("topic")?.into(),
                 partitions: number(reader)?,
-                configs: array(reader, config)?.into_iter().collect(),
+                configs: configs(reader)?,
             },
             1 => Self::AddPartitions { id: topic_id(reader)?, partitions: number(reader)? },
             2 => Self::Delete { id: topic_id(reader)? },
             3 => Self::StartOffset { partition: partition(reader)?, offset: number(reader)? },
+            4 => Self::Configs { id: topic_id(reader)?, configs: configs(reader)? },
             _ => return Err("it has an unknown kind of change".into()),
         })
     }

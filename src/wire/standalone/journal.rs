@@ -252,6 +252,12 @@ impl Broker {
                 self.mark_changed(partition, Change::Unspecified);
                 self.logs.apply(change)?
             }
+            TopicChange::Configs { id, ref configs } => {
+                if let Some(topic) = self.logs.topics.0.get(&id) {
+                    info!(topic = %topic.name, ?configs, "the configs of a topic were changed");
+                }
+                self.logs.apply(change)?
+            }
         };
         self.image_changed(&changes);
         Ok(())

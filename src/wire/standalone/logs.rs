@@ -38,7 +38,7 @@ pub(super) struct Partition {
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) name: TopicName,
-    /// The configs that the topic was created with.
+    /// The configs that are set for this topic.
     pub(super) configs: BTreeMap<String, String>,
     pub(super) validator: LogValidator,
     pub(super) log_config: LogConfig,
@@ -128,7 +128,7 @@ impl Logs {
         }
     }
 
-    /// The effective configs of a topic that was created with `configs`.
+    /// The effective configs of a topic for which `configs` are set.
     pub(super) fn topic_config(&self, configs: &BTreeMap<String, String>) -> TopicConfig {
         TopicConfig::restore(as_pairs(configs), |it| self.topic_defaults.get(it.name).cloned())
     }
@@ -173,6 +173,14 @@ impl Logs {
                 index.remove_below(offset, |it| {
                     self.objects.remove_batch(it.write, self.next_write);
                 });
+                return Ok(ImageChanges::default());
+            }
+            TopicChange::Configs { id, configs } => {
+                let config = self.topic_config(&configs);
+                let topic = self.topics.0.get_mut(&id).ok_or(UNKNOWN_PARTITION)?;
+                topic.validator = LogValidator::from(&config);
+                topic.log_config = config.log_config();
+                topic.configs = configs;
                 return Ok(ImageChanges::default());
             }
         }
