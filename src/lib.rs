@@ -215,7 +215,7 @@ pub use transaction_version::TransactionVersion;
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-/// The loop in the guide to embedding compiles.
+/// The loop in the guide to a whole broker compiles.
 #[cfg(all(doctest, feature = "wire"))]
-#[doc = include_str!("../docs/embedding.md")]
-struct Embedding;
+#[doc = include_str!("../docs/whole-broker.md")]
+struct WholeBrokerGuide;
