@@ -13,12 +13,13 @@ use kafka_coordination::wire::bytes::{Buf, Bytes};
 use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, ConnectionId, Import, Output, StorageRequest, StorageResponse,
 };
-use kafka_coordination::{Clock, SeededRandom, SystemClock, TopicPartition};
+use kafka_coordination::{Clock, Random, SystemClock, TopicPartition};
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::time::Duration;
@@ -176,6 +177,17 @@ fn import_partition_files(directory: &Path) -> Result<Vec<(String, Bytes)>> {
     Ok(import.finish()?)
 }
 
+/// Numbers that differ at each start, and that clients cannot predict: the hashes of a counter under a random
+/// key. With the crate `rand`, pass `rand::make_rng::<StdRng>()` instead.
+struct KeyedCounter(RandomState, u64);
+
+impl Random for KeyedCounter {
+    fn below(&mut self, bound: NonZeroU32) -> u32 {
+        self.1 += 1;
+        u32::try_from(self.0.hash_one(self.1) % u64::from(bound.get())).unwrap_or_default()
+    }
+}
+
 /// What the lock protects.
 struct Host {
     broker: Broker,
@@ -298,8 +310,7 @@ fn main() -> Result<()> {
     config.ignores_replication_factor = true;
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
-    // With untrusted clients, use a cryptographically secure generator.
-    let broker = Broker::new(config, SeededRandom::new(RandomState::new().hash_one(0)))?;
+    let broker = Broker::new(config, KeyedCounter(RandomState::new(), 0))?;
     let store = directory.map(Store::open).transpose()?.unwrap_or_default();
     let mut host = Host { broker, store, clock: SystemClock::new(), clients: HashMap::new() };
     host.poll()?;

@@ -72,6 +72,12 @@ impl WarningInterval {
         }
         is_due
     }
+
+    /// When the warning may be logged again, if it has been logged.
+    #[cfg(feature = "wire")]
+    pub(crate) fn end(self) -> Option<Monotonic> {
+        self.0.map(|last| last.saturating_add(Self::MS))
+    }
 }
 
 /// The value of a `%` field. Call it directly for a value in an `Option`.

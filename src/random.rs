@@ -7,7 +7,8 @@ use rand_core::{Rng, TryRng, utils};
 /// A source of random numbers that the host injects.
 ///
 /// Every [`rand_core`] 0.10 generator implements it, and so does a `&mut` to such a generator: a
-/// broker passes `&mut rand::rng()` of the crate `rand` 0.10. Numbers that peers must not guess,
+/// broker passes `&mut rand::rng()` of the crate `rand` 0.10, or `rand::make_rng::<StdRng>()` to a
+/// type that keeps its generator. Numbers that peers must not guess,
 /// such as fetch session ids, need such a cryptographically secure generator. Tests and examples
 /// pass [`SeededRandom`], or implement the trait to return scripted values:
 ///

@@ -9,18 +9,27 @@ use crate::events::info;
 
 type Allows<'a> = &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync);
 
-/// Decides whether the client of a request may perform an operation. `None` allows everything.
+/// Decides whether the client of a request may perform an operation.
 #[derive(Clone, Copy)]
-pub(super) struct Hook<'a>(pub(super) Option<Allows<'a>>);
+pub(super) struct Hook<'a> {
+    /// `None` allows everything.
+    pub(super) allows: Option<Allows<'a>>,
+    /// The number of the client's connection, if one call of the host serves several.
+    pub(super) connection: Option<u64>,
+}
 
-impl Hook<'_> {
+impl<'a> Hook<'a> {
+    pub(super) const fn new(allows: Option<Allows<'a>>) -> Self {
+        Self { allows, connection: None }
+    }
+
     pub(super) const fn is_some(self) -> bool {
-        self.0.is_some()
+        self.allows.is_some()
     }
 
     /// Decides without an event: for an entry that a list omits, or the first of two alternatives.
     pub(super) fn allows(self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.is_none_or(|allows| allows(operation, resource))
+        self.allows.is_none_or(|allows| allows(operation, resource))
     }
 
     /// Decides, and turns a denial into an event and the error code of the resource's type.
@@ -32,7 +41,7 @@ impl Hook<'_> {
         if self.allows(operation, resource) {
             return Ok(());
         }
-        info!(?operation, ?resource, "an operation was denied");
+        info!(?operation, ?resource, connection = self.connection, "an operation was denied");
         Err(match resource {
             Resource::Cluster | Resource::AnyTopic => ErrorCode::ClusterAuthorizationFailed,
             Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,

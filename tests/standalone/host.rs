@@ -11,7 +11,7 @@ use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, BrokerError, ConnectionId, Output, StorageId, StorageRequest,
     StorageResponse,
 };
-use kafka_coordination::{Clock, ManualClock, SeededRandom, Timestamp};
+use kafka_coordination::{Clock, ErrorCode, ManualClock, SeededRandom, Timestamp};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::marker::PhantomData;
 
@@ -98,6 +98,8 @@ pub(crate) struct Host {
     /// All storage requests, until a test clears them.
     pub(crate) requests: Vec<StorageRequest>,
     pub(crate) is_ready: bool,
+    /// The requests of the host's own APIs, until a test takes them.
+    pub(crate) own_requests: VecDeque<(ConnectionId, Bytes)>,
     /// The responses that each connection has not taken.
     responses: BTreeMap<ConnectionId, VecDeque<Bytes>>,
     closed: BTreeSet<ConnectionId>,
@@ -132,6 +134,7 @@ impl Host {
             held: VecDeque::new(),
             requests: Vec::new(),
             is_ready: false,
+            own_requests: VecDeque::new(),
             responses: BTreeMap::new(),
             closed: BTreeSet::new(),
             last_id: 0,
@@ -195,6 +198,9 @@ impl Host {
                 } else {
                     self.broker.complete(id, execute(&mut self.store, &request)).unwrap();
                 }
+            }
+            Output::Request { connection, frame, .. } => {
+                self.own_requests.push_back((connection, frame));
             }
             other => panic!("{other:?}"),
         }
@@ -278,6 +284,20 @@ impl Host {
     ) -> Pending<R::Response> {
         self.last_id += 1;
         self.broker.receive(connection, frame(version, self.last_id, request)).unwrap();
+        Pending { connection, version, id: self.last_id, response: PhantomData }
+    }
+
+    /// Refuses a request, and polls.
+    pub(crate) fn refuse<R: Request + Into<RequestKind>>(
+        &mut self,
+        connection: ConnectionId,
+        version: i16,
+        request: R,
+        error: ErrorCode,
+    ) -> Pending<R::Response> {
+        self.last_id += 1;
+        self.broker.refuse(connection, frame(version, self.last_id, request), error).unwrap();
+        self.poll();
         Pending { connection, version, id: self.last_id, response: PhantomData }
     }
 

@@ -27,11 +27,13 @@ mod fairness;
 mod fetches;
 mod frames;
 mod host;
+mod host_refusals;
 #[allow(dead_code, reason = "other simulations use the rest")]
 #[path = "../support/idempotent_producer.rs"]
 mod idempotent_producer;
 mod import;
 mod limits;
+mod logins;
 mod lookups;
 mod mutations;
 mod order;
@@ -45,6 +47,7 @@ mod retention;
 #[path = "../support/seed.rs"]
 mod seed;
 mod simulation;
+mod stalls;
 mod takeovers;
 mod timeouts;
 mod topic_client;

@@ -7,20 +7,23 @@ use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
 use kafka_coordination::wire::standalone::ConnectionId;
 use kafka_coordination::{ErrorCode, TopicId};
 
-struct Standalone {
+/// With `BY_HOST`, a pause is one of the host, which refuses the requests.
+struct Standalone<const BY_HOST: bool = false> {
     host: Host,
     client: ConnectionId,
     deleted_values: Vec<String>,
+    /// The error with which the host refuses each request.
+    refusal: Option<ErrorCode>,
 }
 
-impl Default for Standalone {
+impl<const BY_HOST: bool> Default for Standalone<BY_HOST> {
     fn default() -> Self {
         let mut host = Host::new(config());
-        Self { client: host.connect(), host, deleted_values: Vec::new() }
+        Self { client: host.connect(), host, deleted_values: Vec::new(), refusal: None }
     }
 }
 
-impl Broker for Standalone {
+impl<const BY_HOST: bool> Broker for Standalone<BY_HOST> {
     fn create_topic(&mut self) -> TopicId {
         self.host.add_topic(TOPIC, 1, &[("max.message.bytes", &MAX_MESSAGE_BYTES.to_string())]);
         self.host.request(12, metadata(TOPIC)).topics[0].topic_id.into()
@@ -33,11 +36,17 @@ impl Broker for Standalone {
 
     /// This broker leads each partition that it has.
     fn pause(&mut self) {
-        self.delete_topic();
+        if BY_HOST {
+            self.refusal = Some(ErrorCode::NotEnoughReplicas);
+        } else {
+            self.delete_topic();
+        }
     }
 
     fn resume(&mut self) {
-        self.create_topic();
+        if self.refusal.take().is_none() {
+            self.create_topic();
+        }
     }
 
     fn advance(&mut self, ms: i64) {
@@ -45,7 +54,11 @@ impl Broker for Standalone {
     }
 
     fn produce(&mut self, version: i16, request: ProduceRequest) -> ErrorCode {
-        produced(&self.host.call(self.client, version, request)).err().unwrap_or(ErrorCode::None)
+        let pending = match self.refusal {
+            Some(error) => self.host.refuse(self.client, version, request, error),
+            None => self.host.send(self.client, version, request),
+        };
+        produced(&self.host.response(pending)).err().unwrap_or(ErrorCode::None)
     }
 
     fn values(&mut self) -> Vec<String> {
@@ -56,11 +69,13 @@ impl Broker for Standalone {
 #[test]
 fn java_goes_on_after_a_refused_batch_has_expired() {
     refusal_cases::expired_batch::<Standalone>();
+    refusal_cases::expired_batch::<Standalone<true>>();
 }
 
 #[test]
 fn librdkafka_goes_on_after_it_has_purged_a_refused_batch() {
     refusal_cases::purged_batch::<Standalone>();
+    refusal_cases::purged_batch::<Standalone<true>>();
 }
 
 #[test]
@@ -76,6 +91,7 @@ fn no_batch_overtakes_a_first_one_that_is_split() {
 #[test]
 fn no_batch_with_a_new_topic_id_overtakes_one_with_the_old() {
     refusal_cases::new_topic_id::<Standalone>();
+    refusal_cases::new_topic_id::<Standalone<true>>();
 }
 
 #[test]

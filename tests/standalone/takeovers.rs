@@ -60,6 +60,80 @@ fn a_load_starts_again_if_the_running_broker_has_deleted_the_name_of_its_fence()
 }
 
 #[test]
+fn two_brokers_with_one_seed_and_one_clock_get_different_epochs() {
+    let store = Host::with_orders(config()).store;
+    let [mut first, mut second] = [(); 2].map(|()| Host::unloaded(config(), store.clone()));
+    for host in [&mut first, &mut second] {
+        host.hold_writes();
+        host.poll();
+    }
+    assert_eq!(first.held[0].1, second.held[0].1, "the fences differ");
+    first.release();
+    second.store = first.store.clone();
+    second.release();
+    assert_ne!(first.start_producer(None).id, second.start_producer(None).id);
+    first.store = second.store;
+    let client = first.connect();
+    first.receive(client, PRODUCE, produce("orders", 0, batch(&["a"])));
+    assert_eq!(first.try_poll(), Err(BrokerError::Fenced));
+}
+
+#[test]
+fn the_fences_of_one_seed_differ_by_the_time_of_the_start() {
+    let store = Host::with_orders(config()).store;
+    let [first, second] = [0, 1].map(|delay_ms| {
+        let mut host = Host::unloaded(config(), store.clone());
+        host.clock.advance(delay_ms);
+        host.hold_writes();
+        host.poll();
+        host.held.pop_front().unwrap().1
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
+fn a_load_ends_on_a_storage_that_reports_a_conflict_with_each_of_its_own_retries() {
+    let mut host = Host::unloaded(config(), Store::new());
+    host.hold_writes();
+    host.poll();
+    for _ in 0..5 {
+        let Some((id, request)) = host.held.pop_front() else { break };
+        execute(&mut host.store, &request);
+        host.broker.complete(id, StorageResponse::AlreadyExists).unwrap();
+        host.poll();
+    }
+    assert!(host.is_ready);
+}
+
+#[test]
+fn a_former_broker_without_writes_stops_at_its_next_check_of_the_fence() {
+    let mut config = config();
+    config.fence_check_interval_ms = Some(5_000);
+    let mut old = Host::with_orders(config.clone());
+    old.advance(60_000);
+    assert_eq!(old.requests.len(), 12);
+    old.store = Host::open(config, old.store.clone()).unwrap().store;
+    assert_eq!(old.try_advance(4_999), Ok(()));
+    assert_eq!(old.try_advance(1), Err(BrokerError::Fenced));
+}
+
+#[test]
+fn a_check_of_the_fence_that_fails_or_finds_the_brokers_own_write_changes_nothing() {
+    let mut config = config();
+    config.fence_check_interval_ms = Some(5_000);
+    let mut host = Host::with_orders(config);
+    host.holds = |it| matches!(it, StorageRequest::Read { .. });
+    host.advance(5_000);
+    host.fail_held().unwrap();
+    host.advance(20_000);
+    assert_eq!(host.held.len(), 1);
+    assert_eq!(host.produce("orders", 0, batch(&["a"])), Ok(0));
+    assert!(matches!(execute(&mut host.store, &host.held[0].1), StorageResponse::Bytes(_)));
+    host.release();
+    assert_eq!(host.produce("orders", 0, batch(&["b"])), Ok(1));
+}
+
+#[test]
 fn a_write_is_repeated_for_as_long_as_it_fails_and_is_stored_once() {
     for has_taken_effect in [false, true] {
         let mut host = Host::with_orders(config());

@@ -347,6 +347,16 @@ impl GroupConfig {
         self
     }
 
+    /// Whether streams groups or share groups are enabled.
+    #[cfg(feature = "wire")]
+    pub(crate) const fn enables_other_group_types(&self) -> bool {
+        #[cfg(feature = "share")]
+        if self.share.is_some() {
+            return true;
+        }
+        self.streams_groups().is_some()
+    }
+
     /// Runs Kafka's startup checks, and checks that no limit is 0. With an invalid config the
     /// coordinator does not panic, but may reject or remove members spuriously.
     ///

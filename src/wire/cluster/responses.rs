@@ -63,7 +63,7 @@ impl<'a> ClusterView<'a> {
             auto_create_topics: true,
             partitions_max: 2_000,
             coordinator_partitions: CoordinatorPartitions::default(),
-            authorizer: Hook(None),
+            authorizer: Hook::new(None),
         }
     }
 
@@ -85,7 +85,7 @@ impl<'a> ClusterView<'a> {
         self,
         authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
     ) -> Self {
-        Self { authorizer: Hook(Some(authorizer)), ..self }
+        Self { authorizer: Hook::new(Some(authorizer)), ..self }
     }
 
     /// The response to `Metadata`, and the topics that the broker should ask the controller to

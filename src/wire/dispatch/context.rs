@@ -63,7 +63,7 @@ impl<'a> Context<'a> {
             transaction_partitions,
             #[cfg(feature = "share")]
             share_partitions: None,
-            authorizer: Hook(None),
+            authorizer: Hook::new(None),
             is_valid_regex: &|_| false,
             compile_id_pattern: &|_| None,
             #[cfg(feature = "cluster")]
@@ -82,7 +82,7 @@ impl<'a> Context<'a> {
         self,
         authorizer: &'a (dyn Fn(Operation, Resource<'_>) -> bool + Sync),
     ) -> Self {
-        Self { authorizer: Hook(Some(authorizer)), ..self }
+        Self { authorizer: Hook::new(Some(authorizer)), ..self }
     }
 
     /// Serves the APIs of share coordinators, and their key type in `FindCoordinator`. `count` is the
@@ -117,6 +117,12 @@ impl<'a> Context<'a> {
     #[must_use]
     pub const fn with_leader_hints(self, image: &'a ClusterImage, listener: &'a str) -> Self {
         Self { leaders: Some(image.on_listener(listener)), ..self }
+    }
+
+    /// Names the client's connection in the events of the authorizer that is set.
+    pub(in crate::wire) const fn on_connection(mut self, connection: u64) -> Self {
+        self.authorizer.connection = Some(connection);
+        self
     }
 
     /// Identifies the request, so that a reply to another request's call is recognized.

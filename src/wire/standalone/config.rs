@@ -4,13 +4,16 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
+use kafka_protocol::messages::ApiKey;
 
 use super::BrokerError;
 use super::codec::check_compression;
 use super::format::MAX_WRITES_IN_FLIGHT;
 use super::logs::MAX_PARTITIONS;
+use crate::events::warn;
 use crate::fetch::{CacheConfig, ChangeTracking};
 use crate::group::GroupConfig;
 use crate::log::TopicConfig;
@@ -38,6 +41,19 @@ pub struct BrokerConfig {
     /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
     pub topic_defaults: BTreeMap<String, String>,
     regex_compiler: Option<RegexCompiler>,
+    /// The APIs and versions that the host serves, such as `SaslHandshake`. None by default.
+    ///
+    /// `ApiVersions` advertises them, and each such request comes back as an
+    /// [`Output::Request`](super::Output::Request). An API here replaces the broker's own, also one that a
+    /// later release adds. It must not be `Produce` or `ApiVersions`. **The broker checks neither a login
+    /// nor any rights for these requests.**
+    pub host_apis: Vec<(ApiKey, RangeInclusive<i16>)>,
+    /// Whether a connection needs an authorizer, from [`set_authorizer`](super::Broker::set_authorizer) or
+    /// [`connect_with_authorizer`](super::Broker::connect_with_authorizer). False by default.
+    ///
+    /// A request that arrives before that closes its connection at once, unless it is `ApiVersions` or one
+    /// of the [`host_apis`](Self::host_apis).
+    pub requires_login: bool,
 
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
     ///
@@ -82,6 +98,9 @@ pub struct BrokerConfig {
     pub checkpoint_writes: u64,
     /// How often retention is applied: `log.retention.check.interval.ms`. Five minutes by default.
     pub retention_check_interval_ms: i64,
+    /// How often the broker reads the storage to learn of a [takeover](super#takeovers). Never by default.
+    /// A former broker without this check serves its old state until its next write.
+    pub fence_check_interval_ms: Option<i64>,
 
     /// The config of the group coordinator. The broker sets the hash seed, here and in the other configs.
     pub groups: GroupConfig,
@@ -116,6 +135,8 @@ impl BrokerConfig {
             ignores_replication_factor: false,
             topic_defaults: BTreeMap::new(),
             regex_compiler: None,
+            host_apis: Vec::new(),
+            requires_login: false,
             partitions_max: 100_000,
             connections_max: 10_000,
             connection_idle_ms: 600_000,
@@ -127,6 +148,7 @@ impl BrokerConfig {
             write_interval_ms: 0,
             checkpoint_writes: 200,
             retention_check_interval_ms: 300_000,
+            fence_check_interval_ms: None,
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),
             producers: ProducerConfig::default().with_producers_max(100_000).unwrap_or_default(),
@@ -159,8 +181,8 @@ impl BrokerConfig {
     /// # Errors
     /// [`BrokerError::Config`], for the first invalid value.
     pub fn validate(&self) -> Result<(), BrokerError> {
-        check("advertised_host", self.advertised_host.len(), 1..=i16::MAX.unsigned_abs().into())?;
-        check("advertised_port", self.advertised_port, 1..=u16::MAX)?;
+        check_address(&self.advertised_host, self.advertised_port)?;
+        self.check_host_apis().map_err(invalid("host_apis"))?;
         check("partitions_max", self.partitions_max, 1..=MAX_PARTITIONS)?;
         let partitions_max = self.partitions_max.try_into().unwrap_or(i32::MAX);
         check("default_partitions", self.default_partitions, 1..=partitions_max)?;
@@ -174,6 +196,7 @@ impl BrokerConfig {
         check("write_interval_ms", self.write_interval_ms, 0..=60_000)?;
         check("checkpoint_writes", self.checkpoint_writes, 1..=u64::MAX)?;
         check("retention_check_interval_ms", self.retention_check_interval_ms, 1..=i64::MAX)?;
+        check("fence_check_interval_ms", self.fence_check_interval_ms.unwrap_or(1), 1..=i64::MAX)?;
         let defaults = TopicConfig::new(as_pairs(&self.topic_defaults), |_| None);
         let defaults = defaults.map_err(invalid("topic_defaults"))?;
         check_compression(&defaults).map_err(invalid("topic_defaults"))?;
@@ -183,8 +206,32 @@ impl BrokerConfig {
         self.fetch_sessions.validate().map_err(invalid("fetch_sessions"))
     }
 
+    fn check_host_apis(&self) -> Result<(), String> {
+        for (index, (key, versions)) in self.host_apis.iter().enumerate() {
+            // The broker must see each batch of a producer, or it could store them out of order.
+            if matches!(key, ApiKey::Produce | ApiKey::ApiVersions) {
+                return Err(format!("only the broker can serve {key:?}"));
+            } else if versions.is_empty() || *versions.start() < 0 {
+                return Err(format!("{versions:?} are no versions of {key:?}"));
+            } else if self.host_apis.iter().take(index).any(|(earlier, _)| earlier == key) {
+                return Err(format!("{key:?} is listed twice"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_host_api(&self, api_key: i16) -> bool {
+        self.host_apis.iter().any(|(key, _)| *key as i16 == api_key)
+    }
+
     /// Sets what a host cannot choose.
     pub(super) fn complete(&mut self, mut seed: impl FnMut() -> u64) {
+        // This is no error, since earlier releases have accepted it.
+        if self.groups.enables_other_group_types() {
+            warn!(
+                "the broker serves no streams or share groups. Remove them from BrokerConfig::groups"
+            );
+        }
         // With the records' own time, a producer of old records would expire while it still retries.
         self.producers = self.producers.clone().with_expiry_time(ExpiryTime::Append);
         // Clients choose the keys of these hash tables, so each needs a seed that they cannot guess.
@@ -210,6 +257,11 @@ impl BrokerConfig {
 
 pub(super) fn as_pairs(configs: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
     configs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+}
+
+pub(super) fn check_address(host: &str, port: u16) -> Result<(), BrokerError> {
+    check("advertised_host", host.len(), 1..=i16::MAX.unsigned_abs().into())?;
+    check("advertised_port", port, 1..=u16::MAX)
 }
 
 fn check<T: Copy + PartialOrd + fmt::Display>(

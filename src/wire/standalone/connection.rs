@@ -1,22 +1,25 @@
 //! The clients' connections: the order of their requests, their timers, and the memory of their responses.
 
+mod invariants;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::net::IpAddr;
-use kafka_protocol::messages::{ApiKey, RequestHeader};
+use kafka_protocol::messages::ApiKey;
 
+use super::client::{Authorizer, Client};
 use super::journal::{Journal, Position};
 use super::requests::{Closed, CommittingProduce, Request};
 use super::room::Arrival;
-use super::{Broker, BrokerConfig, CallError, ConnectionId, Output};
+use super::{Broker, CallError, ConnectionId, Output};
+use crate::error_code::ErrorCode;
 use crate::events::{debug, info};
-use crate::metadata::ClusterImage;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use crate::wire::Preamble;
-use crate::wire::dispatch::{Context, Operation, ProduceOrder, Resource};
+use crate::wire::dispatch::ProduceOrder;
 
 /// At the limit on connections, one gives way after this long without a request, and a new one after
 /// this long without its first.
@@ -40,31 +43,12 @@ const LISTING_APIS: [ApiKey; 9] = [
 const SLOW_READER_MS: i64 = 5_000;
 const SLOW_READER_CHECK_MS: i64 = 1_000;
 
-pub(super) type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
-
-pub(super) struct Client {
-    pub(super) address: IpAddr,
-    authorizer: Option<Authorizer>,
-}
-
-impl Client {
-    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
-    }
-
-    pub(super) fn with_context<T>(
-        &self,
-        header: &RequestHeader,
-        image: &ClusterImage,
-        config: &BrokerConfig,
-        call: impl FnOnce(&Context<'_>) -> T,
-    ) -> T {
-        let compile = |regex: &str| config.compile_regex(regex);
-        let is_valid = |regex: &str| compile(regex).is_some();
-        let context = Context::new(header, self.address, image, 1, 1);
-        let context = context.with_topic_regexes(&is_valid).with_id_patterns(&compile);
-        call(&self.authorizer.as_deref().map_or(context, |it| context.with_authorizer(it)))
-    }
+/// A request that has not started.
+pub(super) struct Unstarted {
+    pub(super) arrival: Arrival,
+    pub(super) frame: Bytes,
+    /// The error, if the host has refused it.
+    pub(super) refusal: Option<ErrorCode>,
 }
 
 /// A request goes through `unstarted`, `current`, `committing` if it is a `Produce`, and `unsent`.
@@ -73,7 +57,7 @@ pub(super) struct Connection {
     pub(super) id: ConnectionId,
     pub(super) client: Client,
     pub(super) order: ProduceOrder,
-    unstarted: VecDeque<(Arrival, Bytes)>,
+    unstarted: VecDeque<Unstarted>,
     pub(super) current: Option<Request>,
     pub(super) committing: VecDeque<CommittingProduce>,
     /// The size and the time of each response that the host has yet to send.
@@ -106,6 +90,13 @@ impl Connection {
         self.unsent.iter().map(|(bytes, _)| bytes).sum()
     }
 
+    /// The time of the oldest unsent response, if a request waits for that.
+    pub(super) fn blocking_response_time(&self) -> Option<Monotonic> {
+        let &(_, since) = self.unsent.front()?;
+        let api_key = api_key_of(&self.unstarted.front()?.frame);
+        (api_key != ApiKey::Produce as i16 && !self.is_disconnected).then_some(since)
+    }
+
     /// Whether it waits only for the broker's own limits. Such a wait goes on after a disconnect, since a
     /// producer with `acks=0` takes its records for delivered.
     const fn is_held_up(&self) -> bool {
@@ -114,14 +105,14 @@ impl Connection {
 
     /// The next request and its API key, if it may start. A `Produce` may pass the wait of others for their
     /// commit, so that one write carries all that the client has in flight.
-    fn next_request(&self) -> Option<(Arrival, i16)> {
-        let (arrival, frame) = self.unstarted.front()?;
-        let api_key = Preamble::read(frame).map_or(-1, |it| it.api_key);
+    fn next_request(&self) -> Option<(&Unstarted, i16)> {
+        let request = self.unstarted.front()?;
+        let api_key = api_key_of(&request.frame);
         // After a disconnect nothing is sent, and a batch with `acks=0` may follow.
         let is_first =
             self.committing.is_empty() && (self.unsent.is_empty() || self.is_disconnected);
         let may_start = self.current.is_none() && (api_key == ApiKey::Produce as i16 || is_first);
-        may_start.then_some((*arrival, api_key))
+        may_start.then_some((request, api_key))
     }
 
     fn is_replaceable(&self, now: Monotonic) -> bool {
@@ -135,6 +126,11 @@ impl Connection {
         };
         self.last_activity.is_some_and(|it| now.millis_since(it) >= idle_ms)
     }
+}
+
+/// -1 for a frame that is too short.
+fn api_key_of(frame: &[u8]) -> i16 {
+    Preamble::read(frame).map_or(-1, |it| it.api_key)
 }
 
 #[derive(Default)]
@@ -198,28 +194,13 @@ impl Connections {
         self.open.get_mut(&id)?.take()
     }
 
-    /// Returns whether the connection has room for the request.
-    fn receive(
-        &mut self,
-        id: ConnectionId,
-        request: (Arrival, Bytes),
-        max: usize,
-    ) -> Result<bool, CallError> {
-        let connection = self.wake(id).filter(|it| !it.is_disconnected);
-        let connection = connection.ok_or(CallError::ConnectionClosed)?;
-        if connection.request_count() >= max {
-            return Ok(false);
-        }
-        connection.unstarted.push_back(request);
-        connection.has_requests = true;
-        connection.last_activity = None;
-        Ok(true)
+    /// Like [`wake`](Self::wake), for a call of the host.
+    pub(super) fn connected(&mut self, id: ConnectionId) -> Result<&mut Connection, CallError> {
+        self.wake(id).filter(|it| !it.is_disconnected).ok_or(CallError::ConnectionClosed)
     }
 
     pub(super) fn sent(&mut self, id: ConnectionId) -> Result<(), CallError> {
-        let Some(connection) = self.wake(id).filter(|it| !it.is_disconnected) else {
-            return Ok(());
-        };
+        let Ok(connection) = self.connected(id) else { return Ok(()) };
         let reason = "the connection has no response to send";
         let (bytes, _) = connection.unsent.pop_front().ok_or(CallError::Misuse { reason })?;
         connection.last_activity = None;
@@ -228,7 +209,7 @@ impl Connections {
     }
 
     pub(super) fn disconnect(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.wake(id).filter(|it| !it.is_disconnected) {
+        if let Ok(connection) = self.connected(id) {
             connection.is_disconnected = true;
             self.disconnected += 1;
         }
@@ -299,7 +280,7 @@ impl Broker {
         let id = ConnectionId(self.connections.last_id);
         let connection = Connection {
             id,
-            client: Client { address, authorizer },
+            client: Client { connection: id, address, authorizer, advertised: None },
             order: ProduceOrder::default(),
             unstarted: VecDeque::new(),
             current: None,
@@ -326,16 +307,30 @@ impl Broker {
         &mut self,
         id: ConnectionId,
         frame: Bytes,
+        refusal: Option<ErrorCode>,
     ) -> Result<(), CallError> {
-        let request = (self.room.next_arrival(), frame);
-        if self.connections.receive(id, request, self.config.pipelined_requests_max)? {
+        let connection = self.connections.connected(id)?;
+        if connection.lacks_login(&frame, &self.config) {
+            let reason = "the client has not logged in";
+            self.limits.unserved(&connection.client, &frame, &reason, self.now);
+            self.close_by_id(id, reason);
             return Ok(());
         }
         // A later batch must not be stored without this one.
-        let reason =
-            "the connection has over pipelined_requests_max requests whose responses are not sent";
+        if connection.request_count() >= self.config.pipelined_requests_max {
+            let reason = "the connection has over pipelined_requests_max requests whose responses are not sent";
+            return Err(self.close_for_misuse(id, reason));
+        }
+        let arrival = self.room.next_arrival();
+        connection.unstarted.push_back(Unstarted { arrival, frame, refusal });
+        connection.has_requests = true;
+        connection.last_activity = None;
+        Ok(())
+    }
+
+    pub(super) fn close_for_misuse(&mut self, id: ConnectionId, reason: &'static str) -> CallError {
         self.close_by_id(id, reason);
-        Err(CallError::Misuse { reason })
+        CallError::Misuse { reason }
     }
 
     /// Runs the connections until each waits.
@@ -410,9 +405,11 @@ impl Broker {
         if connection.is_disconnected && !connection.is_held_up() {
             self.connections.runnable.push_back(id);
         }
+        let overdue = self.watch_connection(&connection);
         let produce = connection.committing.front();
         let current = connection.current.as_ref();
-        let deadlines = [produce.map(|it| it.deadline), current.and_then(Request::deadline)];
+        let deadlines =
+            [produce.map(|it| it.deadline), current.and_then(Request::deadline), overdue];
         let deadline = deadlines.into_iter().flatten().fold(idle_deadline, Monotonic::min);
         let awaited = produce.map(|it| it.position).or_else(|| current?.awaited());
         let elements = current.map_or(0, |it| it.elements);
@@ -452,12 +449,17 @@ impl Broker {
             while let Some(response) = self.finish_produce(connection)? {
                 self.send(connection, response);
             }
-            let Some((arrival, api_key)) = connection.next_request() else { return Ok(()) };
+            let Some((&Unstarted { arrival, refusal, .. }, api_key)) = connection.next_request()
+            else {
+                return Ok(());
+            };
             // A request that is not decoded yet waits with no more memory than its frame.
-            if api_key == ApiKey::Produce as i16 && !self.await_room(connection, arrival) {
+            let needs_room = api_key == ApiKey::Produce as i16 && refusal.is_none();
+            if needs_room && !self.await_room(connection, arrival) {
                 return Ok(());
             }
-            // Reads stop at the limit, so it takes many large responses to get this far.
+            // Reads stop at the limit, so it takes many large responses to get this far. Listings wait
+            // only from one and a half times the limit on, or busy consumers would starve `Metadata`.
             let is_short = self.connections.response_bytes / 3 > self.config.response_bytes_max / 2;
             if is_short
                 && LISTING_APIS.iter().any(|it| *it as i16 == api_key)
@@ -465,8 +467,9 @@ impl Broker {
             {
                 return Ok(());
             }
-            let (_, frame) = connection.unstarted.pop_front().unwrap_or_default();
-            self.start_request(connection, arrival, &frame)?;
+            let request = connection.unstarted.pop_front();
+            debug_assert!(request.is_some(), "a wait that has passed leaves the request in place");
+            request.map_or(Ok(()), |it| self.start_request(connection, it))?;
         }
     }
 
@@ -515,6 +518,7 @@ impl Broker {
         let mut holders: Vec<_> =
             open.filter_map(|it| Some((self.holds_memory_since(it, max_bytes)?, it.id))).collect();
         holders.sort_unstable();
+        // Without a least age, the newest response is one that its client has had no time to read.
         holders.pop_if(|_| min_age_ms == 0);
         for (since, id) in holders {
             if self.connections.response_bytes < max_bytes

@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::connection::Client;
+use super::client::Client;
 use super::format::LogKey;
 use super::journal::Position;
 use super::logs::Logs;
@@ -200,7 +200,7 @@ impl Broker {
         }
     }
 
-    fn respond(&mut self, request: RequestId, reply: Reply) {
+    fn reply_to(&mut self, request: RequestId, reply: Reply) {
         if let Some(caller) = self.coordinators.callers.remove(&request) {
             self.reply(caller, reply);
         }
@@ -224,7 +224,7 @@ impl Broker {
             {
                 match output {
                     GroupOutput::Respond { request, response } => {
-                        self.respond(request, response.into());
+                        self.reply_to(request, response.into());
                     }
                     GroupOutput::ResolveRegexes { group_id, regexes, .. } => {
                         self.resolve_regexes(&group_id, &regexes, client);
@@ -237,7 +237,7 @@ impl Broker {
                 shard.poll(log, env, |it| queue.push(it))
             }) {
                 Some(TransactionOutput::Respond { request, response }) => {
-                    self.respond(request, response.into());
+                    self.reply_to(request, response.into());
                 }
                 Some(TransactionOutput::WriteMarker { mark, marker, partition }) => {
                     let caller = Caller::TransactionCoordinator(mark, partition.clone());

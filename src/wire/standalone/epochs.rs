@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 };
 
 use super::Broker;
-use super::connection::Client;
+use super::client::Client;
 use super::logs::Logs;
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;

@@ -9,7 +9,8 @@ use foldhash::fast::FixedState;
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 
 use super::Broker;
-use super::connection::{Client, Connection};
+use super::client::Client;
+use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
@@ -33,6 +34,8 @@ pub(super) struct Fetch {
     pub(super) reads: Option<Reads>,
     /// Whether a partition may have changed since the pass began.
     pub(super) is_woken: bool,
+    /// The error of each partition, if the host has refused the request.
+    refusal: Option<ErrorCode>,
 }
 
 impl Fetch {
@@ -48,23 +51,30 @@ impl Broker {
         client: &Client,
         header: &RequestHeader,
         request: &FetchRequest,
+        refusal: Option<ErrorCode>,
     ) -> Box<Fetch> {
         // The broker knows no principals, so the limit on their sessions applies to each address.
         let principal = FixedState::default().hash_one(client.address);
         let exchange = client.with_context(header, &self.logs.image, &self.config, |context| {
             FetchExchange::new(request, principal, context, &mut self.sessions, self.now)
         });
-        let mut fetch =
-            Box::new(Fetch { exchange, granted: Vec::new(), reads: None, is_woken: false });
-        self.find_sizes(&mut fetch.exchange);
+        let mut fetch = Box::new(Fetch {
+            exchange,
+            granted: Vec::new(),
+            reads: None,
+            is_woken: false,
+            refusal,
+        });
+        self.find_sizes(&mut fetch);
         fetch
     }
 
     /// Makes the calls of a pass. It reads nothing: the index has the sizes.
-    fn find_sizes(&mut self, exchange: &mut FetchExchange) {
+    fn find_sizes(&mut self, Fetch { exchange, refusal, .. }: &mut Fetch) {
         exchange.set_max_bytes(self.response_memory_share().min(FetchExchange::DEFAULT_MAX_BYTES));
         while let Some(call) = exchange.next_call() {
-            match self.logs.topics.get(call.topic_id(), call.partition().partition) {
+            let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
+            match refusal.map_or(partition, Err) {
                 Ok(Partition { log, index }) => {
                     if let Some(read) = exchange.start(&call, log) {
                         exchange.available(&call, log, index.available(&read.offsets));
@@ -92,7 +102,7 @@ impl Broker {
                 connection.client.with_context(header, &self.logs.image, &self.config, |context| {
                     fetch.exchange.read_again(context, &mut self.sessions);
                 });
-                self.find_sizes(&mut fetch.exchange);
+                self.find_sizes(fetch);
             }
             fetch.granted.extend(core::iter::from_fn(|| fetch.exchange.next_read(self.now)));
             if !fetch.granted.is_empty() {

@@ -40,6 +40,10 @@ enum Step {
     Fence {
         epoch: i32,
         cluster_id: String,
+        /// If the name of the first fence is taken, the load replays that object even if it has the same
+        /// bytes: a broker with the same random numbers may have stored it. Later fences are compared,
+        /// or a storage that reports a conflict with its own retry could keep the load from ending.
+        is_first: bool,
     },
     /// The same, since the fence may have taken the name of a write that was deleted meanwhile.
     VerifyFence,
@@ -99,8 +103,10 @@ impl Load {
 
     /// Begins a step with one request. The responses to earlier steps are ignored from now on.
     fn request(&mut self, step: Step, request: StorageRequest, storage: &mut Storage) {
-        let purpose =
-            if matches!(step, Step::ProbeCreate) { Purpose::Probe } else { Purpose::Load };
+        let purpose = match step {
+            Step::ProbeCreate | Step::Fence { is_first: true, .. } => Purpose::Probe,
+            _ => Purpose::Load,
+        };
         self.begin_reads(step, []);
         let id = storage.submit(request, purpose);
         self.requests.push_back(Request { id, number: 0, response: None });
@@ -223,7 +229,7 @@ impl Broker {
                 replayed.map_err(|damage| damage.of(&write))?;
                 self.list_journal(load);
             }
-            Step::Fence { epoch, cluster_id } if is_done => {
+            Step::Fence { epoch, cluster_id, .. } if is_done => {
                 self.logs.add_fence(epoch, cluster_id);
                 let request = StorageRequest::list(Kind::Checkpoint, 0);
                 load.request(Step::VerifyFence, request, &mut self.storage);
@@ -397,12 +403,17 @@ impl Broker {
         let mut cluster_id = self.logs.cluster_id.clone();
         if cluster_id.is_empty() {
             cluster_id = TopicId::from_u128(random_id(&mut *self.random)).to_string();
+            info!(%cluster_id, "the storage is empty, so the broker creates a new cluster");
         }
-        let nonce = random_id(&mut *self.random);
+        // The clocks tell two brokers apart whose hosts have passed the same seed.
+        let clocks = u128::from(self.time.as_millis().cast_unsigned()) << 64
+            | u128::from(self.now.as_millis().cast_unsigned());
+        let nonce = random_id(&mut *self.random) ^ clocks;
         let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
         let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number, 0);
+        let step = Step::Fence { epoch, cluster_id, is_first: load.fence.1.is_empty() };
         load.fence = (number, fence.into());
-        load.request(Step::Fence { epoch, cluster_id }, load.fence_request(), &mut self.storage);
+        load.request(step, load.fence_request(), &mut self.storage);
         Ok(())
     }
 

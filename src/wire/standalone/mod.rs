@@ -18,6 +18,7 @@
 //! use kafka_coordination::{SeededRandom, SystemClock};
 //! use std::collections::BTreeMap;
 //!
+//! // A fixed seed suits only tests. A real host passes `rand::make_rng::<StdRng>()`.
 //! let mut broker = Broker::new(BrokerConfig::new("localhost", 9092), SeededRandom::new(7))?;
 //! let mut objects = BTreeMap::<String, Bytes>::new();
 //! let mut socket = Vec::new();
@@ -76,6 +77,36 @@
 //! `examples/exactly_once.rs` is such a host with threads and a file, and `examples/diskless` one that
 //! awaits an object store.
 //!
+//! # Logins, listeners and quotas
+//!
+//! The host passes each request to the broker, and decodes or rewrites none of its responses.
+//!
+//! | to | use |
+//! | --- | --- |
+//! | fail a request, as for a quota | [`refuse`](Broker::refuse), in place of `receive` |
+//! | serve an API itself, such as those of SASL | [`host_apis`](BrokerConfig::host_apis), [`Output::Request`] and [`respond`](Broker::respond) |
+//! | require a login | [`requires_login`](BrokerConfig::requires_login), and [`set_authorizer`](Broker::set_authorizer) at its end |
+//! | have a second listener | [`set_advertised_address`](Broker::set_advertised_address) |
+//!
+//! `examples/test_broker` does all of these. The event of a denial has the number of its [`ConnectionId`].
+//!
+//! # Warnings
+//!
+//! Install a `tracing` subscriber: these mistakes stall clients, and only a `WARN` event reports them. Each
+//! says what to do, and is logged at most once in ten seconds.
+//!
+//! | the host | is warned |
+//! | --- | --- |
+//! | does not [complete](Broker::complete) a request to the storage | after 30 seconds, with the object's name. [`BrokerStats`] shows it at once |
+//! | does not call [`sent`](Broker::sent) or [`respond`](Broker::respond) | after 30 seconds, if a request waits for that |
+//! | passes a frame with its length prefix | as the connection is closed |
+//! | does not poll at the deadline | at a poll that is five seconds late |
+//! | passes a monotonic clock that has gone back | if it is five seconds behind |
+//! | has a wall clock that jumps, or a monotonic one that stands still | once the two have drifted ten seconds apart |
+//!
+//! Retention logs each deletion at `INFO`. So does a load that finds the storage empty, as on a volume that
+//! is not mounted, and creates a new cluster.
+//!
 //! # What it serves
 //!
 //! The [`APIS`](super::dispatch::APIS) of groups and transactions, `Produce`, `Fetch`, `ListOffsets`,
@@ -116,18 +147,23 @@
 //! place, which is never deleted. An earlier broker on the same store acknowledges nothing from there
 //! on, however long it was paused, and stops with [`BrokerError::Fenced`] at its next write.
 //!
-//! Until then it answers reads from its old state, and a busy one can win each race for the next name. A
-//! host whose brokers may overlap therefore adds a lease, as `examples/diskless` does.
+//! Until then it answers reads from its old state.
+//! [`fence_check_interval_ms`](BrokerConfig::fence_check_interval_ms) limits that time. To rule it out,
+//! and to keep a busy broker from winning each race for the next name, a host whose brokers may overlap
+//! adds a lease, as `examples/diskless` does.
 
 mod admin;
 mod checkpoint;
+mod client;
 mod codec;
 mod config;
 mod connection;
 mod coordinators;
 mod epochs;
+mod fence_check;
 mod fetch;
 mod format;
+mod host;
 mod import;
 mod index;
 mod journal;
@@ -140,6 +176,7 @@ mod requests;
 mod retention;
 mod room;
 mod search;
+mod stalls;
 mod storage;
 mod version_1;
 
@@ -165,9 +202,11 @@ use crate::time::{Clock, Monotonic, Timestamp};
 use crate::transaction::TransactionStats;
 use admin::PlannedTopics;
 use checkpoint::Checkpoints;
+use client::Authorizer;
 use codec::MeteredCodec;
-use connection::{Authorizer, Connections};
+use connection::Connections;
 use coordinators::Coordinators;
+use fence_check::FenceCheck;
 use journal::Journal;
 use limits::Limits;
 use load::Load;
@@ -216,6 +255,16 @@ pub enum Output {
         /// The request.
         request: StorageRequest,
     },
+    /// Serve a request of one of the [`host_apis`](BrokerConfig::host_apis), and pass its response to
+    /// [`respond`](Broker::respond). The connection's earlier responses are sent, and its later requests
+    /// wait.
+    #[non_exhaustive]
+    Request {
+        /// The connection.
+        connection: ConnectionId,
+        /// What [`receive`](Broker::receive) has got. Only its API key and version are checked.
+        frame: Bytes,
+    },
 }
 
 /// Why a [`Broker`] cannot start, or has stopped.
@@ -234,7 +283,11 @@ pub enum BrokerError {
     /// Another broker has taken over the store. A restart would take it back.
     #[error("another broker has taken over the store")]
     Fenced,
-    /// An object that the load needs is damaged or missing, or has a later format version.
+    /// An object that the load needs is damaged or missing, or has a later format version. The load has
+    /// changed nothing, and each start fails until you restore the object or upgrade the broker.
+    ///
+    /// If a `Create` is not atomic, a crash can tear the newest objects of `journal`. Such an object was
+    /// never acknowledged, so copy the store and remove it. Removing any other write loses records.
     #[error("the object {name} cannot be used: {reason}")]
     #[non_exhaustive]
     Damaged {
@@ -300,6 +353,10 @@ pub struct BrokerStats {
     pub groups: GroupStats,
     /// Those of the transaction coordinator.
     pub transactions: TransactionStats,
+    /// The [requests to the storage](Output::Storage) that the host has not completed.
+    pub storage_requests: usize,
+    /// The age of the oldest of these at the last poll, or 0.
+    pub oldest_storage_request_ms: i64,
 }
 
 /// A broker that owns all its partitions, with the node id 1. The [module](self) has an example.
@@ -312,6 +369,8 @@ pub struct Broker {
     /// The clocks at the last poll.
     now: Monotonic,
     time: Timestamp,
+    /// The wall clock less the monotonic one, at the first poll or the last warning about them.
+    clock_offset_ms: Option<i64>,
     outputs: VecDeque<Output>,
     /// Why the broker has stopped.
     error: Option<BrokerError>,
@@ -323,6 +382,7 @@ pub struct Broker {
     journal: Journal,
     checkpoints: Checkpoints,
     sweep: Sweep,
+    fence_check: FenceCheck,
     coordinators: Coordinators,
     sessions: FetchSessions,
     connections: Connections,
@@ -335,8 +395,9 @@ pub struct Broker {
 impl Broker {
     /// Creates a broker, whose first polls load it from the storage. An empty storage gives a new cluster.
     ///
-    /// `random` generates ids and hash seeds. With untrusted clients it must be cryptographically secure,
-    /// and two brokers on one store must never get the same numbers.
+    /// `random` generates ids and hash seeds. Two brokers on one store must never get the same numbers,
+    /// and untrusted clients must not be able to predict them. So pass `rand::make_rng::<StdRng>()` of the
+    /// crate `rand` 0.10. A fixed seed suits only tests, and `rand::rng()` is not `Send`.
     ///
     /// # Errors
     /// [`BrokerError::Config`].
@@ -353,6 +414,7 @@ impl Broker {
             random: Box::new(random),
             now: Monotonic::from_millis(i64::MIN),
             time: Timestamp::default(),
+            clock_offset_ms: None,
             outputs: VecDeque::new(),
             error: None,
             load: Some(Load::begin(&mut storage)),
@@ -362,6 +424,7 @@ impl Broker {
             journal: Journal::new(&config, 0),
             checkpoints: Checkpoints::default(),
             sweep: Sweep::default(),
+            fence_check: FenceCheck::default(),
             coordinators: Coordinators::new(&config, 0),
             sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
             connections: Connections::new(last_id),
@@ -373,7 +436,8 @@ impl Broker {
         })
     }
 
-    /// Opens a connection whose client may do everything. O(log connections). At the limit it closes the
+    /// Opens a connection whose client may do everything, unless the config
+    /// [requires a login](BrokerConfig::requires_login). O(log connections). At the limit it closes the
     /// connection that has been idle longest, at O(connections).
     ///
     /// # Errors
@@ -399,9 +463,14 @@ impl Broker {
     /// Takes a request, without its length prefix. A malformed one closes the connection.
     /// O(log connections).
     ///
+    /// **Never respond to a `Produce` yourself, and never drop one.** The broker would store the producer's
+    /// next batch, and the client would report both as delivered. [Refuse](Self::refuse) the request, or
+    /// close its connection.
+    ///
     /// A host that waits for each response before it reads on is correct. With slow storage, pass up to
     /// [`pipelined_requests_max`](BrokerConfig::pipelined_requests_max) requests ahead, so that they share
-    /// a write. Requests take effect in order, and a `Produce` passes only the wait of another `Produce`.
+    /// a write. Requests take effect in order. A `Produce` may start while earlier ones wait for the
+    /// storage. Other requests wait until all earlier responses are sent.
     ///
     /// The host limits the size of frames, and their memory. Take 100 MiB, as Kafka does: a client cannot
     /// learn a lower limit, and sends as large a request again. A batch keeps its whole frame until it is
@@ -412,7 +481,7 @@ impl Broker {
     /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if that many requests of the connection
     /// have no response that is [sent](Self::sent). That also [closes](Output::Close) it.
     pub fn receive(&mut self, connection: ConnectionId, frame: Bytes) -> Result<(), CallError> {
-        self.receive_frame(connection, frame)
+        self.receive_frame(connection, frame, None)
     }
 
     /// Reports that the connection's oldest response is written, or has been dropped. Until then it counts
@@ -463,15 +532,20 @@ impl Broker {
     /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its
     /// connections.
     pub fn poll(&mut self, clock: &(impl Clock + ?Sized)) -> Result<Option<Output>, BrokerError> {
-        if let Some(output) = self.next_output() {
+        // The age of a request to the storage counts from the last reading of the clocks.
+        if self.clock_offset_ms.is_some()
+            && let Some(output) = self.next_output()
+        {
             return Ok(Some(output));
         }
         if self.error.is_none() {
-            self.now = self.now.max(clock.monotonic());
-            self.time = clock.timestamp();
+            self.set_clocks(clock.monotonic(), clock.timestamp());
             self.error = self.advance().err();
         }
         self.error.clone().map_or(Ok(()), Err)?;
+        if cfg!(debug_assertions) {
+            self.check_invariants();
+        }
         let output = self.next_output();
         if output.is_none() {
             // Only now can the host pass in what other clients have sent meanwhile.
@@ -485,7 +559,16 @@ impl Broker {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         if self.error.is_some() {
             return None;
-        } else if self.load.is_some() {
+        }
+        // `connect` judges by the time of the last poll which connections are idle.
+        let is_full = self.load.is_none() && self.connections.is_full(self.config.connections_max);
+        let refresh = is_full.then(|| self.now.saturating_add(1_000));
+        [self.work_deadline(), self.slow_storage_deadline(), refresh].into_iter().flatten().min()
+    }
+
+    /// The deadline of the work that clients may wait for.
+    fn work_deadline(&self) -> Option<Monotonic> {
+        if self.load.is_some() {
             return self.storage.next_deadline();
         }
         let deadlines = [
@@ -495,16 +578,14 @@ impl Broker {
             self.sweep.next_deadline(),
             self.coordinators.next_deadline(),
             self.connections.next_deadline(self.now),
-            // `connect` judges by the time of the last poll which connections are idle.
-            self.connections
-                .is_full(self.config.connections_max)
-                .then(|| self.now.saturating_add(1_000)),
+            self.fence_check_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the gauges. O(1).
+    /// Returns the gauges. O(log requests to the storage).
     pub fn stats(&self) -> BrokerStats {
+        let oldest = self.storage.oldest_in_flight();
         BrokerStats {
             leader_epoch: self.logs.epoch,
             load_restarts: self.load.as_ref().map_or(0, |load| load.restarts),
@@ -516,6 +597,8 @@ impl Broker {
             obsolete_objects: self.logs.objects.obsolete_count(),
             groups: self.coordinators.groups.stats(),
             transactions: self.coordinators.transactions.stats(),
+            storage_requests: self.storage.in_flight_count(),
+            oldest_storage_request_ms: oldest.map_or(0, |(since, _)| self.now.millis_since(since)),
         }
     }
 
@@ -523,13 +606,14 @@ impl Broker {
         if self.error.is_some() {
             return None;
         }
-        self.outputs.pop_front().or_else(|| self.storage.next_output())
+        self.outputs.pop_front().or_else(|| self.storage.next_output(self.now))
     }
 
     fn advance(&mut self) -> Result<(), BrokerError> {
         while let Some(completion) = self.storage.next_completion(self.now) {
             self.handle_completion(completion)?;
         }
+        self.warn_of_slow_storage();
         if self.load.is_some() {
             return Ok(());
         }
@@ -540,6 +624,7 @@ impl Broker {
         self.submit_reads();
         self.advance_checkpoint()?;
         self.start_writes();
+        self.start_fence_check();
         self.logs.objects.start_deletions(&mut self.storage);
         Ok(())
     }
@@ -549,6 +634,9 @@ impl Broker {
         match (purpose, response) {
             (Purpose::Load | Purpose::Probe, response) => return self.continue_load(id, response),
             (Purpose::Batches(read), response) => self.batches_read(read, response),
+            (Purpose::FenceCheck(number), response) => {
+                return self.end_fence_check(number, &response);
+            }
             (Purpose::Delete(object), _) => self.logs.objects.deleted(object),
             (Purpose::Write(number), StorageResponse::Done) => return self.write_stored(number),
             (Purpose::Checkpoint, StorageResponse::Done) => self.checkpoint_object_stored(),

@@ -229,6 +229,18 @@ impl Broker {
         }
     }
 
+    /// The size of the reads in progress. Panics if their number has drifted.
+    pub(super) fn recount_reads(&self) -> usize {
+        let submitted = || {
+            self.storage.purposes().filter_map(|purpose| match purpose {
+                Purpose::Batches(read) => Some(read),
+                _ => None,
+            })
+        };
+        assert_eq!(self.read_queue.in_flight, submitted().count());
+        submitted().chain(self.read_queue.waiting.iter().flatten()).map(|it| it.size).sum()
+    }
+
     /// Gives back the memory of reads that no response shares.
     pub(super) fn release_reads(&mut self, connection: &mut Connection) {
         self.connections.response_bytes -= core::mem::take(&mut connection.read_bytes);

@@ -3,16 +3,18 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::{BufMut as _, Bytes, BytesMut};
+use core::fmt::Display;
 use kafka_protocol::messages::{MetadataRequest, RequestHeader, RequestKind, ResponseKind};
 
-use super::connection::{Client, Connection};
+use super::client::Client;
+use super::connection::{Connection, Unstarted};
 use super::coordinators::Caller;
 use super::fetch::Fetch;
 use super::journal::Position;
 use super::reads::Reads;
 use super::room::Arrival;
 use super::search::Searches;
-use super::{Broker, NODE_ID, admin};
+use super::{Broker, NODE_ID, Output, admin};
 use crate::error_code::ErrorCode;
 use crate::events::warn;
 use crate::time::Monotonic;
@@ -26,6 +28,8 @@ use crate::wire::{Preamble, WireError, encode_response};
 /// Why a connection is closed.
 #[derive(Debug)]
 pub(super) struct Closed(pub(super) &'static str);
+
+const NOT_REFUSABLE: Closed = Closed("the host has refused it, and no response can report that");
 
 /// A request that has started.
 pub(super) struct Request {
@@ -45,6 +49,8 @@ enum State {
     Admin(Position, Box<ResponseKind>),
     /// The request waits for the topics that it has created.
     Metadata(Position, Box<MetadataRequest>),
+    /// The host has had the request since that time. Its response has the length prefix.
+    Host(Monotonic, Option<Vec<Bytes>>),
 }
 
 struct Produce {
@@ -101,6 +107,19 @@ impl Request {
         if let State::Fetch(fetch) = &self.state { fetch.deadline() } else { None }
     }
 
+    /// Since when the request waits for the host's response.
+    pub(super) const fn passed_to_host(&self) -> Option<Monotonic> {
+        if let State::Host(since, None) = self.state { Some(since) } else { None }
+    }
+
+    /// The correlation id of the response that the host owes, and the place for it.
+    pub(super) const fn awaited_response(&mut self) -> Option<(i32, &mut Option<Vec<Bytes>>)> {
+        match &mut self.state {
+            State::Host(_, slot @ None) => Some((self.header.correlation_id, slot)),
+            _ => None,
+        }
+    }
+
     pub(super) const fn awaited(&self) -> Option<Position> {
         match self.state {
             State::Admin(position, _) | State::Metadata(position, _) => Some(position),
@@ -122,28 +141,69 @@ impl Broker {
     pub(super) fn start_request(
         &mut self,
         connection: &mut Connection,
-        arrival: Arrival,
-        frame: &Bytes,
+        Unstarted { arrival, frame, refusal }: Unstarted,
     ) -> Result<(), Closed> {
-        let preamble = Preamble::read(frame).map_err(|it| self.malformed(connection, None, &it))?;
-        let response = admin::check_version(preamble).inspect_err(|Closed(reason)| {
-            self.limits.unserved(connection.client.address, Some(preamble), reason, self.now);
-        })?;
-        if let Some(response) = response {
+        const MALFORMED: Closed = Closed("a request is malformed");
+        let client = &connection.client;
+        let mut unserved = |reason: &dyn Display, closed| {
+            self.limits.unserved(client, &frame, reason, self.now);
+            closed
+        };
+        let preamble = Preamble::read(&frame).map_err(|it| unserved(&it, MALFORMED))?;
+        let response = admin::check_version(preamble, &self.config);
+        if let Some(response) = response.map_err(|Closed(it)| unserved(&it, Closed(it)))? {
             self.send(connection, encode(preamble, &response)?);
             return Ok(());
         }
-        let checked = CheckedRequest::new(frame)
-            .map_err(|it| self.malformed(connection, Some(preamble), &it))?;
+        if self.config.is_host_api(preamble.api_key) {
+            if refusal.is_some() {
+                return Err(unserved(&NOT_REFUSABLE.0, NOT_REFUSABLE));
+            }
+            self.pass_to_host(connection, preamble, frame);
+            return Ok(());
+        }
+        let checked = CheckedRequest::new(&frame).map_err(|it| unserved(&it, MALFORMED))?;
         let elements = self.limit_request(frame.len(), checked.elements())?;
-        let (header, request) =
-            checked.decode().map_err(|it| self.malformed(connection, Some(preamble), &it))?;
+        let (header, request) = checked.decode().map_err(|error| {
+            self.limits.unserved(client, &frame, &error, self.now);
+            MALFORMED
+        })?;
+        let state = self.begin_state(connection, arrival, &header, request, refusal);
+        let state = state.inspect_err(|Closed(reason)| {
+            self.limits.unserved(&connection.client, &frame, reason, self.now);
+        })?;
+        connection.current = Some(Request { header, elements, state });
+        Ok(())
+    }
+
+    fn pass_to_host(&mut self, connection: &mut Connection, preamble: Preamble, frame: Bytes) {
+        // The host knows the connection no more. The request then waits, which ends the connection.
+        if !connection.is_disconnected {
+            self.outputs.push_back(Output::Request { connection: connection.id, frame });
+        }
+        let header = RequestHeader::default().with_correlation_id(preamble.correlation_id);
+        let state = State::Host(self.now, None);
+        connection.current = Some(Request { header, elements: 0, state });
+    }
+
+    /// `refusal` is the error with which the host has refused the request.
+    fn begin_state(
+        &mut self,
+        connection: &mut Connection,
+        arrival: Arrival,
+        header: &RequestHeader,
+        request: RequestKind,
+        refusal: Option<ErrorCode>,
+    ) -> Result<State, Closed> {
         let client = &connection.client;
-        let state = match request {
+        Ok(match request {
             RequestKind::Produce(request) => {
                 let begin =
                     |context: &Context<'_>| connection.order.begin(request, context, self.time);
-                let exchange = self.with_context(client, &header, begin);
+                let mut exchange = self.with_context(client, header, begin);
+                if let Some(code) = refusal {
+                    exchange.refuse(code);
+                }
                 State::Produce(Box::new(Produce {
                     exchange,
                     arrival,
@@ -153,15 +213,15 @@ impl Broker {
                 }))
             }
             RequestKind::Fetch(request) => {
-                State::Fetch(self.begin_fetch(client, &header, &request))
+                State::Fetch(self.begin_fetch(client, header, &request, refusal))
             }
             RequestKind::ListOffsets(request) => {
                 let exchange =
-                    self.with_context(client, &header, |it| Exchange::list_offsets(request, it));
-                State::ListOffsets(Searches::new(exchange))
+                    self.with_context(client, header, |it| Exchange::list_offsets(request, it));
+                State::ListOffsets(Searches::new(refuse_calls(exchange, refusal)))
             }
-            RequestKind::Metadata(request) => {
-                let (response, missing) = self.metadata(client, &header, &request);
+            RequestKind::Metadata(request) if refusal.is_none() => {
+                let (response, missing) = self.metadata(client, header, &request);
                 if missing.is_empty() {
                     State::Admin(Position::default(), Box::new(response.into()))
                 } else {
@@ -171,35 +231,28 @@ impl Broker {
                 }
             }
             RequestKind::FindCoordinator(request) => {
-                let broker =
-                    (NODE_ID, self.config.advertised_host.as_str(), self.config.advertised_port);
+                let (host, port) = client.advertised(&self.config);
+                let broker = refusal.map_or(Ok((NODE_ID, host, port)), Err);
                 let find =
-                    |context: &Context<'_>| find_coordinator(request, context, |_, _| Ok(broker));
+                    |context: &Context<'_>| find_coordinator(request, context, |_, _| broker);
                 State::Admin(
                     Position::default(),
-                    Box::new(self.with_context(client, &header, find).into()),
+                    Box::new(self.with_context(client, header, find).into()),
                 )
             }
-            request => match self.with_context(client, &header, |it| Exchange::new(request, it)) {
-                Ok(exchange) => State::Coordinator(exchange),
+            request => match self.with_context(client, header, |it| Exchange::new(request, it)) {
+                Ok(exchange) => State::Coordinator(refuse_calls(exchange, refusal)),
                 Err(request) => {
-                    let (position, response) = self.administer(client, &header, *request)?;
+                    let (position, response) = if let Some(code) = refusal {
+                        let response = admin::error_response(*request, code);
+                        (Position::default(), response.ok_or(NOT_REFUSABLE)?)
+                    } else {
+                        self.administer(client, header, *request)?
+                    };
                     State::Admin(position, Box::new(response))
                 }
             },
-        };
-        connection.current = Some(Request { header, elements, state });
-        Ok(())
-    }
-
-    fn malformed(
-        &mut self,
-        connection: &Connection,
-        request: Option<Preamble>,
-        error: &WireError,
-    ) -> Closed {
-        self.limits.unserved(connection.client.address, request, error, self.now);
-        Closed("a request is malformed")
+        })
     }
 
     /// Fails for a request that is too large to decode. Returns its elements, but none for a small one.
@@ -234,6 +287,7 @@ impl Broker {
             State::Admin(position, _) | State::Metadata(position, _) => {
                 self.journal.is_committed(*position)
             }
+            State::Host(_, response) => response.is_some(),
         };
         if !is_complete {
             connection.current = Some(Request { header, elements, state });
@@ -251,6 +305,10 @@ impl Broker {
                 let length = frame_length(buffers.iter().map(Bytes::len).sum())?;
                 buffers.insert(0, Bytes::copy_from_slice(&length));
                 self.send(connection, buffers);
+                return Ok(());
+            }
+            State::Host(_, response) => {
+                response.into_iter().for_each(|it| self.send(connection, it));
                 return Ok(());
             }
             State::Coordinator(exchange) => {
@@ -368,6 +426,16 @@ impl Broker {
     }
 }
 
+/// Fails all calls of a request, if the host has refused it.
+fn refuse_calls<R>(mut exchange: Exchange<R>, refusal: Option<ErrorCode>) -> Exchange<R> {
+    while let Some(code) = refusal
+        && let Some((id, _)) = exchange.next_call()
+    {
+        exchange.complete(id, code.into());
+    }
+    exchange
+}
+
 const fn preamble_of(header: &RequestHeader) -> Preamble {
     Preamble {
         api_key: header.request_api_key,
@@ -389,7 +457,7 @@ fn encode(request: Preamble, response: &ResponseKind) -> Result<Vec<Bytes>, Clos
     Ok([frame.freeze()].into())
 }
 
-fn frame_length(length: usize) -> Result<[u8; 4], Closed> {
+pub(super) fn frame_length(length: usize) -> Result<[u8; 4], Closed> {
     i32::try_from(length).map(i32::to_be_bytes).or(Err(Closed("a response is too large")))
 }
 

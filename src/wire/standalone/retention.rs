@@ -11,8 +11,9 @@ use super::journal::Position;
 use super::logs::Partition;
 use super::reads::{MAX_SPANS, Reads};
 use crate::codec::RecordBatch;
+use crate::events::info;
 use crate::time::Monotonic;
-use crate::topic::{TopicId, TopicIdPartition};
+use crate::topic::{TopicId, TopicIdPartition, TopicPartition};
 
 /// Kafka's `producer.id.expiration.check.interval.ms`.
 const PRODUCER_EXPIRATION_INTERVAL_MS: i64 = 600_000;
@@ -114,6 +115,9 @@ impl Broker {
                 self.sweep.undated.insert(cursor);
             }
             if let Some(offset) = expired {
+                let TopicPartition { topic, partition } = log.partition();
+                let start_offset = log.start_offset();
+                info!(%topic, partition, start_offset, new_start_offset = offset, "retention deletes records");
                 self.queue_start_offset(cursor, offset);
                 self.sweep.last_changes = self.journal.changes_end;
             }

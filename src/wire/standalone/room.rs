@@ -43,6 +43,17 @@ impl Room {
     pub(super) fn end_wait(&mut self, connection: &mut Connection) {
         reschedule(&mut self.waits, connection.id, &mut connection.room_wait, None);
     }
+
+    pub(super) fn check_invariants<'a, I: Iterator<Item = &'a Connection>>(
+        &self,
+        connections: impl Fn() -> I,
+    ) {
+        let waits = || connections().filter_map(|it| Some((it.room_wait?, it.id)));
+        assert!(waits().all(|it| self.waits.contains(&it)));
+        assert_eq!(waits().count(), self.waits.len());
+        let committing = connections().flat_map(|it| &it.committing);
+        assert_eq!(self.committing_elements, committing.map(|it| it.elements).sum::<usize>());
+    }
 }
 
 impl Broker {
@@ -65,7 +76,7 @@ impl Broker {
             return true;
         }
         if let Some(limit) = limit {
-            self.limits.reached(limit, self.now);
+            self.limits.queue_is_full(limit, self.now);
         }
         self.room.begin_wait(connection, arrival);
         // Closing the connection as idle would drop requests whose client may not send them again.

@@ -9,12 +9,12 @@ use core::ops::Range;
 use super::format::{Kind, Object};
 use super::reads::SpanRead;
 use super::{CallError, Output};
-use crate::events::{debug, warn};
+use crate::events::{WarningInterval, debug, warn};
 use crate::time::Monotonic;
 
 const FIRST_BACKOFF_MS: i64 = 10;
 const MAX_BACKOFF_MS: i64 = 2_560;
-/// The attempt whose failure is logged as a warning.
+/// The attempt from which a failure is logged as a warning.
 const WARNING_ATTEMPT: u32 = 5;
 
 /// Identifies an [`Output::Storage`]. Another broker rejects it, so a late response cannot be taken for
@@ -32,6 +32,11 @@ pub enum StorageRequest {
     /// Store an object, whole or not at all, unless the name is taken. That condition is what fences other
     /// brokers, so it must be atomic. The response is `Done` or `AlreadyExists`. Both promise that the
     /// object of that name is durable.
+    ///
+    /// A check of the name that is followed by a put passes the load's probe, and **loses records** at a
+    /// takeover. In a bucket, put with `If-None-Match: *`. In a directory, write a temporary file, fsync
+    /// it, [`hard_link`](std::fs::hard_link) it to the name, and fsync the folder. The link fails if the
+    /// name is taken; fsync the folder in that case too.
     #[non_exhaustive]
     Create {
         /// A folder, a slash, and twenty digits.
@@ -125,8 +130,10 @@ impl StorageRequest {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Load,
-    /// The load creates an object again, to see that the storage refuses that.
+    /// The load creates an object, and takes `AlreadyExists` without comparing the bytes.
     Probe,
+    /// The read of this write, which only a successor can have stored.
+    FenceCheck(u64),
     Write(u64),
     /// A checkpoint, or a part of its index.
     Checkpoint,
@@ -140,6 +147,8 @@ impl Purpose {
             Self::Load | Self::Probe => Some(10),
             // The client retries, and its other partitions must not wait.
             Self::Batches(_) => Some(3),
+            // The next check takes the place of a retry.
+            Self::FenceCheck(_) => Some(1),
             Self::Write(_) | Self::Checkpoint | Self::Delete(_) => None,
         }
     }
@@ -192,9 +201,11 @@ pub(super) struct Storage {
     last_id: u64,
     /// The attempts that the host has yet to poll.
     unsent: VecDeque<(StorageId, Pending)>,
-    in_flight: BTreeMap<StorageId, Pending>,
+    /// Each has the time at which the host has got it. The oldest is the first.
+    in_flight: BTreeMap<StorageId, (Pending, Monotonic)>,
     responded: VecDeque<(Pending, StorageResponse)>,
     retries: BTreeMap<(Monotonic, StorageId), Pending>,
+    failure_warning: WarningInterval,
 }
 
 impl Storage {
@@ -213,14 +224,14 @@ impl Storage {
         self.unsent.push_back((StorageId(self.last_id), pending));
     }
 
-    pub(super) fn next_output(&mut self) -> Option<Output> {
+    pub(super) fn next_output(&mut self, now: Monotonic) -> Option<Output> {
         let (id, pending) = self.unsent.pop_front()?;
         let request = if pending.is_comparing {
             StorageRequest::Read { name: pending.request.name().into() }
         } else {
             pending.request.clone()
         };
-        self.in_flight.insert(id, pending);
+        self.in_flight.insert(id, (pending, now));
         Some(Output::Storage { id, request })
     }
 
@@ -231,15 +242,33 @@ impl Storage {
     ) -> Result<(), CallError> {
         let reason = match self.in_flight.get(&id) {
             None => "no request to the storage with this id is in progress",
-            Some(pending) if !pending.accepts(&response) => {
+            Some((pending, _)) if !pending.accepts(&response) => {
                 "the response of the storage does not fit its request"
             }
             Some(_) => {
-                self.responded.extend(self.in_flight.remove(&id).map(|it| (it, response)));
+                self.responded.extend(self.in_flight.remove(&id).map(|(it, _)| (it, response)));
                 return Ok(());
             }
         };
         Err(CallError::Misuse { reason })
+    }
+
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Since when the host has its oldest request, and the name in it.
+    pub(super) fn oldest_in_flight(&self) -> Option<(Monotonic, &str)> {
+        let (_, (pending, since)) = self.in_flight.first_key_value()?;
+        Some((*since, pending.request.name()))
+    }
+
+    /// Those of all requests that have no completion yet.
+    pub(super) fn purposes(&self) -> impl Iterator<Item = &Purpose> {
+        let unsent = self.unsent.iter().map(|(_, it)| it);
+        let in_flight = self.in_flight.values().map(|(it, _)| it);
+        let responded = self.responded.iter().map(|(it, _)| it);
+        unsent.chain(in_flight).chain(responded).chain(self.retries.values()).map(|it| &it.purpose)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
@@ -289,7 +318,7 @@ impl Storage {
         pending.failures = pending.failures.saturating_add(1);
         pending.is_comparing = false;
         let name = pending.request.name();
-        if pending.failures == WARNING_ATTEMPT {
+        if pending.failures >= WARNING_ATTEMPT && self.failure_warning.is_due(now) {
             warn!(name, "a request to the storage keeps failing");
         } else {
             debug!(name, backoff_ms, "a request to the storage has failed");

@@ -269,6 +269,11 @@ impl ProduceOrder {
             Some(code @ ErrorCode::OutOfOrderSequenceNumber) => {
                 Some(Refusal::of_rejected(sequence, code, now))
             }
+            // Some client may send the records again after any error of the host's, so one that is not
+            // remembered as retriable counts like the case above.
+            Some(code) if exchange.is_refused => Refusal::new(sequence, code, now).or_else(|| {
+                Some(Refusal::of_rejected(sequence, ErrorCode::OutOfOrderSequenceNumber, now))
+            }),
             code => code.and_then(|code| Refusal::new(sequence, code, now)),
         };
         if refusal.is_some_and(|it| !self.refusals.try_insert(key, it, now)) {
@@ -321,6 +326,14 @@ impl ProduceExchange {
                 Some(ErrorCode::None)
             }
             code => Some(code),
+        }
+    }
+
+    /// Stores none of the batches, and fails each with `code`. No call may have been taken.
+    pub(in crate::wire) fn refuse(&mut self, code: ErrorCode) {
+        self.is_refused = true;
+        while let Some((id, _)) = self.next_call() {
+            self.complete(id, code.into());
         }
     }
 

@@ -14,6 +14,7 @@ use crate::wire::dispatch::{
     BROKER, BROKER_LOGGER, CLIENT_METRICS, Context, GROUP, STATIC_BROKER_CONFIG, TOPIC,
     describe_configs, describe_topic_configs,
 };
+use crate::wire::standalone::client::Client;
 use crate::wire::standalone::logs::Logs;
 use crate::wire::standalone::{Broker, NODE_ID};
 
@@ -39,6 +40,7 @@ pub(super) fn static_default(logs: &Logs, definition: &ConfigDefinition) -> Opti
 impl Broker {
     pub(super) fn describe_configs(
         &self,
+        client: &Client,
         request: &DescribeConfigsRequest,
         context: &Context<'_>,
     ) -> DescribeConfigsResponse {
@@ -54,7 +56,7 @@ impl Broker {
                 TOPIC => self
                     .topic_configs(name)
                     .ok_or((ErrorCode::UnknownTopicOrPartition, String::new()))?,
-                BROKER if !name.is_empty() => self.broker_configs(),
+                BROKER if !name.is_empty() => self.broker_configs(client),
                 // The cluster's defaults are dynamic configs, and there are none. Nor are there loggers.
                 BROKER | BROKER_LOGGER => Vec::new(),
                 CLIENT_METRICS => CLIENT_METRICS_CONFIGS.map(|it| it.describe(None, [])).into(),
@@ -94,10 +96,10 @@ impl Broker {
     }
 
     /// The defaults of the topic configs, and what Kafka has a name for among the broker's own.
-    fn broker_configs(&self) -> Vec<DescribeConfigsResourceResult> {
+    fn broker_configs(&self, client: &Client) -> Vec<DescribeConfigsResourceResult> {
         const LONG: ConfigType = ConfigType::Long(0);
         let config = &self.config;
-        let (host, port) = (&config.advertised_host, config.advertised_port);
+        let (host, port) = client.advertised(config);
         let listener = if host.contains(':') {
             format!("PLAINTEXT://[{host}]:{port}")
         } else {

@@ -3,8 +3,10 @@
 mod configs;
 mod planned;
 mod planner;
+mod refusals;
 
 pub(super) use planned::PlannedTopics;
+pub(super) use refusals::error_response;
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -14,12 +16,12 @@ use kafka_protocol::messages::{
     RequestHeader, RequestKind, ResponseKind,
 };
 
-use super::connection::Client;
+use super::client::Client;
 use super::epochs::OFFSET_FOR_LEADER_EPOCH;
 use super::format::TopicChange;
 use super::journal::Position;
 use super::requests::Closed;
-use super::{Broker, NODE_ID};
+use super::{Broker, BrokerConfig, NODE_ID};
 use crate::error_code::ErrorCode;
 use crate::topic::{TopicName, is_internal};
 use crate::wire::Preamble;
@@ -41,15 +43,19 @@ const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 7] = [
 ];
 const NOT_SERVED: Closed = Closed("the API or its version is not served");
 
-/// The APIs that are served and advertised, the most frequent first.
-fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS).chain([OFFSET_FOR_LEADER_EPOCH])
+/// The APIs that the broker or its host serves, the most frequent first.
+fn served_apis(config: &BrokerConfig) -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
+    let own = DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS).chain([OFFSET_FOR_LEADER_EPOCH]);
+    own.filter(|(key, _)| !config.is_host_api(*key as i16)).chain(config.host_apis.iter().cloned())
 }
 
 /// Fails for an API or version that is not served. Returns the response if that can be reported.
-pub(super) fn check_version(request: Preamble) -> Result<Option<ResponseKind>, Closed> {
+pub(super) fn check_version(
+    request: Preamble,
+    config: &BrokerConfig,
+) -> Result<Option<ResponseKind>, Closed> {
     let (key, versions) =
-        served_apis().find(|(key, _)| *key as i16 == request.api_key).ok_or(NOT_SERVED)?;
+        served_apis(config).find(|(key, _)| *key as i16 == request.api_key).ok_or(NOT_SERVED)?;
     if versions.contains(&request.api_version) {
         return Ok(None);
     } else if key != ApiKey::ApiVersions {
@@ -73,8 +79,8 @@ impl Broker {
         if request.allow_auto_topic_creation && !self.config.auto_create_topics {
             request.to_mut().allow_auto_topic_creation = false;
         }
-        let brokers =
-            [(NODE_ID, self.config.advertised_host.as_str(), self.config.advertised_port)];
+        let (host, port) = client.advertised(&self.config);
+        let brokers = [(NODE_ID, host, port)];
         let (mut response, mut missing) = self.with_context(client, header, |context| {
             let leader = Some((NODE_ID, self.logs.epoch));
             let topics = self.logs.image.topics();
@@ -138,7 +144,8 @@ impl Broker {
                 (Position::default(), response.into())
             }
             RequestKind::DescribeConfigs(request) => {
-                let describe = |context: &Context<'_>| self.describe_configs(&request, context);
+                let describe =
+                    |context: &Context<'_>| self.describe_configs(client, &request, context);
                 (Position::default(), self.with_context(client, header, describe).into())
             }
             RequestKind::OffsetForLeaderEpoch(request) => {
@@ -164,7 +171,7 @@ impl Broker {
 
     fn api_versions(&self, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
         match check_api_versions(request, version, &self.logs.cluster_id, NODE_ID) {
-            Ok(()) => api_versions_response(version, served_apis(), &FEATURES),
+            Ok(()) => api_versions_response(version, served_apis(&self.config), &FEATURES),
             Err(code) => ApiVersionsResponse::default().with_error_code(code.code()),
         }
     }

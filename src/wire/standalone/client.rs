@@ -1,0 +1,50 @@
+//! What the broker knows of the client of a connection: its address, its rights, and its listener.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use core::net::IpAddr;
+use kafka_protocol::messages::RequestHeader;
+
+use super::{BrokerConfig, ConnectionId};
+use crate::metadata::ClusterImage;
+use crate::wire::dispatch::{Context, Operation, Resource};
+
+pub(super) type Authorizer = Box<dyn Fn(Operation, Resource<'_>) -> bool + Send + Sync>;
+
+pub(super) struct Client {
+    pub(super) connection: ConnectionId,
+    pub(super) address: IpAddr,
+    /// `None` before a login.
+    pub(super) authorizer: Option<Authorizer>,
+    /// `None` for the address in the config.
+    pub(super) advertised: Option<(String, u16)>,
+}
+
+impl Client {
+    pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer.as_ref().is_none_or(|allows| allows(operation, resource))
+    }
+
+    /// The host and the port that this client is sent to.
+    pub(super) fn advertised<'a>(&'a self, config: &'a BrokerConfig) -> (&'a str, u16) {
+        match &self.advertised {
+            Some((host, port)) => (host, *port),
+            None => (&config.advertised_host, config.advertised_port),
+        }
+    }
+
+    pub(super) fn with_context<T>(
+        &self,
+        header: &RequestHeader,
+        image: &ClusterImage,
+        config: &BrokerConfig,
+        call: impl FnOnce(&Context<'_>) -> T,
+    ) -> T {
+        let compile = |regex: &str| config.compile_regex(regex);
+        let is_valid = |regex: &str| compile(regex).is_some();
+        let context = Context::new(header, self.address, image, 1, 1);
+        let context = context.with_topic_regexes(&is_valid).with_id_patterns(&compile);
+        let context = self.authorizer.as_deref().map_or(context, |it| context.with_authorizer(it));
+        call(&context.on_connection(self.connection.0))
+    }
+}

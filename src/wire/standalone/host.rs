@@ -1,0 +1,123 @@
+//! The calls by which a host takes part in requests: refusals, logins, listeners, and APIs of its own.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+
+use super::config::check_address;
+use super::connection::Connection;
+use super::requests::{Request, frame_length};
+use super::{Broker, BrokerConfig, CallError, ConnectionId};
+use crate::error_code::ErrorCode;
+use crate::wire::Preamble;
+use crate::wire::dispatch::{Operation, Resource};
+
+impl Broker {
+    /// Takes a request in place of [`receive`](Self::receive), and fails it with `error`, for a quota or a
+    /// test. The request has no effect, and its response keeps the order of the connection.
+    /// O(log connections).
+    ///
+    /// | request | what has the error |
+    /// | --- | --- |
+    /// | `Produce`, `ListOffsets` | each partition that has no error anyway, such as a denial |
+    /// | `Fetch` | each partition that it would read. In a fetch session, those are the ones that have changed |
+    /// | `CreateTopics`, `CreatePartitions`, `DeleteTopics` | each topic |
+    /// | `FindCoordinator`, and those of groups and transactions | the same fields as for an error of the coordinator |
+    /// | any other | nothing: the connection is closed, with a warning. A later release may respond |
+    ///
+    /// No later batch of an idempotent producer is stored before its refused one. Other producers may
+    /// reorder their records when they retry, as after any error. With `acks=0` the connection is closed,
+    /// as in Kafka, and the producer loses those records.
+    ///
+    /// # Errors
+    /// As for [`receive`](Self::receive). Also [`CallError::Misuse`] for `NONE` and
+    /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success. That closes the connection too.
+    pub fn refuse(
+        &mut self,
+        connection: ConnectionId,
+        frame: Bytes,
+        error: ErrorCode,
+    ) -> Result<(), CallError> {
+        if matches!(error, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
+            self.connections.connected(connection)?;
+            // A later batch must not be stored without this one.
+            return Err(self.close_for_misuse(connection, "clients take that error for a success"));
+        }
+        self.receive_frame(connection, frame, Some(error))
+    }
+
+    /// Takes the response to an [`Output::Request`](super::Output::Request): its header and body, without
+    /// a length prefix, as [`encode_response`](crate::wire::encode_response) writes them. It comes back as
+    /// an [`Output::Send`](super::Output::Send). O(log connections).
+    ///
+    /// # Errors
+    /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if no request of the connection waits for
+    /// the host, or the response does not begin with its correlation id. The request then goes on waiting.
+    pub fn respond(&mut self, connection: ConnectionId, response: Bytes) -> Result<(), CallError> {
+        let request = self.connections.connected(connection)?.current.as_mut();
+        let reason = match request.and_then(Request::awaited_response) {
+            None => "no request of the connection waits for the host",
+            Some((correlation_id, _)) if !response.starts_with(&correlation_id.to_be_bytes()) => {
+                "the response does not begin with the correlation id of its request"
+            }
+            Some((_, slot)) => match frame_length(response.len()) {
+                Ok(length) => {
+                    *slot = Some([Bytes::copy_from_slice(&length), response].into());
+                    return Ok(());
+                }
+                Err(_) => "the response is too large",
+            },
+        };
+        Err(CallError::Misuse { reason })
+    }
+
+    /// Ends the login of a connection. From now on `authorizer` decides what its client may do, also for
+    /// requests that have arrived and not ended. It replaces an earlier one. O(log connections).
+    ///
+    /// Call it before you [respond](Self::respond) to the last request of the login. Without
+    /// [`requires_login`](BrokerConfig::requires_login), a client that skips the login may do everything.
+    ///
+    /// # Errors
+    /// [`CallError::ConnectionClosed`].
+    pub fn set_authorizer(
+        &mut self,
+        connection: ConnectionId,
+        authorizer: impl Fn(Operation, Resource<'_>) -> bool + Send + Sync + 'static,
+    ) -> Result<(), CallError> {
+        self.connections.connected(connection)?.client.authorizer = Some(Box::new(authorizer));
+        Ok(())
+    }
+
+    /// Sends the client of this connection to another address than that of the config, for a host with
+    /// several listeners. It applies to `Metadata`, `FindCoordinator` and `DescribeConfigs`. Call it
+    /// before the connection's first request. O(log connections).
+    ///
+    /// # Errors
+    /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if the port is 0, or the host is empty or
+    /// has over 32,767 bytes.
+    pub fn set_advertised_address(
+        &mut self,
+        connection: ConnectionId,
+        host: impl Into<String>,
+        port: u16,
+    ) -> Result<(), CallError> {
+        let host = host.into();
+        let reason = "no client can connect to that address";
+        check_address(&host, port).or(Err(CallError::Misuse { reason }))?;
+        self.connections.connected(connection)?.client.advertised = Some((host, port));
+        Ok(())
+    }
+}
+
+impl Connection {
+    /// Whether the client has sent this request too early. That is decided at its arrival: the login may
+    /// have ended when the request starts.
+    pub(super) fn lacks_login(&self, frame: &[u8], config: &BrokerConfig) -> bool {
+        if !config.requires_login || self.client.authorizer.is_some() {
+            return false;
+        }
+        let Ok(Preamble { api_key, .. }) = Preamble::read(frame) else { return true };
+        api_key != ApiKey::ApiVersions as i16 && !config.is_host_api(api_key)
+    }
+}
