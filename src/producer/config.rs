@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use super::validation::{FirstSequence, Verify};
 use super::verification::Guard;
+use crate::time::Timestamp;
 
 /// The time from which a producer's age is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -15,15 +16,16 @@ pub enum ExpiryTime {
     /// an old timestamp lets a producer expire at once, and a future timestamp keeps it forever.
     #[default]
     Record,
-    /// The host's time when the producer's last batch or marker was appended. Snapshots do not
-    /// store this time. So a loaded producer is as old as its record's timestamp says, but at most
-    /// half of the expiration. That outlasts its retries. Idle producers never expire if snapshots
-    /// are loaded more often than that.
+    /// The host's time when the producer's last batch or marker was appended. Neither snapshots
+    /// nor logs store this time. So a loaded or replayed producer is as old as its record's
+    /// timestamp says, but at most half of the expiration. That outlasts its retries. Idle
+    /// producers never expire if the state is rebuilt more often than that.
     Append,
 }
 
-/// The config of [`ProducerStates`](super::ProducerStates). The defaults are Kafka's; limits that
-/// Kafka does not have are off.
+/// The config of [`ProducerStates`](super::ProducerStates). Start from
+/// [`recommended`](Self::recommended). Where a setter names a default, it means that of
+/// [`default`](Self::default), which is Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerConfig {
     pub(super) expiration_ms: i64,
@@ -48,6 +50,10 @@ pub enum ProducerConfigError {
 }
 
 impl Default for ProducerConfig {
+    /// Kafka's settings, which have three costs. A retry can be stored twice if its records have
+    /// old timestamps. The first batch for a new partition can be lost if the host rejects it and
+    /// stores the second. Clients can create producers until the memory is full.
+    /// [`recommended`](Self::recommended) avoids these.
     fn default() -> Self {
         Self {
             expiration_ms: 86_400_000,
@@ -64,6 +70,36 @@ impl Default for ProducerConfig {
 }
 
 impl ProducerConfig {
+    /// The config for a new host. It differs from Kafka's [`default`](Self::default) in three
+    /// settings.
+    ///
+    /// - [`ExpiryTime::Append`]. Clients choose the timestamps of their records. By those, a
+    ///   producer that copies old records expires while it still retries, and its retry is stored
+    ///   twice. With this setting, a producer's age counts from the time that the host passes.
+    /// - [`FirstSequence::ZeroInNewLog`]. A host that does not have a partition yet cannot report a
+    ///   [refusal](super#refusals). If it then stores the producer's second batch, librdkafka
+    ///   reports the first as delivered too. This setting rejects the second batch, and clients
+    ///   send both again. It applies only at offset 0, so a producer that has expired, or whose
+    ///   records retention has deleted, goes on as before.
+    /// - A [limit](Self::with_producers_max) of 100,000 producers in each partition, which take
+    ///   about 20 MB. Beyond it, the producers that have been idle for longest are evicted.
+    ///
+    /// The second setting has a cost if a topic is deleted and created again while a producer
+    /// writes to it. Java's client then starts a new epoch and goes on, but librdkafka reports a
+    /// fatal error to its application. A host can set [`FirstSequence::Any`] if it closes the
+    /// connection in place of responding that a partition is unknown, or if it uses
+    /// `wire::dispatch::ProduceOrder`.
+    ///
+    /// A host with untrusted clients also sets a random [hash seed](Self::with_hash_seed).
+    pub fn recommended() -> Self {
+        Self {
+            expiry_time: ExpiryTime::Append,
+            first_sequence: FirstSequence::ZeroInNewLog,
+            producers_max: 100_000,
+            ..Self::default()
+        }
+    }
+
     /// Sets Kafka's `producer.id.expiration.ms`: one day by default (KIP-854). A producer without
     /// an open transaction expires this long after its last batch. A pending verification expires
     /// this long after it started. With [`Duration::MAX`] nothing expires.
@@ -182,6 +218,15 @@ impl ProducerConfig {
             return Err(ProducerConfigError::OutOfRange { name, value, min: 1, max: i64::MAX });
         }
         Ok(())
+    }
+
+    /// The time that counts as the append time of a stored batch with this timestamp.
+    ///
+    /// A producer of old records may have written just now, and still retry. With the whole
+    /// expiration from each load on, a broker that restarts daily would keep all producers.
+    #[inline]
+    pub(super) fn estimate_append_time(&self, timestamp: Timestamp, now: Timestamp) -> Timestamp {
+        timestamp.clamp(now.saturating_add(-(self.expiration_ms / 2)), now)
     }
 }
 

@@ -379,6 +379,7 @@ mod index;
 mod invariants;
 mod recovery;
 mod refusals;
+mod replay;
 mod snapshot;
 mod stats;
 mod table;

@@ -208,9 +208,7 @@ impl ProducerStates {
     /// Expired producers are skipped, unless they have an open transaction. Returns the number of
     /// skipped producers. With [`ExpiryTime::Append`](super::ExpiryTime::Append) none has expired.
     ///
-    /// Then replay the log from [`map_end_offset`](Self::map_end_offset) on: begin, push and commit
-    /// with [`Origin::Replication`](super::Origin::Replication), and call `confirm_completed` for
-    /// each completed transaction.
+    /// Then [`replay`](Self::replay) the log from [`map_end_offset`](Self::map_end_offset) on.
     ///
     /// # Errors
     /// [`ProducerLoadError`].
@@ -223,9 +221,6 @@ impl ProducerStates {
         let entries = entries.into_iter();
         let mut table = ProducerTable::with_capacity(entries.size_hint().0, self.config.hash_seed);
         let mut ongoing = Vec::new();
-        // A producer of old records may have written just now, and still retry. With the whole
-        // expiration from each load on, a broker that restarts daily would keep all producers.
-        let earliest_seen = now.saturating_add(-(self.config.expiration_ms / 2));
         for snapshot_entry in entries {
             check_entry(&snapshot_entry, offset)?;
             let producer_id = snapshot_entry.producer_id;
@@ -233,7 +228,7 @@ impl ProducerStates {
             if let Some(first_offset) = entry.current_transaction() {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
-            let last_seen = entry.last_timestamp().clamp(earliest_seen, now);
+            let last_seen = self.config.estimate_append_time(entry.last_timestamp(), now);
             let timestamp = expiry_timestamp(&self.config, &entry, last_seen);
             if !table.insert(producer_id, &entry, timestamp) {
                 return Err(ProducerLoadError::DuplicateProducer { producer_id });
@@ -305,9 +300,8 @@ pub enum RebuildStep {
     Load(i64),
     /// Write the snapshot of this offset and call [`ProducerStates::snapshot_written`].
     Write(i64),
-    /// Read the batches of this segment that lie between these offsets, and replay them: begin,
-    /// push and commit with [`Origin::Replication`](super::Origin::Replication), then call
-    /// `confirm_completed` for each completed transaction.
+    /// Read the batches of this segment that lie between these offsets, and pass each to
+    /// [`ProducerStates::replay`].
     Replay {
         /// The base offset of the segment.
         segment: i64,

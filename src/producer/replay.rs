@@ -1,0 +1,88 @@
+//! Replaying the batches of a log into its producer state.
+
+use super::batch::{Content, Origin, ProducerBatch};
+use super::states::ProducerStates;
+use super::transactions::CompletedTransaction;
+use super::validation::ProducerAppendError;
+use crate::time::Timestamp;
+
+/// Replay.
+impl ProducerStates {
+    /// Applies a batch that the log already has. O(1), and O(log n) in the ongoing transactions for
+    /// a marker.
+    ///
+    /// A state that lacks the log's batches stores their retries a second time. So at startup, and
+    /// after a truncation, create a [new](Self::new) state and replay each batch of the log in
+    /// order. A log with snapshots replays only the batches that a [rebuild](Self::rebuild) names.
+    /// A host with transactions then calls [`on_high_watermark`](Self::on_high_watermark).
+    ///
+    /// `now` is the current time, not that of the batch. With
+    /// [`ExpiryTime::Append`](super::ExpiryTime::Append), the producer is kept for at least half of
+    /// the expiration from `now` on, however old its records are.
+    ///
+    /// If the batch ends a transaction, the result is that of
+    /// [`next_completed`](Self::next_completed), for a host that rebuilds its transaction index.
+    /// The transaction is already confirmed.
+    ///
+    /// ```
+    /// use kafka_coordination::Timestamp;
+    /// use kafka_coordination::producer::{
+    ///     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
+    /// };
+    ///
+    /// // `RecordBatch::producer_batch` reads this from the bytes of a stored batch.
+    /// let max_timestamp = Timestamp::from_millis(1_000);
+    /// let log = [ProducerBatch {
+    ///     producer_id: 7,
+    ///     producer_epoch: 0,
+    ///     base_offset: 0,
+    ///     last_offset: 9,
+    ///     content: Content::Data { base_sequence: 0, max_timestamp, is_transactional: false },
+    ///     position: None,
+    /// }];
+    ///
+    /// let now = Timestamp::from_millis(1_700_000_000_000);
+    /// let mut states = ProducerStates::new(ProducerConfig::recommended());
+    /// for batch in &log {
+    ///     states.replay(batch, now)?;
+    /// }
+    ///
+    /// // The producer of these old records has not expired, so its retry is detected.
+    /// assert_eq!(states.expire(now), 0);
+    /// let retry = ProducerBatch { base_offset: 10, last_offset: 19, ..log[0] };
+    /// states.check_order(&retry, now)?;
+    /// let verdict = states.append(Origin::Client).push(&retry)?;
+    /// assert!(matches!(verdict, ProducerVerdict::Duplicate(it) if it.first_offset() == 0));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`ProducerAppendError`], if the batch is malformed. The error is
+    /// [`Offsets`](ProducerAppendError::Offsets) if the state already covers the batch's base
+    /// offset. Nothing changed.
+    pub fn replay(
+        &mut self,
+        batch: &ProducerBatch,
+        now: Timestamp,
+    ) -> Result<Option<(CompletedTransaction, i64)>, ProducerAppendError> {
+        let &ProducerBatch { base_offset, last_offset, content, .. } = batch;
+        // The state may have batches that a truncation has removed. It would acknowledge their
+        // retries without storing them.
+        if base_offset < self.pending_map_end_offset {
+            return Err(ProducerAppendError::Offsets { base_offset, last_offset });
+        }
+        let timestamp = match content {
+            Content::Data { max_timestamp, .. } | Content::EmptiedMarker { max_timestamp } => {
+                max_timestamp
+            }
+            Content::Marker(marker) => marker.timestamp,
+        };
+        let appended_at = self.config.estimate_append_time(timestamp, now);
+        let mut append = self.append(Origin::Replication);
+        let _never_a_duplicate = append.push(batch)?;
+        append.commit(appended_at);
+        let completed = self.next_completed();
+        self.confirm_completed();
+        Ok(completed)
+    }
+}
