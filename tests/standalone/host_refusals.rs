@@ -5,14 +5,13 @@ use crate::client::{
     produce, produced, text,
 };
 use crate::coordinator_client::{OFFSET_COMMIT, TRANSACTIONS, offset_commit};
-use crate::events::events;
 use crate::host::{Host, config, frame};
 use crate::topic_client::{
     CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS, create_partitions, create_topics,
     delete_topics,
 };
 use kafka_coordination::ErrorCode;
-use kafka_coordination::wire::kafka_protocol::messages::FindCoordinatorRequest;
+use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, FindCoordinatorRequest};
 use kafka_coordination::wire::standalone::CallError;
 
 const QUOTA: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
@@ -79,15 +78,23 @@ fn a_refused_request_without_acknowledgements_closes_its_connection() {
 }
 
 #[test]
-fn a_refusal_that_reads_as_a_success_is_a_misuse_and_closes_the_connection() {
-    for code in [ErrorCode::None, ErrorCode::DuplicateSequenceNumber] {
-        let mut host = Host::with_orders(config());
+fn a_refusal_that_no_response_can_report_is_a_misuse_and_closes_the_connection() {
+    let produce = frame(PRODUCE, 1, produce("orders", 0, batch(&["a"])));
+    let cases = [
+        (produce.clone(), ErrorCode::None),
+        (produce, ErrorCode::DuplicateSequenceNumber),
+        (frame(12, 1, metadata("new")), QUOTA),
+        (frame(3, 1, FindCoordinatorRequest::default()), QUOTA),
+    ];
+    for (request, code) in cases {
+        let mut config = config();
+        config.host_apis = vec![(ApiKey::FindCoordinator, 0..=3)];
+        let mut host = Host::with_orders(config);
         let client = host.connect();
-        let request = frame(PRODUCE, 1, produce("orders", 0, batch(&["a"])));
         let result = host.broker.refuse(client, request.clone(), code);
         assert!(matches!(result, Err(CallError::Misuse { .. })));
         host.poll();
-        assert!(host.is_closed(client));
+        assert!(host.is_closed(client) && host.requests.is_empty());
         assert_eq!(host.broker.refuse(client, request, code), Err(CallError::ConnectionClosed));
     }
 }
@@ -155,14 +162,4 @@ fn refused_changes_of_topics_change_nothing() {
     let pending = host.refuse(client, DELETE_TOPICS, delete_topics("orders"), QUOTA);
     assert_eq!(error(host.response(pending).responses[0].error_code), QUOTA);
     assert_eq!((host.broker.stats().partitions, host.requests.len()), (2, 0));
-}
-
-#[test]
-fn any_other_refused_request_closes_its_connection_with_a_warning() {
-    let mut host = Host::with_orders(config());
-    let client = host.connect();
-    let logged = events(|| drop(host.refuse(client, 12, metadata("new"), QUOTA)));
-    assert!(host.is_closed(client) && host.requests.is_empty());
-    let is_warning = |it: &String| it.starts_with("WARN") && it.contains("the host has refused it");
-    assert!(logged.iter().any(is_warning), "{logged:?}");
 }

@@ -104,6 +104,8 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
         broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
     }
     broker.retention_check_interval_ms = 10_000;
+    // The lease sees only the claims of this program, and another host of the crate stores none.
+    broker.fence_check_interval_ms = Some(30_000);
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);
     broker.writes_in_flight_max = 8;
     // Only the puts of a bucket cost money.
@@ -147,6 +149,23 @@ async fn accept(listener: TcpListener, broker: &Arc<Broker>, connections_max: us
     }
 }
 
+/// The broker has no metrics, so its log has the gauges.
+async fn log_gauges(broker: &Broker) -> Infallible {
+    loop {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let stats = broker.stats();
+        info!(
+            connections = stats.connections,
+            partitions = stats.partitions,
+            indexed_batches = stats.indexed_batches,
+            queued_bytes = stats.queued_bytes,
+            storage_requests = stats.storage_requests,
+            oldest_storage_request_ms = stats.oldest_storage_request_ms,
+            "gauges"
+        );
+    }
+}
+
 async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     if args.listen.ip().is_unspecified() && args.advertised.is_none() {
         return Err(format!("clients cannot connect to {}: add --advertised", args.listen).into());
@@ -166,6 +185,7 @@ async fn run(args: Args) -> Result<Infallible, Box<dyn Error>> {
     tokio::select! {
         error = broker.run() => Err(error.into()),
         never = accept(listener, &broker, connections_max) => Ok(never),
+        never = log_gauges(&broker) => Ok(never),
     }
 }
 

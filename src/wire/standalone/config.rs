@@ -47,12 +47,16 @@ pub struct BrokerConfig {
     /// [`Output::Request`](super::Output::Request). An API here replaces the broker's own, also one that a
     /// later release adds. It must not be `Produce` or `ApiVersions`. **The broker checks neither a login
     /// nor any rights for these requests.**
+    ///
+    /// librdkafka logs in only if `SaslHandshake` is advertised from version 0, though it sends version 1.
+    /// After version 0, tokens come without a header, so respond to that with `UNSUPPORTED_VERSION`.
     pub host_apis: Vec<(ApiKey, RangeInclusive<i16>)>,
     /// Whether a connection needs an authorizer, from [`set_authorizer`](super::Broker::set_authorizer) or
     /// [`connect_with_authorizer`](super::Broker::connect_with_authorizer). False by default.
     ///
     /// A request that arrives before that closes its connection at once, unless it is `ApiVersions` or one
-    /// of the [`host_apis`](Self::host_apis).
+    /// of the [`host_apis`](Self::host_apis). Limit the frames of a client without a login to 512 KiB, as
+    /// Kafka does.
     pub requires_login: bool,
 
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.

@@ -217,10 +217,7 @@ pub(super) enum Opened<'a> {
     /// The body follows the header, which has no length.
     Version1(Reader<'a>),
     /// Version 2 or later.
-    Version2 {
-        header: Reader<'a>,
-        body: &'a [u8],
-    },
+    Version2 { header: Reader<'a>, body: &'a [u8] },
 }
 
 pub(super) fn open(object: Object, bytes: &[u8]) -> Result<Opened<'_>, Damage> {

@@ -5,13 +5,14 @@ use alloc::string::String;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
+use super::admin::REFUSABLE_APIS;
 use super::config::check_address;
 use super::connection::Connection;
 use super::requests::{Request, frame_length};
 use super::{Broker, BrokerConfig, CallError, ConnectionId};
 use crate::error_code::ErrorCode;
 use crate::wire::Preamble;
-use crate::wire::dispatch::{Operation, Resource};
+use crate::wire::dispatch::{APIS, DATA_APIS, Operation, Resource};
 
 impl Broker {
     /// Takes a request in place of [`receive`](Self::receive), and fails it with `error`, for a quota or a
@@ -23,8 +24,7 @@ impl Broker {
     /// | `Produce`, `ListOffsets` | each partition that has no error anyway, such as a denial |
     /// | `Fetch` | each partition that it would read. In a fetch session, those are the ones that have changed |
     /// | `CreateTopics`, `CreatePartitions`, `DeleteTopics` | each topic |
-    /// | `FindCoordinator`, and those of groups and transactions | the same fields as for an error of the coordinator |
-    /// | any other | nothing: the connection is closed, with a warning. A later release may respond |
+    /// | the [`APIS`] of groups and transactions, with `FindCoordinator` | the same fields as for an error of the coordinator |
     ///
     /// No later batch of an idempotent producer is stored before its refused one. Other producers may
     /// reorder their records when they retry, as after any error. With `acks=0` the connection is closed,
@@ -32,19 +32,24 @@ impl Broker {
     ///
     /// # Errors
     /// As for [`receive`](Self::receive). Also [`CallError::Misuse`] for `NONE` and
-    /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success. That closes the connection too.
+    /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success, and for an API that is the host's or
+    /// is not in the table. That closes the connection too. A later release may refuse further APIs.
     pub fn refuse(
         &mut self,
         connection: ConnectionId,
         frame: Bytes,
         error: ErrorCode,
     ) -> Result<(), CallError> {
-        if matches!(error, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
-            self.connections.connected(connection)?;
-            // A later batch must not be stored without this one.
-            return Err(self.close_for_misuse(connection, "clients take that error for a success"));
-        }
-        self.receive_frame(connection, frame, Some(error))
+        self.connections.connected(connection)?;
+        let reason = if matches!(error, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
+            "clients take that error for a success"
+        } else if Preamble::read(&frame).is_ok_and(|it| !is_refusable(it.api_key, &self.config)) {
+            "a request of that API cannot be refused"
+        } else {
+            return self.receive_frame(connection, frame, Some(error));
+        };
+        // The connection's later requests must not run without this one.
+        Err(self.close_for_misuse(connection, reason))
     }
 
     /// Takes the response to an [`Output::Request`](super::Output::Request): its header and body, without
@@ -77,6 +82,8 @@ impl Broker {
     ///
     /// Call it before you [respond](Self::respond) to the last request of the login. Without
     /// [`requires_login`](BrokerConfig::requires_login), a client that skips the login may do everything.
+    /// To end a login that has failed, respond, write that [`Send`](super::Output::Send), and call
+    /// [`disconnect`](Self::disconnect) in place of [`sent`](Self::sent).
     ///
     /// # Errors
     /// [`CallError::ConnectionClosed`].
@@ -108,6 +115,11 @@ impl Broker {
         self.connections.connected(connection)?.client.advertised = Some((host, port));
         Ok(())
     }
+}
+
+fn is_refusable(api_key: i16, config: &BrokerConfig) -> bool {
+    let mut keys = DATA_APIS.iter().chain(&APIS).map(|(key, _)| key).chain(&REFUSABLE_APIS);
+    keys.any(|key| *key as i16 == api_key) && !config.is_host_api(api_key)
 }
 
 impl Connection {

@@ -286,8 +286,9 @@ pub enum BrokerError {
     /// An object that the load needs is damaged or missing, or has a later format version. The load has
     /// changed nothing, and each start fails until you restore the object or upgrade the broker.
     ///
-    /// If a `Create` is not atomic, a crash can tear the newest objects of `journal`. Such an object was
-    /// never acknowledged, so copy the store and remove it. Removing any other write loses records.
+    /// If the host's `Create` is not atomic, a crash can tear one of the newest objects of `journal`. No
+    /// record in it was acknowledged, so copy the store and remove that object. Removing a write that was
+    /// damaged in any other way loses records.
     #[error("the object {name} cannot be used: {reason}")]
     #[non_exhaustive]
     Damaged {

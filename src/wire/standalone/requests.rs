@@ -29,8 +29,6 @@ use crate::wire::{Preamble, WireError, encode_response};
 #[derive(Debug)]
 pub(super) struct Closed(pub(super) &'static str);
 
-const NOT_REFUSABLE: Closed = Closed("the host has refused it, and no response can report that");
-
 /// A request that has started.
 pub(super) struct Request {
     header: RequestHeader,
@@ -156,9 +154,6 @@ impl Broker {
             return Ok(());
         }
         if self.config.is_host_api(preamble.api_key) {
-            if refusal.is_some() {
-                return Err(unserved(&NOT_REFUSABLE.0, NOT_REFUSABLE));
-            }
             self.pass_to_host(connection, preamble, frame);
             return Ok(());
         }
@@ -168,10 +163,7 @@ impl Broker {
             self.limits.unserved(client, &frame, &error, self.now);
             MALFORMED
         })?;
-        let state = self.begin_state(connection, arrival, &header, request, refusal);
-        let state = state.inspect_err(|Closed(reason)| {
-            self.limits.unserved(&connection.client, &frame, reason, self.now);
-        })?;
+        let state = self.begin_state(connection, arrival, &header, request, refusal)?;
         connection.current = Some(Request { header, elements, state });
         Ok(())
     }
@@ -244,8 +236,7 @@ impl Broker {
                 Ok(exchange) => State::Coordinator(refuse_calls(exchange, refusal)),
                 Err(request) => {
                     let (position, response) = if let Some(code) = refusal {
-                        let response = admin::error_response(*request, code);
-                        (Position::default(), response.ok_or(NOT_REFUSABLE)?)
+                        (Position::default(), admin::error_response(*request, code)?)
                     } else {
                         self.administer(client, header, *request)?
                     };

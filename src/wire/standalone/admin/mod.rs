@@ -6,7 +6,7 @@ mod planner;
 mod refusals;
 
 pub(super) use planned::PlannedTopics;
-pub(super) use refusals::error_response;
+pub(super) use refusals::{REFUSABLE_APIS, error_response};
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;

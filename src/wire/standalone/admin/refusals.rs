@@ -4,18 +4,23 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{
-    CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse, RequestKind, ResponseKind,
+    ApiKey, CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse, RequestKind,
+    ResponseKind,
 };
 
+use super::{Closed, NOT_SERVED};
 use crate::error_code::ErrorCode;
 
-/// `None` for an API other than the three to which Kafka's quota on mutations applies.
+/// The admin APIs to which Kafka's quota on mutations applies.
+pub(in crate::wire::standalone) const REFUSABLE_APIS: [ApiKey; 3] =
+    [ApiKey::CreateTopics, ApiKey::CreatePartitions, ApiKey::DeleteTopics];
+
 pub(in crate::wire::standalone) fn error_response(
     request: RequestKind,
     error: ErrorCode,
-) -> Option<ResponseKind> {
+) -> Result<ResponseKind, Closed> {
     let code = error.code();
-    Some(match request {
+    Ok(match request {
         RequestKind::CreateTopics(request) => {
             let result = CreatableTopicResult::default().with_error_code(code);
             let result = result.with_error_message(None);
@@ -39,6 +44,6 @@ pub(in crate::wire::standalone) fn error_response(
                 .with_responses(by_name.chain(by_either).collect())
                 .into()
         }
-        _ => return None,
+        _ => return Err(NOT_SERVED),
     })
 }
