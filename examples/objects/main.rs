@@ -3,8 +3,8 @@
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
 //! not use the crate. A producer's state entry is stored in the same object as its batch, so that
-//! both are written atomically. For a broker on the `broker` layer that awaits its storage, see
-//! `examples/diskless`.
+//! both are written atomically. For a complete broker on an object store, see `examples/diskless`,
+//! which is a host of `wire::standalone`.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 

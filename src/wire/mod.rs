@@ -1,14 +1,17 @@
-//! Conversions to and from the messages of the [`kafka_protocol`] crate (feature `wire`).
+//! Kafka's wire protocol: a whole broker, request handlers, and message codecs (feature `wire`).
+//!
+//! [`standalone`] is a whole broker as one type. [`dispatch`] serves the APIs of records, groups and
+//! transactions for a host of the [`broker`](crate::broker) layer. The rest of this module decodes,
+//! encodes and converts the messages of the [`kafka_protocol`] crate.
 //!
 //! [`decode_request`] decodes the requests of the APIs in [`request_versions`]: about half of
-//! Kafka's APIs, including the producer, consumer, group, transaction, topic and quorum APIs. SASL
-//! is not supported, share groups need the feature `share`, and streams groups are in [`streams`].
+//! Kafka's APIs, including the producer, consumer, group, transaction, topic, quorum and SASL APIs.
+//! Share groups need the feature `share`, and streams groups are in [`streams`].
 //! Decoding accepts the same input as Apache Kafka 4.4.0, and its memory use is bounded by the size
 //! of the request. [`encode_response`] encodes the response at the request's version.
 //! [`decode_response`] and [`encode_request`] are for clients. [`fields`] adds the fields that the
 //! types of `kafka-protocol` lack.
 //!
-//! [`standalone`] has a whole broker. [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
 //! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
