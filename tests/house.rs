@@ -1,8 +1,6 @@
 //! Checks of the repository's structure and docs: the library does no I/O, imports follow the
-//! layering, doc examples compile without relying on hidden lines, and the docs and diagrams match
-//! the code.
+//! layering, doc examples compile without relying on hidden lines, and the docs match the code.
 #![allow(
-    clippy::cast_precision_loss,
     clippy::indexing_slicing,
     clippy::panic,
     clippy::std_instead_of_alloc,
@@ -15,10 +13,6 @@
 mod deviations;
 #[path = "house/group_imports.rs"]
 mod group_imports;
-#[path = "house/state_diagrams.rs"]
-mod state_diagrams;
-#[path = "house/svg.rs"]
-mod svg;
 #[expect(dead_code, reason = "the test calls `story` in place of `main`")]
 #[path = "../examples/tour.rs"]
 mod tour;

@@ -225,9 +225,8 @@ class EitherBroker(Broker):
         self._program = program
         self.environment: dict[str, str] = {}
         self.overrides: list[str] = []
-        # The example broker's further options, and its `ulimit -n`.
+        # The example broker's further options.
         self.options: list[str] = []
-        self.open_files: int | None = None
 
     def start(self) -> None:
         kind = KafkaBroker if self.is_kafka else ExampleBroker
@@ -239,8 +238,7 @@ class EitherBroker(Broker):
             # Kafka's start script passes this variable to the JVM.
             options = *self.site.jvm, *self.environment.get("KAFKA_OPTS", "").split()
             return self._configured(*java.command("kafka.Kafka", options=options))
-        limited = ["sh", "-c", f'ulimit -n {self.open_files} && exec "$0" "$@"'] if self.open_files else []
-        return [*limited, *self._configured(str(self._program)), *self.options]
+        return [*self._configured(str(self._program)), *self.options]
 
     def run_example(self, *options: str) -> tuple[int, str]:
         """Runs the example broker until it exits by itself. Returns its exit code and its output."""
