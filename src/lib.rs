@@ -1,36 +1,74 @@
 //! The coordination logic of a Kafka broker, as pure state machines to embed.
 //!
+//! A broker without this logic stores a retried batch twice, lets two consumers of a group read the
+//! same records, or shows the records of an aborted transaction. This crate has Kafka's rules
+//! against that. Responses and encoded bytes match Apache Kafka 4.4.0. Where the crate differs on
+//! purpose, the docs have a *Deviation* note with the reason.
+//!
 //! The *host* is the broker that embeds this crate. It owns sockets, files, threads and clocks, and
 //! calls plain methods; the crate makes the decisions. Everything that a decision depends on is an
 //! argument: the request, the time ([`Monotonic`], [`Timestamp`]), a source of randomness
-//! ([`Random`]), and the cluster [`metadata`]. Equal inputs give equal outputs. Responses and
-//! encoded bytes match Apache Kafka 4.4.0. Where the crate differs on purpose, the docs have a
-//! *Deviation* note with the reason.
+//! ([`Random`]), and the cluster [`metadata`]. Equal inputs give equal outputs.
+//!
+//! Here [`producer`] recognises a batch that a client sends a second time:
+//!
+//! ```
+//! use kafka_coordination::Timestamp;
+//! use kafka_coordination::producer::{
+//!     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
+//! };
+//!
+//! // The host keeps one of these beside the log of each partition.
+//! let mut producers = ProducerStates::new(ProducerConfig::recommended());
+//! let now = Timestamp::from_millis(1_700_000_000_000);
+//!
+//! // The header of a producer's first batch, with the offsets that the log would give to it.
+//! let batch_at = |base_offset| ProducerBatch {
+//!     producer_id: 7,
+//!     producer_epoch: 0,
+//!     base_offset,
+//!     last_offset: base_offset + 9,
+//!     content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
+//!     position: None,
+//! };
+//!
+//! producers.check_order(&batch_at(0), now)?;
+//! let mut append = producers.append(Origin::Client);
+//! assert_eq!(append.push(&batch_at(0))?, ProducerVerdict::New);
+//! // The host writes the batch here. If that fails, it calls `refuse` and does not commit.
+//! append.commit(now);
+//!
+//! // The response is lost, so the client retries. The host responds with the original offset.
+//! producers.check_order(&batch_at(10), now)?;
+//! let retry = producers.append(Origin::Client).push(&batch_at(10))?;
+//! assert!(matches!(retry, ProducerVerdict::Duplicate(first) if first.first_offset() == 0));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! # Where to start
 //!
-//! **One part.** Each of these works alone, needs no feature, and its page opens with an example:
+//! **One module**, in a broker that you have. Each of these works alone, and needs no feature. The
+//! guide `docs/one-module.md` in the crate's source has the steps in their order.
 //!
-//! - [`fetch`]: which partitions an incremental fetch reads and returns (KIP-227).
-//! - [`producer`]: whether a batch of an idempotent producer is new, a duplicate or an error.
+//! - [`producer`]: idempotent producers. A batch that a client sends again is stored once.
+//! - [`fetch`]: fetch sessions, which list only the partitions that have changed (KIP-227).
+//! - [`group`]: consumer groups of both protocols, and their committed offsets. Topic hashes decide
+//!   when a change of the metadata rebalances a group (KIP-1101).
 //! - [`kraft`]: the leader and the voters of the metadata quorum (KIP-853).
-//! - [`group`]: by topic hashes, when a change of the metadata rebalances a group (KIP-1101).
 //! - [`topology`]: which topology description of a streams group is stored, despite crashes
 //!   (KIP-1331).
 //!
-//! **A whole broker.** [`wire::standalone`], with the feature `wire`, has a broker that owns all its
-//! partitions as one type. Its host only moves bytes: copy `examples/exactly_once.rs`.
+//! **A whole broker.** [`wire::standalone`], with the feature `wire`, has one type that is a broker
+//! with producers, transactions and groups. Its host only moves bytes, to sockets and to storage.
+//! The guide is `docs/whole-broker.md`.
 //!
-//! **The parts of a broker**, for replicas, or locks and logs of your own. [`broker`] joins partition
-//! logs and the coordinators of groups and transactions. [`wire::dispatch`] serves their requests,
-//! `Produce` and `Fetch` included, from raw frames, beside any codec.
+//! **The `broker` layer**, for a broker with replicas, or with locks and logs of its own. [`broker`]
+//! connects partition logs to the coordinators of groups and of [transactions](transaction).
+//! [`wire::dispatch`] serves their requests, `Produce` and `Fetch` included. It takes raw frames,
+//! so it works beside any codec. The guide is `docs/broker-layer.md`.
 //!
-//! The crate is not in a registry. Give the URL of its repository, and pin a commit:
-//!
-//! ```toml
-//! [dependencies]
-//! kafka-coordination = { git = "URL", rev = "COMMIT" }
-//! ```
+//! In each case, install a subscriber of the crate `tracing`. When this crate sees that its host has
+//! left out a call or made a wrong one, it logs a warning whose field `host_must` says what to do.
 //!
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::dispatch`]: #features")]
 #![cfg_attr(not(feature = "wire"), doc = "[`wire::standalone`]: #features")]
@@ -66,7 +104,7 @@
     doc = "| [`quota`] | how long a client that exceeds its quota is throttled | [`ClientQuotas`](quota::ClientQuotas) | `ClientQuotaManager`, `ClientRequestQuotaManager` |"
 )]
 //!
-//! The other modules hold or convert data:
+//! The other modules hold data, or read and write Kafka's formats:
 //!
 //! | module | |
 //! | --- | --- |
@@ -78,7 +116,7 @@
 )]
 #![cfg_attr(
     feature = "wire",
-    doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first. Its `dispatch` also authorizes requests, and routes them to the coordinators |"
+    doc = "| [`wire`] | decodes requests and encodes responses, with the messages of the crate `kafka-protocol`. Its `dispatch` serves requests on the `broker` layer, and its `standalone` is a whole broker |"
 )]
 //!
 //! # Calling conventions
@@ -107,7 +145,8 @@
 //!
 //! # State in external storage
 //!
-//! Hosts that keep state in a database or an object store call the decision logic directly, as pure
+//! A broker on an object store can take [`wire::standalone`], which keeps all its state there. A host
+//! that keeps state in the rows of a database calls the decision logic directly, as pure
 //! functions: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
 //! [`transaction::decide_end`], [`group::reconcile`], [`group::TopicHasher`], [`topology::mark`].
 //! The whole state of a state machine can also be exported and imported:
@@ -219,3 +258,8 @@ struct Readme;
 #[cfg(all(doctest, feature = "wire"))]
 #[doc = include_str!("../docs/whole-broker.md")]
 struct WholeBrokerGuide;
+
+/// The hosts in the guide to one module compile.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/one-module.md")]
+struct OneModuleGuide;
