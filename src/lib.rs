@@ -141,7 +141,7 @@
 //! them in bytes. A consumer group takes about 100 bytes for each partition of its topics, however
 //! short the request that subscribes to them; [`group::GroupConfig::with_bytes_max`] limits groups
 //! and offsets in bytes. As in Kafka, only expiration limits the producers of a partition, unless
-//! the host sets [`producer::ProducerConfig::with_producers_max`].
+//! the host sets a limit, as [`producer::ProducerConfig::recommended`] does.
 //!
 //! # State in external storage
 //!

@@ -9,6 +9,7 @@ use super::config::CacheConfig;
 use super::context::{
     ContextKind, FetchContext, FetchState, PendingFetch, SlotFinder, Uncached, Visit,
 };
+use super::mistakes::Mistakes;
 use super::read::{FetchAnswer, PartitionRead};
 use super::request::{FetchMetadata, FetchRequest};
 use super::response::empty_size;
@@ -49,6 +50,7 @@ pub struct FetchCache {
     pub(super) principal_session_counts: HashMap<u64, u32, FixedState>,
     pub(super) shards: Shards,
     pub(super) stats: CacheStats,
+    pub(super) mistakes: Mistakes,
     /// The changes that the current request makes to its session. Reused to avoid allocations.
     delta: TableDelta,
 }
@@ -71,6 +73,7 @@ impl FetchCache {
             principal_session_counts: HashMap::with_hasher(FixedState::with_seed(seed)),
             shards: Shards::new(&config),
             stats: CacheStats::default(),
+            mistakes: Mistakes::default(),
             delta: TableDelta::default(),
             config,
         }
@@ -188,6 +191,7 @@ impl FetchCache {
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
     ) -> Option<bool> {
+        self.mistakes.on_partitions_listed(request.metadata.session_id);
         let mut delta = core::mem::take(&mut self.delta);
         delta.clear();
         if let Some(session) = self.sessions.get_mut(key) {
@@ -304,6 +308,7 @@ impl FetchCache {
                 Some(session) => {
                     let order_bytes = session.table.order.bytes();
                     let unchanged_count = session.apply_reads(reads, self.mark_all_count);
+                    self.mistakes.on_response(session, reads);
                     // Partitions that move to the end may have grown the fetch order.
                     if session.table.order.bytes() != order_bytes {
                         session.recount_bytes(&mut self.stats.bytes);

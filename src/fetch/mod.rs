@@ -5,11 +5,14 @@
 //! them all. With a session, a request lists only the changes to that list, and a response includes
 //! only the partitions that have changed.
 //!
+//! Java's consumer and Kafka's followers use sessions. librdkafka does not, so a test with kcat
+//! shows no gain.
+//!
 //! Start at [`FetchCache`], the broker's side. [`FetcherSession`] is the side of a consumer or a
-//! follower. Both types handle Fetch v4 to v18; below v7 there are no sessions. If the host (the
-//! broker that embeds this crate) decodes its requests with the crate `kafka-protocol`, it finds
-//! the conversions in the module `wire::fetch`. For a host with its own wire types,
-//! [`FetchRequest::with_lists`] has an example.
+//! follower. Both types handle Fetch v4 to v18; below v7 there are no sessions. The host (the
+//! broker that embeds this crate) converts its requests with [`FetchRequest::with_lists`], which has
+//! an example. A host that uses version 0.18 of the crate `kafka-protocol` finds the conversions in
+//! the module `wire::fetch`. With any other version it uses `with_lists` too.
 //!
 //! # A fetch
 //!
@@ -29,25 +32,63 @@
 //! let (mut cache, mut random) = (FetchCache::new(CacheConfig::default()), SeededRandom::new(1));
 //! let mut serve = |request: &FetchRequest<'_>, high_watermark: i64| {
 //!     let context = cache.begin(request, &metadata, now);
-//!     let read_log = |slot| PartitionRead::new(slot, high_watermark, 0);
-//!     let mut reads: Vec<_> = cache.visit(&context).map(|it| read_log(it.slot)).collect();
+//!     let mut reads = Vec::new();
+//!     for partition in cache.visit(&context) {
+//!         // The log returns all records from the fetch offset on. Each has 100 bytes.
+//!         let records = u32::try_from(high_watermark - partition.params.fetch_offset).unwrap_or(0);
+//!         let read = PartitionRead::new(partition.slot, high_watermark, 0);
+//!         reads.push(read.with_records(records * 100));
+//!     }
 //!     let response = cache.finish(context, &mut reads, &mut random, now);
-//!     (response.session_id, reads.iter().filter(|read| read.is_included()).count())
+//!     let included = reads.iter().filter(|read| read.is_included());
+//!     (response.session_id, included.map(|read| read.records_size()).collect::<Vec<_>>())
 //! };
+//! let at = |offset| [PartitionRequest { partition: 0, params: FetchParams::new(offset, 1 << 20) }];
 //!
-//! // A consumer starts a session with one partition.
-//! let partitions = [PartitionRequest { partition: 0, params: FetchParams::new(100, 1 << 20) }];
-//! let topics = [RequestTopic { id: orders, name: "", partitions: &partitions }];
-//! let mut request = FetchRequest::new(18, FetchMetadata::INITIAL);
-//! request.topics = &topics;
-//! let (session_id, included) = serve(&request, 100);
-//! assert_eq!(included, 1);
+//! // A consumer starts a session with one partition, and gets five records.
+//! let topics = [RequestTopic { id: orders, name: "", partitions: &at(0) }];
+//! let request = FetchRequest { topics: &topics, ..FetchRequest::new(18, FetchMetadata::INITIAL) };
+//! let (session_id, sizes) = serve(&request, 5);
+//! assert_eq!(sizes, [500]);
 //!
-//! // Its next requests list nothing. A response includes the partition only if it has changed.
+//! // Its next request has the new fetch offset. The response omits the unchanged partition.
 //! let next = FetchMetadata::new_incremental(session_id);
-//! assert_eq!(serve(&FetchRequest::new(18, next), 100), (session_id, 0));
-//! assert_eq!(serve(&FetchRequest::new(18, next.next_incremental()), 101), (session_id, 1));
+//! let topics = [RequestTopic { id: orders, name: "", partitions: &at(5) }];
+//! let request = FetchRequest { topics: &topics, ..FetchRequest::new(18, next) };
+//! assert_eq!(serve(&request, 5), (session_id, vec![]));
+//!
+//! // The request after that lists nothing, and gets a record that was appended meanwhile.
+//! assert_eq!(serve(&FetchRequest::new(18, next.next_incremental()), 6), (session_id, vec![100]));
 //! ```
+//!
+//! # The calls of a host
+//!
+//! 1. Keep one [`FetchCache`] for all connections, and one [`Clock`](crate::Clock) for its times.
+//! 2. Pass each request to [`begin`](FetchCache::begin), with its requested and its forgotten
+//!    partitions. A host with transactions also sets [`Profile::read_committed`].
+//! 3. Read the partitions that [`visit`](FetchCache::visit) returns, in place of those in the
+//!    request. Give each read the size of its records: [`PartitionRead::with_records`].
+//! 4. Call [`finish`](FetchCache::finish). Respond with its error and its session id, and with the
+//!    partitions whose reads are [included](PartitionRead::is_included).
+//!
+//! [Change tracking](#change-tracking) is optional, and needs more calls.
+//!
+//! # Mistakes of a host
+//!
+//! If the crate sees that a missing call stalls consumers or keeps them from getting sessions, it
+//! logs a `tracing` warning whose field `host_must` names the call. A cache or a fetcher logs each
+//! warning once, and no result changes. There are warnings for `with_records`, `with_revisit` and
+//! [`FetcherSession::handle_error`], and for a clock that stands still. The crate cannot see these
+//! mistakes:
+//!
+//! | mistake | result |
+//! | --- | --- |
+//! | The forgotten partitions are not passed to `begin`. | Responses have partitions that the client has dropped. Java's consumer rejects such a response, and starts a new session. |
+//! | The host reads the partitions of the request, or leaves out one that `visit` has returned. | The consumer gets no records of the other partitions. |
+//! | A response lacks an included partition. | The consumer misses its records, or its new offsets. |
+//! | `with_records` is missing only for some reads, or all fetchers are followers or `read_committed` consumers. | A fetcher with a backlog stalls until the high watermark moves. |
+//! | With change tracking, a change is not marked. | Fetchers do not get the change. |
+//! | With change tracking, `with_revisit` is missing only after the first incremental fetch of a session, or only for followers or `read_committed` consumers. | The withheld records wait for the partition's next change. |
 //!
 //! # Vocabulary
 //!
@@ -133,6 +174,7 @@ mod dirty_list;
 mod eviction;
 mod fetcher;
 mod invariants;
+mod mistakes;
 mod order;
 mod read;
 mod request;

@@ -51,7 +51,8 @@ const REVISIT: u16 = 1 << 5;
 const INCLUDED: u16 = 1 << 6;
 
 impl PartitionRead {
-    /// A read without error and, so far, without records.
+    /// A read without error and, so far, without records. If the host has read records, it must add
+    /// [`with_records`](Self::with_records), or the response may omit them.
     ///
     /// Both offsets are the values for the response; -1 means unknown.
     pub const fn new(slot: Slot, high_watermark: i64, log_start_offset: i64) -> Self {

@@ -171,7 +171,7 @@ pub struct Profile {
 /// A fetch request that borrows from the host's decoded message.
 ///
 /// [`with_lists`](Self::with_lists) builds a request from any list of partitions, and has an
-/// example. For the messages of the crate `kafka-protocol`, use `wire::fetch::with_request`.
+/// example. For the messages of `kafka-protocol` 0.18, use `wire::fetch::with_request`.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct FetchRequest<'a> {
@@ -224,34 +224,46 @@ impl FetchRequest<'_> {
     ///     index: i32,
     ///     offset: i64,
     /// }
-    /// let partitions = [Partition { index: 0, offset: 5 }, Partition { index: 1, offset: 0 }];
-    /// let topics = [("orders", partitions)];
-    /// let mut cache = FetchCache::new(CacheConfig::default());
+    /// type Topics<T> = [(&'static str, Vec<T>)];
+    ///
+    /// let (mut cache, mut random) = (FetchCache::new(CacheConfig::default()), SeededRandom::new(1));
     /// let now = Monotonic::from_millis(0);
+    /// let mut serve = |metadata, topics: &Topics<Partition>, forgotten: &Topics<i32>| {
+    ///     // Flatten both lists of the request.
+    ///     let requested = topics.iter().flat_map(|(name, partitions)| {
+    ///         partitions.iter().map(|it| {
+    ///             let params = FetchParams::new(it.offset, 1 << 20);
+    ///             (TopicId::ZERO, *name, PartitionRequest { partition: it.index, params })
+    ///         })
+    ///     });
+    ///     let forgotten = forgotten.iter().flat_map(|(name, partitions)| {
+    ///         partitions.iter().map(|&index| (TopicId::ZERO, *name, index))
+    ///     });
+    ///     let request = FetchRequest::new(12, metadata);
+    ///     let context = request.with_lists(requested, forgotten, |it| cache.begin(it, &(), now));
     ///
-    /// // Flatten the request into a list of partitions.
-    /// let requested = topics.iter().flat_map(|(name, partitions)| {
-    ///     partitions.iter().map(|it| {
-    ///         let params = FetchParams::new(it.offset, 1 << 20);
-    ///         (TopicId::ZERO, *name, PartitionRequest { partition: it.index, params })
-    ///     })
-    /// });
-    /// let request = FetchRequest::new(12, FetchMetadata::INITIAL);
-    /// let context = request.with_lists(requested, [], |request| cache.begin(request, &(), now));
+    ///     // The cache gets each read. The data for the client is kept in a parallel list.
+    ///     let (mut reads, mut found) = (Vec::new(), Vec::new());
+    ///     for it in cache.visit(&context) {
+    ///         let records = format!("{} from {}", it.partition, it.params.fetch_offset);
+    ///         reads.push(PartitionRead::new(it.slot, 100, 0).with_records(records.len() as u32));
+    ///         found.push((it.topic_id, it.topic.cloned(), records));
+    ///     }
+    ///     let response = cache.finish(context, &mut reads, &mut random, now);
+    ///     // Group the included partitions by topic.
+    ///     (response.session_id, response_topics(12, &reads, found))
+    /// };
     ///
-    /// // The cache gets each read. The data for the client is kept in a parallel list.
-    /// let (mut reads, mut found) = (Vec::new(), Vec::new());
-    /// for it in cache.visit(&context) {
-    ///     reads.push(PartitionRead::new(it.slot, 100, 0));
-    ///     found.push((it.topic_id, it.topic.cloned(), format!("partition {}", it.partition)));
-    /// }
-    /// let response = cache.finish(context, &mut reads, &mut SeededRandom::new(1), now);
-    ///
-    /// // Group the included partitions by topic.
-    /// let topics = response_topics(12, &reads, found);
-    /// assert_ne!(response.session_id, 0);
+    /// let partitions = vec![Partition { index: 0, offset: 5 }, Partition { index: 1, offset: 0 }];
+    /// let (session_id, topics) = serve(FetchMetadata::INITIAL, &[("orders", partitions)], &[]);
     /// assert_eq!(topics[0].name.as_deref(), Some("orders"));
-    /// assert_eq!(topics[0].partitions, ["partition 0", "partition 1"]);
+    /// assert_eq!(topics[0].partitions, ["0 from 5", "1 from 0"]);
+    ///
+    /// // The consumer goes on in partition 0, and forgets partition 1.
+    /// let next = FetchMetadata::new_incremental(session_id);
+    /// let requested = [("orders", vec![Partition { index: 0, offset: 50 }])];
+    /// let (_, topics) = serve(next, &requested, &[("orders", vec![1])]);
+    /// assert_eq!(topics[0].partitions, ["0 from 50"]);
     /// ```
     pub fn with_lists<'t, R>(
         self,

@@ -223,11 +223,13 @@ impl FetchCache {
             debug!(session_id = id, partitions = table.len(), ?fetcher, "fetch session created");
             response.session_id = id;
             self.stats.created += 1;
+            self.mistakes.on_session_created(id, reads);
             let dirty_list = self.tracks_changes().then(|| DirtyList::new(self.mark_all_count));
             self.insert(Session::new(id, new_session, dirty_list, now));
         } else {
             self.stats.refused += 1;
         }
+        self.mistakes.warn_if_clock_has_stopped(&self.stats, now);
         response
     }
 

@@ -25,6 +25,7 @@ impl ProducerStates {
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
         self.expire_refusals(now);
+        self.warn_if_unconfirmed(now);
         let Some(cutoff) = self.expiry_cutoff(now) else {
             return 0;
         };

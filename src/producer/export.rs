@@ -95,11 +95,12 @@ impl ProducerStates {
     /// and its entry as last returned by [`staged`](Self::staged). O(n).
     ///
     /// Open transactions are derived from the entries. Completed transactions count as replicated.
-    /// A host that also writes snapshots then calls
-    /// [`set_map_end_offset`](Self::set_map_end_offset).
+    /// The map end offset is 0. A host that uses it, for snapshots or as a provisional offset, then
+    /// calls [`set_map_end_offset`](Self::set_map_end_offset).
     ///
     /// An entry has only the timestamp of its record, so a producer of old records expires at the
-    /// next [`expire`](Self::expire), and its retry is then stored again. With
+    /// next [`expire`](Self::expire), and its retry is then stored again. So wait ten minutes
+    /// before that call, by which time the clients' retries are over. Or, with
     /// [`ExpiryTime::Append`], store the time of each append too, and [`import`](Self::import) it as
     /// [`ProducerRow::heard_of`].
     ///
@@ -186,6 +187,7 @@ impl ProducerStates {
         }
         states.pending_map_end_offset = state.end_offset;
         states.map_end_offset = state.map_end_offset;
+        states.mark_restored();
         states.snapshots.set_offsets(state.snapshots.iter().copied());
         states.snapshots.set_last_taken(state.last_snapshot_offset);
         states.check_invariants(states.producer_ids());

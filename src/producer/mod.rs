@@ -4,17 +4,39 @@
 //! each partition log, on leaders and followers. The instance decides whether a batch is new, a
 //! duplicate, or invalid because of a sequence gap, a fenced epoch or an unverified transaction. It
 //! tracks the open transactions, which determine the last stable offset. It expires idle producers.
-//! After a restart it is rebuilt from a snapshot, in Kafka's file format, and from the log after
-//! the snapshot.
+//! After a restart it is rebuilt from the log, or from a snapshot in Kafka's file format and the
+//! log after the snapshot.
 //!
 //! ```
 //! use kafka_coordination::producer::{
-//!     Content, Origin, ProducerBatch, ProducerStates, ProducerVerdict,
+//!     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
 //! };
 //! use kafka_coordination::{ErrorCode, Timestamp};
 //!
-//! let (mut states, now) = (ProducerStates::default(), Timestamp::from_millis(1_000));
+//! /// Returns the base offset for the response. `written` stands for the log's write.
+//! fn produce(
+//!     states: &mut ProducerStates,
+//!     batch: ProducerBatch,
+//!     written: Result<(), ErrorCode>,
+//!     now: Timestamp,
+//! ) -> Result<i64, ErrorCode> {
+//!     states.check_order(&batch, now)?;
+//!     let mut append = states.append(Origin::Client);
+//!     if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
+//!         // The original has the method `first_offset()`, and the field `last_offset`.
+//!         return Ok(original.first_offset());
+//!     }
+//!     if let Err(code) = written {
+//!         return Err(states.refuse(&batch, code, now).code());
+//!     }
+//!     append.commit(now);
+//!     Ok(batch.base_offset)
+//! }
+//!
+//! let states = &mut ProducerStates::new(ProducerConfig::recommended());
+//! let now = Timestamp::from_millis(1_000);
 //! // The header of a batch of ten records, with the offsets that the log would assign to them.
+//! // `RecordBatch::producer_batch_at` reads it from a client's bytes.
 //! let batch = |base_sequence, base_offset| ProducerBatch {
 //!     producer_id: 7,
 //!     producer_epoch: 0,
@@ -24,33 +46,63 @@
 //!     position: None,
 //! };
 //!
-//! // Returns the base offset for the response. `written` stands for the log's write.
-//! let mut produce = |batch: ProducerBatch, written: Result<(), ErrorCode>| {
-//!     states.check_order(&batch, now).map_err(|error| error.code())?;
-//!     let mut append = states.append(Origin::Client);
-//!     let verdict = append.push(&batch).map_err(|error| error.code())?;
-//!     if let ProducerVerdict::Duplicate(original) = verdict {
-//!         return Ok(original.first_offset());
-//!     }
-//!     if let Err(code) = written {
-//!         return Err(states.refuse(&batch, code, now).code());
-//!     }
-//!     append.commit(now);
-//!     Ok(batch.base_offset)
-//! };
-//!
 //! // The disk is full. The next batch is on its way already, and must not overtake the first.
 //! let full = ErrorCode::KafkaStorageError;
-//! assert_eq!(produce(batch(0, 100), Err(full)), Err(full));
-//! assert_eq!(produce(batch(10, 100), Ok(())), Err(full));
-//! assert_eq!(produce(batch(0, 100), Ok(())), Ok(100));
+//! assert_eq!(produce(states, batch(0, 0), Err(full), now), Err(full));
+//! assert_eq!(produce(states, batch(10, 0), Ok(()), now), Err(full));
+//! assert_eq!(produce(states, batch(0, 0), Ok(()), now), Ok(0));
+//!
+//! // The broker restarts, and replays its log into a new state.
+//! let states = &mut ProducerStates::new(ProducerConfig::recommended());
+//! states.replay(&batch(0, 0), now)?;
 //!
 //! // A retry is not written again. Its response has the offset of the original.
-//! assert_eq!(produce(batch(0, 110), Ok(())), Ok(100));
+//! assert_eq!(produce(states, batch(0, 10), Ok(()), now), Ok(0));
 //!
 //! // The batch with the sequences 10 to 19 is missing.
-//! assert_eq!(produce(batch(20, 110), Ok(())), Err(ErrorCode::OutOfOrderSequenceNumber));
+//! let gap = produce(states, batch(20, 10), Ok(()), now);
+//! assert_eq!(gap, Err(ErrorCode::OutOfOrderSequenceNumber));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # The calls of a host
+//!
+//! 1. Create the state with [`ProducerConfig::recommended`].
+//! 2. At startup, [`replay`](ProducerStates::replay) each batch of the log. After a truncation, do
+//!    the same with a new state. A log with [snapshots](#snapshots) replays less.
+//! 3. For each batch of a client, call [`check_order`](ProducerStates::check_order) and
+//!    [`push`](HeldAppend::push). Unless the batch is a duplicate, write it and
+//!    [`commit`](HeldAppend::commit). Do this also for batches without a producer id, since the
+//!    state follows the log's offsets. A follower pushes with [`Origin::Replication`].
+//! 4. If a batch gets a retriable error in place of its write, call
+//!    [`refuse`](ProducerStates::refuse): see [Refusals](#refusals).
+//! 5. Every ten minutes, call [`expire`](ProducerStates::expire). It only frees memory.
+//!
+//! A host with transactions also makes the calls of [an append](#an-append). It reports each move
+//! of the [high watermark](ProducerStates::on_high_watermark) and of the
+//! [log start offset](ProducerStates::on_log_start). When it no longer leads the partition, it
+//! calls [`clear_verifications`](ProducerStates::clear_verifications).
+//!
+//! # Mistakes of a host
+//!
+//! If the crate sees that a missing call loses or repeats records, or stops consumers, it logs a
+//! `tracing` warning whose field `host_must` names the call. A state logs each warning once, and no
+//! result changes. There are warnings for `replay`, `commit`, `check_order`, `confirm_completed`
+//! and `on_high_watermark`, for a state that is kept after a truncation, and for a producer of old
+//! records with Kafka's default config. The crate cannot see these mistakes:
+//!
+//! | mistake | result |
+//! | --- | --- |
+//! | A batch gets a retriable error, and `refuse` is not called. | The next batch of a new producer is stored in its place, and librdkafka reports both as delivered. The recommended config prevents that only in a log that has never had a record. |
+//! | The connection stays open after a retriable error that no state remembers, as [Refusals](#refusals) lists. | The same. |
+//! | Only some batches are not committed, as when a task is cancelled after its write, or a replay stops early. | Their retries are stored twice. |
+//! | A duplicate is written. | Its records are stored twice. |
+//! | The log joins or splits the batches of clients, also on a follower. | After a replay, a retry matches no batch. It gets `OUT_OF_ORDER_SEQUENCE_NUMBER`, and the client fails or stores it twice. |
+//! | The state is kept after a truncation, before it has committed any append with [`Origin::Client`]. | The retry of a removed batch is acknowledged and lost. The warning comes only with the next commit. |
+//! | `now` is the time of the records, or `expire` is called directly after [`with_producers`](ProducerStates::with_producers). | A producer of old records expires, and its retry is stored twice. |
+//! | A producer id is assigned twice, as after a restart. | The second producer's batches count as duplicates, and are lost. |
+//! | The files of snapshots above a truncation are kept. | A later rebuild loads producers that the log does not have. |
+//! | `clear_verifications` is not called. | A guard from an earlier leadership stays valid, and can start a transaction that never ends. |
 //!
 //! # Vocabulary
 //!
@@ -77,7 +129,7 @@
 //! use kafka_coordination::Timestamp;
 //! use kafka_coordination::producer::{
 //!     Append, Content, EndMarker, EpochBump, MarkerKind, Origin, ProducerAppendError,
-//!     ProducerBatch, ProducerStates, ProducerVerdict, TransactionVersion,
+//!     ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict, TransactionVersion,
 //! };
 //!
 //! /// Appends a batch to a log. Returns the offset of its first record, for the producer.
@@ -106,7 +158,7 @@
 //!     Ok(batch.base_offset)
 //! }
 //!
-//! let mut states = ProducerStates::default();
+//! let mut states = ProducerStates::new(ProducerConfig::recommended());
 //! let now = Timestamp::from_millis(1_000);
 //! // The header of a batch of ten records, with the offsets that the log assigns to them.
 //! let batch = |base_sequence: i32, base_offset: i64, is_transactional: bool| ProducerBatch {
@@ -119,32 +171,25 @@
 //! };
 //!
 //! let append = states.begin(Origin::Client);
-//! assert_eq!(write(&mut states, append, &batch(0, 100, false), now), Ok(100));
-//! // The response was lost, and the client sends the batch again.
-//! let append = states.begin(Origin::Client);
-//! assert_eq!(write(&mut states, append, &batch(0, 110, false), now), Ok(100));
-//! // The batch with sequences 10 to 19 is missing.
-//! let append = states.begin(Origin::Client);
-//! let gap = write(&mut states, append, &batch(20, 110, false), now);
-//! assert!(matches!(gap, Err(ProducerAppendError::OutOfOrder { last_sequence: 9, .. })));
+//! assert_eq!(write(&mut states, append, &batch(0, 0, false), now), Ok(0));
 //!
 //! // A transaction starts. The host verifies it with the transaction coordinator, and passes
 //! // the verification guard to the append.
 //! let guard = states.start_verification(7, 10, 0, EpochBump::Unsupported, now)?;
 //! let append = states.begin(Origin::Client).with_guard(guard);
-//! assert_eq!(write(&mut states, append, &batch(10, 110, true), now), Ok(110));
-//! assert_eq!(states.last_stable_offset(120, 0), 110);
+//! assert_eq!(write(&mut states, append, &batch(10, 10, true), now), Ok(10));
+//! assert_eq!(states.last_stable_offset(20, 0), 10);
 //!
 //! // The coordinator commits the transaction.
 //! let end = EndMarker { kind: MarkerKind::Commit, coordinator_epoch: 3, timestamp: now };
 //! let content = Content::Marker(end);
-//! let marker = ProducerBatch { last_offset: 120, content, ..batch(0, 120, true) };
+//! let marker = ProducerBatch { last_offset: 20, content, ..batch(0, 20, true) };
 //! let append = states.begin(Origin::Coordinator);
 //! let append = append.with_transaction_version(TransactionVersion::V0);
-//! assert_eq!(write(&mut states, append, &marker, now), Ok(120));
+//! assert_eq!(write(&mut states, append, &marker, now), Ok(20));
 //! // The last stable offset advances past the transaction once the marker is replicated.
-//! states.on_high_watermark(121);
-//! assert_eq!(states.last_stable_offset(121, 0), 121);
+//! states.on_high_watermark(21);
+//! assert_eq!(states.last_stable_offset(21, 0), 21);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -152,6 +197,9 @@
 //! otherwise the later commit fails. Any other call may happen in between. Only a verification
 //! guard outlives an append. A host that holds the log's lock during the write uses
 //! [`ProducerStates::append`], whose commit cannot fail.
+//!
+//! A retry is detected by the first and last sequence of its batch. So the log must keep the
+//! boundaries of each client's batch, on the leader and on its followers.
 //!
 //! [`RecordBatch`] reads a [`ProducerBatch`] from the bytes of a record batch. [`ProducerIds`]
 //! assigns producer ids. A producer id must never be assigned twice, not even after a restart.
@@ -167,8 +215,8 @@
 //!
 //! A refusal ends:
 //! - when the log has that sequence or a later epoch, also by replication;
-//! - a minute after the producer's next batch, and at the latest after five minutes. Only another
-//!   refusal of the same batch renews it, so a client that gives the batch up gets on;
+//! - a minute after the producer's next batch, and at the latest after five minutes. Later batches
+//!   do not extend this time. So a client that never retries the refused batch waits for a minute;
 //! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
 //!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
@@ -182,24 +230,29 @@
 //! as long as such a refusal would have lasted, each batch that may follow a gap gets that error too.
 //! No retry shortens that time.
 //!
-//! Refusals are not in snapshots or exported states. If there is no state for the partition, or it is
-//! replaced after a write with an unknown outcome, close the connection and serve none of its later
-//! requests. The client then sends its batches again, in order. With the feature `wire`,
-//! `dispatch::ProduceOrder` remembers these errors instead. No broker knows what another has
-//! refused: as in Kafka, a new leader stores the second batch of an unknown producer if it comes
-//! first, unless [`FirstSequence`] forbids it.
+//! No state remembers a refusal if the host does not have the partition yet, as with
+//! `UNKNOWN_TOPIC_OR_PARTITION`, or if it replaces the state after a write with an unknown outcome.
+//! Refusals are not in snapshots or exported states either. In these cases, close the connection and
+//! serve none of its later requests. The client then sends its batches again, in order. With the
+//! feature `wire`, `dispatch::ProduceOrder` remembers these errors instead.
 //!
-//! # Other log events
+//! A host that responds with the error for an unknown partition relies on
+//! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch,
+//! unless another producer has written to the new partition first.
+//!
+//! No broker knows what another has refused. As in Kafka, a new leader stores the second batch of
+//! an unknown producer if it comes first, unless [`FirstSequence`] forbids it.
+//!
+//! # Snapshots
+//!
+//! Snapshots are optional. They shorten the replay, and keep the producers whose batches retention
+//! has deleted. A log with snapshots makes these calls:
 //!
 //! | when | call |
 //! | --- | --- |
-//! | the high watermark moves | [`on_high_watermark`](ProducerStates::on_high_watermark) |
-//! | the log start offset moves | [`on_log_start`](ProducerStates::on_log_start) |
 //! | a segment is rolled | [`set_map_end_offset`](ProducerStates::set_map_end_offset), then write the snapshot that is [due](ProducerStates::snapshot_due) |
 //! | a segment is deleted | [`forget_snapshot`](ProducerStates::forget_snapshot) |
-//! | every ten minutes | [`expire`](ProducerStates::expire) |
 //! | the broker starts, or the log is truncated | [`rebuild`](ProducerStates::rebuild) |
-//! | the broker no longer leads the partition | [`clear_verifications`](ProducerStates::clear_verifications) |
 //!
 //! A snapshot holds only the last batch of each producer. By default the state is rebuilt from the
 //! newest snapshot, as in Kafka. A retry of an older batch is then not detected as a duplicate: it
@@ -257,19 +310,19 @@
 //!     }
 //! }
 //!
-//! let config = ProducerConfig::default().with_forgotten_named(true);
+//! let config = ProducerConfig::recommended().with_forgotten_named(true);
 //! let mut storage = Storage::default();
 //! let mut states = ProducerStates::new(config.clone());
 //! let now = Timestamp::from_millis(1_000);
 //! let batch = ProducerBatch {
 //!     producer_id: 7,
 //!     producer_epoch: 0,
-//!     base_offset: 100,
-//!     last_offset: 109,
+//!     base_offset: 0,
+//!     last_offset: 9,
 //!     content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
 //!     position: None,
 //! };
-//! assert_eq!(write(&mut storage, &mut states, batch, now), Ok(100));
+//! assert_eq!(write(&mut storage, &mut states, batch, now), Ok(0));
 //!
 //! // The broker crashes and restarts. The client retries the batch.
 //! let mut producers = Vec::new();
@@ -277,8 +330,8 @@
 //!     producers.push((producer_id, ProducerEntry::from_bytes(bytes)?));
 //! }
 //! let mut states = ProducerStates::with_producers(config, producers)?;
-//! let retry = ProducerBatch { base_offset: 110, last_offset: 119, ..batch };
-//! assert_eq!(write(&mut storage, &mut states, retry, now), Ok(100));
+//! let retry = ProducerBatch { base_offset: 10, last_offset: 19, ..batch };
+//! assert_eq!(write(&mut storage, &mut states, retry, now), Ok(0));
 //!
 //! // A day later the producer expires, and is deleted from the storage.
 //! states.expire(Timestamp::from_millis(86_401_000));
@@ -286,6 +339,10 @@
 //! assert!(storage.producers.is_empty());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! A stored entry has only the timestamp of its records. If that is old, the next expiration
+//! removes a producer that may still retry. So after a restart, wait ten minutes before the first
+//! call of [`expire`](ProducerStates::expire).
 //!
 //! After truncation, delete the producers that [`next_forgotten`](ProducerStates::next_forgotten)
 //! returns. Rewrite all other producers, since their entries may have been rolled back.
@@ -296,9 +353,10 @@
 //!
 //! # Storage that assigns offsets
 //!
-//! If the offsets are known only after the write, push the batch twice. The first append, with
-//! provisional offsets, checks the batch and is dropped. The second records it with its real
-//! offsets, as a follower does. Hold the partition's lock from the check to the commit.
+//! If the offsets are known only after the write, push the batch twice. The first append checks the
+//! batch and is dropped. It has provisional offsets, from the map end offset on. The second records
+//! the batch with its real offsets, as a follower does. Hold the partition's lock from the check to
+//! the commit.
 //!
 //! A future that is dropped between the write and the commit, as by a request's timeout, leaves the
 //! batch unrecorded, and its retry is written again. Run the steps in a task that is never
@@ -307,7 +365,7 @@
 //!
 //! ```
 //! use kafka_coordination::producer::{
-//!     Content, Origin, ProducerBatch, ProducerStates, ProducerVerdict,
+//!     Content, Origin, ProducerBatch, ProducerConfig, ProducerStates, ProducerVerdict,
 //! };
 //! use kafka_coordination::{ErrorCode, Timestamp};
 //!
@@ -337,7 +395,7 @@
 //!     Ok(base_offset)
 //! }
 //!
-//! let states = &mut ProducerStates::default();
+//! let states = &mut ProducerStates::new(ProducerConfig::recommended());
 //! let now = Timestamp::from_millis(1_000);
 //! // Ten records, as a client sends them: from offset 0.
 //! let batch = |base_sequence| ProducerBatch {
@@ -377,6 +435,7 @@ mod export;
 mod ids;
 mod index;
 mod invariants;
+mod mistakes;
 mod recovery;
 mod refusals;
 mod replay;

@@ -180,6 +180,7 @@ impl ProducerStates {
         self.table.clear();
         self.eviction_heap = None;
         self.transactions.clear();
+        self.mistakes.expect_replay();
         self.pending_map_end_offset = end_offset;
         self.advance_map_end_offset();
         self.revision += 1;

@@ -174,8 +174,11 @@ impl RefusedBatches {
         batch: BatchSequence,
         entry: Option<&ProducerEntry>,
     ) -> Result<(), ProducerAppendError> {
-        let mut earlier = self.refusals.iter().filter(|it| it.precedes(batch));
-        earlier.find_map(|it| it.error_in(entry)).map_or(Ok(()), |code| Err(batch.held_back(code)))
+        self.error_for(batch, entry).map_or(Ok(()), |code| Err(batch.held_back(code)))
+    }
+
+    fn error_for(&self, batch: BatchSequence, entry: Option<&ProducerEntry>) -> Option<ErrorCode> {
+        self.refusals.iter().filter(|it| it.precedes(batch)).find_map(|it| it.error_in(entry))
     }
 }
 
@@ -357,6 +360,13 @@ impl ProducerStates {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether a refusal precedes this batch. That is never so after `check_order` has passed it,
+    /// since that call removes the refusals that have ended.
+    pub(super) fn overtakes_refusal(&self, batch: &ProducerBatch, entry: &ProducerEntry) -> bool {
+        let refused = self.refusals.0.get(&batch.producer_id).zip(BatchSequence::of_batch(batch));
+        refused.is_some_and(|(refused, batch)| refused.error_for(batch, Some(entry)).is_some())
     }
 
     /// Reports that a client's batch is not stored, and returns the error for the response. If

@@ -12,6 +12,7 @@ use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
+use super::mistakes::Mistakes;
 use super::recovery::Snapshots;
 use super::refusals::Refusals;
 use super::table::{NEVER_EXPIRES, ProducerTable};
@@ -49,6 +50,7 @@ pub struct ProducerStates {
     pub(super) revision: u64,
     /// The buffer of the last append of several batches. Reused to avoid allocations.
     pub(super) spare_buffer: Option<Box<MultiBatchBuffer>>,
+    pub(super) mistakes: Mistakes,
 }
 
 /// A bug in the host: an append cannot be committed, because the producer state changed after the
@@ -63,7 +65,8 @@ pub struct ProducerStates {
 pub struct CommitError;
 
 impl Default for ProducerStates {
-    /// The state of an empty log, with Kafka's defaults.
+    /// The state of an empty log, with Kafka's defaults. A new host passes
+    /// [`ProducerConfig::recommended`] to [`new`](Self::new) instead.
     fn default() -> Self {
         Self::new(ProducerConfig::default())
     }
@@ -84,6 +87,7 @@ impl ProducerStates {
             map_end_offset: 0,
             revision: 0,
             spare_buffer: None,
+            mistakes: Mistakes::default(),
             config,
         }
     }
@@ -98,43 +102,7 @@ impl ProducerStates {
     /// Begins an append that borrows the producer state, for hosts that hold their lock while the
     /// log is written. Its commit cannot fail. O(1).
     ///
-    /// ```
-    /// use kafka_coordination::Timestamp;
-    /// use kafka_coordination::producer::{
-    ///     Content, Origin, ProducerAppendError, ProducerBatch, ProducerStates, ProducerVerdict,
-    /// };
-    ///
-    /// fn write(
-    ///     states: &mut ProducerStates,
-    ///     batch: &ProducerBatch,
-    ///     now: Timestamp,
-    /// ) -> Result<i64, ProducerAppendError> {
-    ///     states.check_order(batch, now)?;
-    ///     let mut append = states.append(Origin::Client);
-    ///     if let ProducerVerdict::Duplicate(original) = append.push(batch)? {
-    ///         return Ok(original.first_offset());
-    ///     }
-    ///     // The log writes the batch here. If it fails, return the error of `states.refuse`.
-    ///     append.commit(now);
-    ///     Ok(batch.base_offset)
-    /// }
-    ///
-    /// let (mut states, now) = (ProducerStates::default(), Timestamp::from_millis(1_000));
-    /// let batch = ProducerBatch {
-    ///     producer_id: 7,
-    ///     producer_epoch: 0,
-    ///     base_offset: 100,
-    ///     last_offset: 109,
-    ///     content: Content::Data { base_sequence: 0, max_timestamp: now, is_transactional: false },
-    ///     position: None,
-    /// };
-    /// assert_eq!(write(&mut states, &batch, now), Ok(100));
-    ///
-    /// // A retry gets the offset of the original, and is not written.
-    /// let retry = ProducerBatch { base_offset: 110, last_offset: 119, ..batch };
-    /// assert_eq!(write(&mut states, &retry, now), Ok(100));
-    /// assert_eq!(states.map_end_offset(), 110);
-    /// ```
+    /// The [module docs](super) begin with an example.
     pub const fn append(&mut self, origin: Origin) -> HeldAppend<'_> {
         let append = self.begin(origin);
         HeldAppend::new(self, append)
@@ -174,6 +142,7 @@ impl ProducerStates {
                     PendingChanges::SingleBatch(PackedBatch::new(batch, Some(slot), None));
                 append.end_offset = batch.last_offset + 1;
             }
+            self.warn_if_original_is_gone(batch, verdict);
             return Ok(verdict);
         }
         let slot = found.map(|(slot, _)| slot);
@@ -188,6 +157,9 @@ impl ProducerStates {
         batch: &ProducerBatch,
         slot: Option<u32>,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
+        if append.origin == Origin::Client && batch.producer_id >= 0 && append.end_offset < 0 {
+            self.warn_if_uncovered(batch);
+        }
         let verification = self.verifications.get(batch.producer_id);
         let verdict =
             self.validate(append, batch, self.entry(slot), verification, slot.is_none())?;
@@ -274,8 +246,12 @@ impl ProducerStates {
             verify: self.config.verify,
             first_sequence: self.config.first_sequence,
         };
+        if append.origin == Origin::Client && !self.refusals.is_empty() {
+            self.warn_if_overtaking(batch, entry);
+        }
         let verdict =
             judge(entry, batch, &context).inspect_err(|error| log_rejection(batch, error))?;
+        self.warn_if_original_is_gone(batch, verdict);
         if verdict == ProducerVerdict::New {
             let starts_transaction = entry.current_transaction().is_none()
                 && batch.is_transactional()
@@ -339,7 +315,7 @@ impl ProducerStates {
     }
 
     /// Applies an append after its log write. O(1) per batch; allocates nothing for one batch of a
-    /// known producer. `now` matters only with [`ExpiryTime::Append`].
+    /// known producer. `now` is the current time: see [`ExpiryTime::Append`].
     ///
     /// Then update the transaction index for the completed transactions: see
     /// [`next_completed`](Self::next_completed).
@@ -357,6 +333,9 @@ impl ProducerStates {
                 producer_id = Some(packed.producer_id);
                 self.commit_single_batch(packed, now)?;
                 self.forget_settled_refusals(packed.producer_id);
+                if packed.slot().is_none() && append.origin == Origin::Client {
+                    self.warn_if_expired(packed.producer_id, now);
+                }
                 self.revision += 1;
             }
             PendingChanges::MultiBatch(_) => {
@@ -369,7 +348,14 @@ impl ProducerStates {
             }
         }
         if append.end_offset >= 0 {
+            if append.end_offset <= self.pending_map_end_offset {
+                self.warn_of_truncation(append.end_offset - 1);
+            }
+            self.mistakes.has_real_offsets |= append.origin == Origin::Client;
             self.pending_map_end_offset = append.end_offset;
+        }
+        if self.transactions.has_unconfirmed() {
+            self.warn_if_unconfirmed(now);
         }
         self.advance_map_end_offset();
         self.check_invariants(producer_id);

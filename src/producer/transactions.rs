@@ -108,6 +108,7 @@ impl ProducerStates {
     /// last stable offset can advance past them. O(removed transactions).
     #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
+        self.mistakes.has_high_watermark = true;
         self.transactions.remove_with_marker_below(high_watermark);
         self.check_invariants(None);
     }
@@ -117,6 +118,7 @@ impl ProducerStates {
     ///
     /// Read the high watermark once per fetch, and pass that value here (KAFKA-9807).
     pub fn last_stable_offset(&self, high_watermark: i64, log_start_offset: i64) -> i64 {
+        self.warn_if_unreported(high_watermark);
         let unstable = self.first_unstable_offset().map(|it| it.offset.max(log_start_offset));
         unstable.unwrap_or(high_watermark).min(high_watermark)
     }
@@ -260,6 +262,11 @@ impl Transactions {
 
     pub(super) fn add_unreplicated(&mut self, transaction: UnreplicatedTransaction) {
         self.unreplicated.add(transaction);
+    }
+
+    /// Whether an unreplicated transaction has its marker below this offset.
+    pub(super) fn has_marker_below(&self, offset: i64) -> bool {
+        self.unreplicated.by_marker_offset.front().is_some_and(|it| it.last_offset < offset)
     }
 
     /// Removes the unreplicated transactions whose marker is below this offset. O(removed).

@@ -113,9 +113,11 @@ impl Circumstances<'_> {
 /// longer load such a log.
 ///
 /// # Errors
-/// [`ProducerAppendError`], except [`TransactionOffset`](ProducerAppendError::TransactionOffset),
-/// [`TooManyProducers`](ProducerAppendError::TooManyProducers) and
-/// [`Superseded`](ProducerAppendError::Superseded).
+/// [`ProducerAppendError`], except for those that need the state of the whole log:
+/// [`TransactionOffset`](ProducerAppendError::TransactionOffset),
+/// [`TooManyProducers`](ProducerAppendError::TooManyProducers),
+/// [`Superseded`](ProducerAppendError::Superseded), and the three errors of
+/// [refusals](super#refusals).
 #[inline]
 #[doc(alias = "validate")]
 pub fn judge(

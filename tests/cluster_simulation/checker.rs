@@ -88,6 +88,8 @@ pub(crate) enum Invariant {
     FetchedOffsetsFitSegment,
     /// After the faults, all clients finish their work.
     ClientsFinish,
+    /// The crate reports no call that its host has left out.
+    HostMakesAllCalls,
     /// Neither the crate nor the simulation panics.
     NoPanic,
 }

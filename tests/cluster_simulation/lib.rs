@@ -34,6 +34,8 @@ mod committed_log;
 mod contents;
 mod controller;
 mod coverage;
+#[path = "../support/events.rs"]
+mod events;
 mod fault_injector;
 #[allow(dead_code, reason = "other simulations use the rest")]
 #[path = "../support/idempotent_producer.rs"]
@@ -73,8 +75,9 @@ fn clusters_keep_their_invariants() {
         let level = env_number("CLUSTER_MESSAGES").map_or(Level::DEBUG, |_| Level::TRACE);
         let trace =
             tracing_subscriber::fmt().without_time().with_max_level(level).with_test_writer();
-        let outcome = tracing::subscriber::with_default(trace.finish(), || run(seed, None, None));
-        return assert_eq!(outcome.violation, None);
+        tracing::subscriber::with_default(trace.finish(), || run(seed, None, None));
+        // The subscriber of the trace hides the crate's warnings from the check.
+        return assert_eq!(run(seed, None, None).violation, None);
     }
     let end = env_number("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
     let count = env_number("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));

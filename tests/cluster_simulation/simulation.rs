@@ -5,6 +5,7 @@ use crate::checker::{Invariant, Violation, convergence_failure};
 use crate::clients::Clients;
 use crate::controller::Controller;
 use crate::coverage::Coverage;
+use crate::events::host_mistakes;
 use crate::fault_injector::FaultInjector;
 use crate::network::{Context, Event, Node};
 use crate::scenario::{OUTPUT_PARTITION, REPLICA_LAG_MAX_MS, Rng, ScenarioConfig, Workload};
@@ -37,6 +38,17 @@ struct Simulation {
 
 /// Runs a seed with `workload`, or with the workload that the seed picks.
 pub(crate) fn run(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
+    let (mut outcome, calls) = host_mistakes(|| simulate(seed, workload, bug));
+    if !calls.is_empty() {
+        let detail = format!("{calls:?}");
+        outcome
+            .violation
+            .get_or_insert(Violation { invariant: Invariant::HostMakesAllCalls, detail });
+    }
+    outcome
+}
+
+fn simulate(seed: u64, workload: Option<Workload>, bug: Option<Bug>) -> Outcome {
     let mut rng = Rng(SeededRandom::new(seed));
     let scenario = ScenarioConfig::new(workload, &mut rng);
     tracing::info!(?scenario);

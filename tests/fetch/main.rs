@@ -12,6 +12,7 @@
 //! | `state` | export and import |
 //! | `sizes` | the size of a response with large counts and lengths |
 //! | `monitoring` | `tracing` events |
+//! | `mistakes` | the warnings for calls that a host leaves out |
 //! | `allocations` | no allocations in a steady state, and always bounded memory |
 //! | `memory` | the bytes that a session counts against the limit, and when it releases them |
 //! | `fetcher` | the fetcher's side |
@@ -46,13 +47,13 @@ mod allocations;
 mod change_tracking;
 mod decisions;
 mod delayed;
-#[cfg(feature = "std")]
 #[path = "../support/events.rs"]
 mod events;
 mod fetcher;
 mod host;
 mod limits;
 mod memory;
+mod mistakes;
 mod model;
 #[cfg(feature = "std")]
 mod monitoring;

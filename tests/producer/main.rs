@@ -18,8 +18,17 @@ mod entry;
 mod events;
 mod expiry;
 mod export;
+#[cfg(feature = "std")]
+mod host;
+#[cfg(feature = "std")]
+#[allow(dead_code, reason = "other simulations use the rest")]
+#[allow(clippy::std_instead_of_core, reason = "shared")]
+#[path = "../support/idempotent_producer.rs"]
+mod idempotent_producer;
 mod ids;
 mod log;
+#[cfg(feature = "std")]
+mod mistakes;
 #[cfg(feature = "std")]
 mod model;
 mod observability;
@@ -27,6 +36,7 @@ mod observability;
 mod record_batches;
 mod recovery;
 mod refusals;
+mod replay;
 #[path = "../support/seed.rs"]
 mod seed;
 mod sequences;

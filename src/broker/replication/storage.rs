@@ -181,6 +181,7 @@ impl PartitionLog {
         });
         read_result.map_err(|code| LogError::Storage { code }).and(replay_result)?;
         log.end_offset = log.end_offset.max(storage.end_offset().unwrap_or(0));
+        log.producers.mark_restored();
         log.advance_start_offset(start_offset);
         log.advance_high_watermark(high_watermark);
         self.replace_with(log);

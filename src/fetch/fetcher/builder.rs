@@ -179,6 +179,7 @@ impl<'a> WishList<'a> {
         let can_use_ids = can_forget_by_id && !lacks_topic_ids;
         session.topic_id_map.finish(can_use_ids.then_some(generation));
         session.has_open_builder = false;
+        session.expect_outcome();
         FetchPlan::new(session, can_use_ids)
     }
 
@@ -192,6 +193,7 @@ impl<'a> WishList<'a> {
         // in the request.
         session.requested_slots.sort_unstable();
         session.has_open_builder = false;
+        session.expect_outcome();
         FetchPlan::new(session, true)
     }
 

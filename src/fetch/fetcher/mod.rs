@@ -19,6 +19,7 @@ pub use response::{AnsweredTopic, LeakedSession, Mismatch, ResponseHead, Respons
 pub use stats::FetcherStats;
 
 use super::request::{FetchMetadata, FetchParams, PartitionRequest};
+use crate::events::warn;
 use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 use entries::{Changes, Entries, NO_SLOT, PartitionData, PendingChange};
@@ -132,6 +133,9 @@ pub struct FetcherSession {
     generation: u32,
     /// Whether a builder was created and not built.
     has_open_builder: bool,
+    /// Whether a request was built, and its outcome was not reported yet.
+    awaits_outcome: bool,
+    warned_of_outcome: bool,
     /// While a builder is in progress: the slots of its new partitions, or of all its partitions if
     /// the request is full. Once an incremental request is built: the slots to send.
     requested_slots: Vec<u32>,
@@ -176,6 +180,8 @@ impl FetcherSession {
             are_slots_sorted: true,
             generation: 0,
             has_open_builder: false,
+            awaits_outcome: false,
+            warned_of_outcome: false,
             requested_slots: Vec::new(),
             changes: Changes::default(),
             forgotten_entries: Vec::new(),
@@ -226,6 +232,7 @@ impl FetcherSession {
     /// Handles a request that could not be sent, or whose response was lost. The next request is
     /// full and carries the session id, so that the broker closes the session.
     pub fn handle_error(&mut self) {
+        self.awaits_outcome = false;
         self.counters.failed_requests = self.counters.failed_requests.saturating_add(1);
         self.next_metadata = self.next_metadata.next_close_existing_attempt_new();
     }
@@ -233,6 +240,21 @@ impl FetcherSession {
     /// Makes the next request close the session (KAFKA-7109). Build it from an empty builder.
     pub fn notify_close(&mut self) {
         self.next_metadata = self.next_metadata.next_close_existing();
+    }
+
+    /// Notes that a request was built. Warns if it is incremental and the previous request has no
+    /// outcome, since it then lacks the changes of that request.
+    fn expect_outcome(&mut self) {
+        if self.awaits_outcome && !self.next_metadata.is_full() && !self.warned_of_outcome {
+            self.warned_of_outcome = true;
+            warn!(
+                host_must = "FetcherSession::handle_error",
+                session_id = self.next_metadata.session_id,
+                "A fetch request was built before the previous one had a response or an error. The \
+                 broker may keep old fetch offsets, and return records again or omit partitions."
+            );
+        }
+        self.awaits_outcome = true;
     }
 
     /// An entry's data as of the last built request. A dropped builder may have left other data in

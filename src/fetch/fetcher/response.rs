@@ -145,6 +145,7 @@ impl FetcherSession {
             );
         }
         self.counters.count_response(verdict);
+        self.awaits_outcome = false;
         self.next_metadata = next;
         verdict
     }

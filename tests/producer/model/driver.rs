@@ -4,6 +4,7 @@
 use super::checked::{Call, Checked};
 use super::operation::{AppendOutcome, DataSpec, GuardSpec, MarkerSpec, Operation, SequenceSpec};
 use super::reference::{AppendContext, Producer, Settings, first_sequence, guard_of, wrap};
+use crate::events::without_host_mistakes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CompletedTransaction, Content, EndMarker, ExportedProducers, Guard, MAX_SEQUENCE,
@@ -69,7 +70,7 @@ pub(crate) fn run(
     };
     for operation in operations {
         let before = driver.checked.states.export();
-        let outcome = driver.operate(operation);
+        let outcome = without_host_mistakes(|| driver.operate(operation));
         let after = driver.checked.states.export();
         check(&mut driver, &Step { before, outcome, after })?;
     }

@@ -2,6 +2,7 @@
 //! (reads) all partitions.
 
 use super::{CachePair, FEW_TOPICS, TOPICS, operations};
+use crate::events::without_host_mistakes;
 use crate::seed::cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -14,7 +15,8 @@ proptest! {
     fn fs_25_change_tracking_equals_visiting_all_partitions(
         operations in operations(FEW_TOPICS, 100),
     ) {
-        CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
+        without_host_mistakes(|| CachePair::new(None).run(&operations))
+            .map_err(TestCaseError::fail)?;
     }
 }
 
@@ -26,7 +28,8 @@ proptest! {
     fn fs_25_change_tracking_is_correct_in_sessions_that_grow_and_shrink(
         operations in operations(TOPICS.len(), 100),
     ) {
-        CachePair::new(None).run(&operations).map_err(TestCaseError::fail)?;
+        without_host_mistakes(|| CachePair::new(None).run(&operations))
+            .map_err(TestCaseError::fail)?;
     }
 }
 

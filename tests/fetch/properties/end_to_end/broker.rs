@@ -67,7 +67,8 @@ impl Broker {
                 let name = it.is_resolved.then_some(it.key.name.as_str());
                 let read_result = broker_state.read(it.key.id, name, it.key.partition);
                 let slot = slots.find(it.key.id, &it.key.name, it.key.partition).unwrap();
-                ((it.key, read_result), read_result.to_read(slot))
+                // This broker withholds all records.
+                ((it.key, read_result), read_result.to_read(slot).with_revisit())
             })
             .unzip();
         let result = if throttle_time_ms > 0 {

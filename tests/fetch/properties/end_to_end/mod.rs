@@ -5,6 +5,7 @@
 mod broker;
 mod broker_state;
 
+use crate::events::without_host_mistakes;
 use crate::model::read_result::ReadResult;
 use crate::model::request::{PartitionKey, Request};
 use crate::seed::cases;
@@ -302,9 +303,7 @@ fn run(
     invariant: Invariant,
 ) -> Result<Simulation, TestCaseError> {
     let mut simulation = Simulation::new(slots, invariant);
-    for operation in operations {
-        simulation.step(operation)?;
-    }
+    without_host_mistakes(|| operations.iter().try_for_each(|it| simulation.step(it)))?;
     Ok(simulation)
 }
 

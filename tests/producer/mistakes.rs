@@ -1,0 +1,220 @@
+//! Leaves out each call that a host must make. The crate names the call in a warning, or the docs
+//! of `producer` list the mistake as one that it cannot see.
+
+use crate::events::{events, host_mistakes, without_host_mistakes};
+use crate::host::{BATCHES, CheckedOffset, Fault, LIBRARIES, Mistake, Outcome, Setup, TODAY};
+use crate::idempotent_producer::Library::{Java, Librdkafka};
+use crate::log::{AppendOutcome, Log, data_batch, marker, transactional};
+use kafka_coordination::producer::{
+    EpochBump, FirstSequence, MarkerKind, Origin, ProducerBatch, ProducerConfig, ProducerStates,
+    TransactionVersion,
+};
+use kafka_coordination::{ErrorCode, Timestamp};
+
+const FAULTS: [Fault; 4] = [Fault::DiskFull, Fault::Disconnect, Fault::Restart, Fault::Truncation];
+
+fn making(mistake: Mistake) -> Setup {
+    Setup { mistake: Some(mistake), ..Setup::default() }
+}
+
+/// With this, a refusal in a new log is like one in a log that has the records of other producers.
+fn with_any_first_sequence(setup: Setup) -> Setup {
+    Setup { config: setup.config.clone().with_first_sequence(FirstSequence::Any), ..setup }
+}
+
+#[test]
+fn a_host_that_makes_all_calls_stores_each_record_once_and_gets_no_warning() {
+    for checked_offset in [CheckedOffset::Real, CheckedOffset::MapEnd, CheckedOffset::Zero] {
+        let setup = Setup { checked_offset, ..Setup::default() };
+        for setup in [with_any_first_sequence(setup.clone()), setup] {
+            for (library, fault) in LIBRARIES.into_iter().flat_map(|it| FAULTS.map(|f| (it, f))) {
+                for at in 0..BATCHES {
+                    let result = setup.run(library, fault, at);
+                    let expected = (Outcome::EachOnce, vec![]);
+                    assert_eq!(result, expected, "{library:?}, {fault:?} at {at}, {setup:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_missing_call_that_loses_or_repeats_records_is_named_once() {
+    for (mistake, fault, at, outcome, call) in [
+        (Mistake::NoReplay, Fault::Restart, 0, Outcome::Duplicate, "replay"),
+        (Mistake::NoReplay, Fault::Restart, 7, Outcome::Duplicate, "replay"),
+        (Mistake::NoCommit, Fault::Disconnect, 7, Outcome::Duplicate, "commit"),
+        (Mistake::NoCheckOrder, Fault::DiskFull, 0, Outcome::Lost, "check_order"),
+        (Mistake::KeepsStateAfterTruncation, Fault::Truncation, 3, Outcome::Lost, "rebuild"),
+        (Mistake::KeepsStateAfterTruncation, Fault::Truncation, 9, Outcome::Lost, "rebuild"),
+    ] {
+        let result = with_any_first_sequence(making(mistake)).run(Librdkafka, fault, at);
+        assert_eq!(
+            result,
+            (outcome, vec![format!("ProducerStates::{call}")]),
+            "{mistake:?} at {at}"
+        );
+    }
+}
+
+#[test]
+fn a_missing_check_of_the_order_is_named_also_if_the_push_rejects_the_batch() {
+    for at in [0, 3] {
+        let (_, calls) = making(Mistake::NoCheckOrder).run(Java, Fault::DiskFull, at);
+        assert_eq!(calls, ["ProducerStates::check_order"]);
+    }
+}
+
+#[test]
+fn the_mistakes_that_the_crate_cannot_see_have_the_documented_results() {
+    for (mistake, fault, at, outcome) in [
+        (Mistake::NoRefuse, Fault::DiskFull, 0, Outcome::Lost),
+        (Mistake::WritesDuplicates, Fault::Disconnect, 3, Outcome::Duplicate),
+        (Mistake::JoinsBatches, Fault::Restart, 3, Outcome::NotDelivered),
+        (Mistake::PassesTimeOfRecords, Fault::Restart, 3, Outcome::Duplicate),
+    ] {
+        let result = with_any_first_sequence(making(mistake)).run(Librdkafka, fault, at);
+        assert_eq!(result, (outcome, vec![]), "{mistake:?}");
+    }
+}
+
+#[test]
+fn the_default_config_repeats_old_records_and_says_so() {
+    let old = Setup { config: ProducerConfig::default(), ..Setup::default() };
+    let current = Setup { record_time: TODAY, ..old.clone() };
+    for library in LIBRARIES {
+        let (outcome, calls) = old.run(library, Fault::Restart, 3);
+        assert_eq!(outcome, Outcome::Duplicate);
+        // Once for the state before the restart, and once for that after it.
+        assert_eq!(calls, ["ProducerConfig::recommended"; 2]);
+        assert_eq!(current.run(library, Fault::Restart, 3), (Outcome::EachOnce, vec![]));
+    }
+}
+
+#[test]
+fn the_recommended_first_sequence_saves_a_first_batch_and_costs_only_in_a_new_topic() {
+    use Outcome::{EachOnce, Lost, NotDelivered};
+    let outcomes = |config: ProducerConfig| {
+        let setup = Setup { config, ..Setup::default() };
+        [(Fault::UnknownPartition, 0), (Fault::Expiry, 5), (Fault::NewTopic, 5)]
+            .map(|(fault, at)| LIBRARIES.map(|library| setup.run(library, fault, at).0))
+    };
+    let with = |rule| outcomes(ProducerConfig::recommended().with_first_sequence(rule));
+    let (each_once, librdkafka_fails) = ([EachOnce; 2], [NotDelivered, EachOnce]);
+    assert_eq!(outcomes(ProducerConfig::recommended()), [each_once, each_once, librdkafka_fails]);
+    assert_eq!(with(FirstSequence::Zero), [each_once, librdkafka_fails, librdkafka_fails]);
+    let [unknown_partition, others @ ..] = with(FirstSequence::Any);
+    assert_eq!((unknown_partition[0], others), (Lost, [each_once; 2]));
+}
+
+#[test]
+fn a_follower_that_keeps_its_state_after_a_truncation_is_warned() {
+    let mut log = Log::new(ProducerConfig::recommended());
+    without_host_mistakes(|| log.replicate(&[data_batch(1, 0, 0, 9, 30)]));
+    assert_eq!(
+        events(|| log.replicate(&[data_batch(2, 0, 0, 9, 30)])),
+        ["WARN The producer state has batches that the log has lost, so their retries are \
+          acknowledged and not stored. After a truncation, rebuild the state, or replay the log \
+          into a new one. host_must=\"ProducerStates::rebuild\" offset=39"]
+    );
+}
+
+#[test]
+fn the_original_of_a_duplicate_may_end_directly_before_the_retry() {
+    for (offset, expected) in [(10, 0), (9, 1)] {
+        for is_slow_path in [false, true] {
+            let mut log = Log::without_verification();
+            log.append_from_client(&data_batch(1, 0, 0, 9, 0));
+            if is_slow_path {
+                log.start_verification(2, 0, 0, EpochBump::Supported);
+            }
+            let retry = data_batch(1, 0, 0, 9, offset);
+            let (outcome, calls) = host_mistakes(|| log.append_from_client(&retry));
+            assert_eq!((outcome, calls.len()), (AppendOutcome::Duplicate(0, 9), expected));
+        }
+    }
+}
+
+#[test]
+fn a_state_that_is_complete_without_a_replay_gets_no_warning() {
+    let config = ProducerConfig::recommended;
+    let is_warned = |prepare: &dyn Fn(&mut ProducerStates)| {
+        let mut log = Log::new(config());
+        prepare(&mut log.states);
+        host_mistakes(|| log.append_from_client(&data_batch(1, 0, 0, 0, 50))).1
+            == ["ProducerStates::replay"]
+    };
+    let restore = |it: &mut _| *it = ProducerStates::with_producers(config(), []).unwrap();
+    assert!(is_warned(&|_| {}));
+    assert!(!is_warned(&|it| it.set_map_end_offset(50)));
+    assert!(!is_warned(&|it| it.on_log_start(50)));
+    assert!(!is_warned(&restore));
+    assert!(is_warned(&|it| {
+        restore(it);
+        assert!(it.truncate(0, 50).must_load);
+    }));
+}
+
+#[test]
+fn a_refusal_that_has_ended_is_no_sign_of_a_missing_check() {
+    let mut states = ProducerStates::default();
+    let (first, second) = (data_batch(1, 0, 0, 0, 0), data_batch(1, 0, 1, 1, 0));
+    let _ = states.refuse(&first, ErrorCode::KafkaStorageError, Timestamp::from_millis(0));
+    let _ = states.refuse(
+        &ProducerBatch { producer_id: 2, ..first },
+        ErrorCode::KafkaStorageError,
+        TODAY,
+    );
+    states.check_order(&second, TODAY).unwrap();
+    assert!(without_host_mistakes(|| states.append(Origin::Client).push(&second)).is_ok());
+}
+
+/// A log whose only transaction has its marker at offset 1.
+fn log_with_marker() -> Log {
+    let mut log = Log::without_verification();
+    log.append_from_client(&transactional(data_batch(1, 0, 0, 0, 0)));
+    log.append_marker(TransactionVersion::V0, &marker(1, 0, MarkerKind::Commit, 0, 1));
+    log
+}
+
+#[test]
+fn a_transaction_that_stays_unconfirmed_is_reported_after_a_minute() {
+    let append: fn(&mut Log, i64) = |log, now| {
+        log.now = now;
+        log.append_from_client(&data_batch(-1, -1, -1, -1, now));
+    };
+    for call in [append, |log, now| _ = log.expire(now)] {
+        let mut log = log_with_marker();
+        log.states.on_high_watermark(2);
+        let calls = [59_999, 60_000, 60_001].map(|now| host_mistakes(|| call(&mut log, now)).1);
+        assert_eq!(calls, [vec![], vec!["ProducerStates::confirm_completed"], vec![]]);
+        assert_eq!(log.states.last_stable_offset(2, 0), 0);
+    }
+}
+
+#[test]
+fn each_transaction_has_its_own_minute_to_be_confirmed() {
+    let mut log = log_with_marker();
+    log.complete_transactions();
+    log.now = 60_000;
+    without_host_mistakes(|| {
+        log.append_from_client(&transactional(data_batch(1, 0, 1, 1, 2)));
+        log.append_marker(TransactionVersion::V0, &marker(1, 0, MarkerKind::Commit, 0, 3));
+        log.expire(119_999);
+    });
+}
+
+#[test]
+fn a_high_watermark_that_is_never_reported_is_named_when_it_passes_a_marker() {
+    let mut log = log_with_marker();
+    log.complete_transactions();
+    let results = [1, 2, 2].map(|it| host_mistakes(|| log.states.last_stable_offset(it, 0)));
+    let call = String::from("ProducerStates::on_high_watermark");
+    assert_eq!(results, [(0, vec![]), (0, vec![call]), (0, vec![])]);
+
+    // A host may read the last stable offset just before it reports the new high watermark.
+    let mut log = log_with_marker();
+    log.states.on_high_watermark(1);
+    log.complete_transactions();
+    assert_eq!(without_host_mistakes(|| log.states.last_stable_offset(2, 0)), 0);
+}
