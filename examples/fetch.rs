@@ -54,6 +54,9 @@ fn main() -> Result<(), ImageError> {
     broker.append(2, 3);
     let session_id = consumer.fetch(&mut broker, "partition 2 gets records");
     consumer.fetch(&mut broker, "it has read partition 2");
+    consumer.offsets.remove(&3);
+    broker.append(3, 1);
+    consumer.fetch(&mut broker, "it forgets partition 3");
     broker.cache.close(session_id);
     consumer.fetch(&mut broker, "the broker forgets the session");
     consumer.fetch(&mut broker, "the consumer restarts");
@@ -128,9 +131,11 @@ impl Consumer {
             .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)))
             .collect();
         let listed: Vec<i32> = requested.iter().map(|(_, _, it)| it.partition).collect();
-        // This consumer removes no partition, so `FetchPlan::forgotten` is empty.
+        let forgotten = plan
+            .forgotten(FETCH_VERSION)
+            .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)));
         let request = FetchRequest::new(FETCH_VERSION, plan.metadata());
-        let (response, read) = request.with_lists(requested, [], |request| broker.respond(request));
+        let (response, read) = request.with_lists(requested, forgotten, |it| broker.respond(it));
 
         let included: Vec<i32> = response.partitions.keys().copied().collect();
         let partitions = included.iter().copied();

@@ -11,7 +11,9 @@
 use bytes::{Bytes, BytesMut};
 // [
 use kafka_coordination::fetch::{FetchCache, PartitionRead};
-use kafka_coordination::producer::{Origin, ProducerStates, ProducerVerdict, RecordBatch};
+use kafka_coordination::producer::{
+    Origin, ProducerAppendError, ProducerConfig, ProducerStates, ProducerVerdict, RecordBatch,
+};
 use kafka_coordination::wire::fetch::{FetchSender, ResponseBuilder, with_request};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
 use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock, TopicId, TopicName};
@@ -44,7 +46,6 @@ const PARTITIONS: i32 = 3;
 const API_VERSIONS: [[i16; 3]; 6] =
     [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
 
-#[derive(Default)]
 struct Log {
     end: i64,
     /// Record batches, keyed by their last offset plus one.
@@ -53,6 +54,36 @@ struct Log {
     producers: ProducerStates,
     // ]
 }
+
+impl Default for Log {
+    fn default() -> Self {
+        Self {
+            end: 0,
+            batches: BTreeMap::new(),
+            // [
+            producers: ProducerStates::new(ProducerConfig::recommended()),
+            // ]
+        }
+    }
+}
+
+/// Why a batch is not stored.
+enum Rejection {
+    Respond(ErrorCode),
+    Disconnect,
+}
+
+// [
+impl From<ProducerAppendError> for Rejection {
+    fn from(error: ProducerAppendError) -> Self {
+        match error {
+            // The log has no room to remember the refusal, so the next batch could overtake this one.
+            ProducerAppendError::TooManyRefusals { .. } => Self::Disconnect,
+            _ => Self::Respond(error.code()),
+        }
+    }
+}
+// ]
 
 #[derive(Default)]
 struct Broker {
@@ -69,9 +100,9 @@ struct Broker {
 }
 
 impl Broker {
-    fn append(&mut self, topic: &TopicName, index: i32, batch: &Bytes) -> Result<i64, ErrorCode> {
+    fn append(&mut self, topic: &TopicName, index: i32, batch: &Bytes) -> Result<i64, Rejection> {
         if !(0..PARTITIONS).contains(&index) {
-            return Err(ErrorCode::UnknownTopicOrPartition);
+            return Err(Rejection::Respond(ErrorCode::UnknownTopicOrPartition));
         }
         // A batch that is refused for its unknown topic could be overtaken by the next.
         let log = self.logs.entry((topic.clone(), index)).or_default();
@@ -81,35 +112,49 @@ impl Broker {
             batch.check_from_client()?;
             batch.producer_batch_at(base_offset)
         });
-        let incoming = incoming.map_err(|error| error.code())?;
+        let incoming = incoming.map_err(|error| Rejection::Respond(error.code()))?;
+        let now = self.clock.timestamp();
+        log.producers.check_order(&incoming, now)?;
         let mut append = log.producers.append(Origin::Client);
-        match append.push(&incoming).map_err(|error| error.code())? {
-            ProducerVerdict::Duplicate(original) => return Ok(original.first_offset()),
-            _ => append.commit(self.clock.timestamp()),
+        if let ProducerVerdict::Duplicate(original) = append.push(&incoming)? {
+            return Ok(original.first_offset());
         }
+        // ]
+        let mut stored = Vec::new();
+        if stored.try_reserve_exact(batch.len()).is_err() {
+            // [
+            return Err(log.producers.refuse(&incoming, ErrorCode::KafkaStorageError, now).into());
+            // ]
+        }
+        stored.extend(base_offset.to_be_bytes());
+        stored.extend(batch.get(8..).unwrap_or_default());
+        // [
+        append.commit(now);
         log.end = incoming.last_offset + 1;
         // ]
-        let stored = [&base_offset.to_be_bytes(), batch.get(8..).unwrap_or_default()].concat();
         log.batches.insert(log.end, stored.into());
         Ok(base_offset)
     }
 
-    fn produce(&mut self, request: &ProduceRequest) -> ProduceResponse {
+    /// Returns `None` if the connection is to be closed.
+    fn produce(&mut self, request: &ProduceRequest) -> Option<ProduceResponse> {
         let responses = request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|partition| {
                 let batch = partition.records.clone().unwrap_or_default();
-                let result = self.append(&name(&topic.name), partition.index, &batch);
-                PartitionProduceResponse::default()
-                    .with_index(partition.index)
-                    .with_error_code(result.map_or_else(ErrorCode::code, |_| 0))
-                    .with_base_offset(result.unwrap_or(-1))
+                let response = PartitionProduceResponse::default().with_index(partition.index);
+                match self.append(&name(&topic.name), partition.index, &batch) {
+                    Ok(base_offset) => Some(response.with_base_offset(base_offset)),
+                    Err(Rejection::Respond(error)) => {
+                        Some(response.with_error_code(error.code()).with_base_offset(-1))
+                    }
+                    Err(Rejection::Disconnect) => None,
+                }
             });
-            let partitions = partitions.collect();
-            TopicProduceResponse::default()
-                .with_name(topic.name.clone())
-                .with_partition_responses(partitions)
+            let partitions = partitions.collect::<Option<_>>()?;
+            let response = TopicProduceResponse::default().with_name(topic.name.clone());
+            Some(response.with_partition_responses(partitions))
         });
-        ProduceResponse::default().with_responses(responses.collect())
+        Some(ProduceResponse::default().with_responses(responses.collect::<Option<_>>()?))
     }
 
     fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
@@ -228,7 +273,7 @@ fn respond(shared: &SharedBroker, request: RequestKind, version: i16) -> Option<
         RequestKind::Produce(request) => {
             let response = broker().produce(&request);
             shared.1.notify_all();
-            response.into()
+            response?.into()
         }
         RequestKind::Fetch(request) => fetch(shared, &request, version).into(),
         RequestKind::ListOffsets(request) => broker().list_offsets(&request).into(),
@@ -267,7 +312,7 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
         let header = Preamble::read(&request)?;
         let (_, request) = decode_request(request)?;
         // ]
-        let response = respond(shared, request, header.api_version).ok_or("unknown request")?;
+        let response = respond(shared, request, header.api_version).ok_or("no response")?;
         let mut bytes = BytesMut::new();
         // [
         encode_response(header, &response, &mut bytes)?;

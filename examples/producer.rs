@@ -1,5 +1,6 @@
 //! A partition log across a crash: which of a producer's batches are appended, which are
-//! duplicates, and how the producer state is rebuilt from a snapshot and the batches after it.
+//! duplicates, which wait for a refused one, and how the producer state is rebuilt from a snapshot
+//! and the batches after it. A log without snapshots needs only `ProducerStates::replay`.
 //!
 //! `cargo run -p kafka-coordination-tour --bin producer`
 
@@ -9,11 +10,11 @@
     reason = "a program, which has the standard library"
 )]
 
-use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     Content, MissingSnapshots, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
     ProducerStates, ProducerVerdict, RebuildStep, ReloadFrom, Snapshot,
 };
+use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::BTreeMap;
 use std::error::Error;
 
@@ -28,6 +29,7 @@ struct Disk {
     /// [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) returns their
     /// names.
     snapshots: BTreeMap<i64, Vec<u8>>,
+    is_full: bool,
 }
 
 struct Log {
@@ -43,7 +45,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     log.produce("a retry: the response was lost", 1, 10);
     log.produce("one that skips a batch", 1, 30);
     log.roll();
-    log.produce("a batch of producer 2", 2, 0);
+    log.disk.is_full = true;
+    log.produce("producer 2 finds the disk full", 2, 0);
+    log.disk.is_full = false;
+    log.produce("its next batch must not overtake", 2, 10);
+    log.produce("it sends the first again", 2, 0);
 
     println!("-- a crash");
     let mut log = Log::open(log.disk)?;
@@ -58,7 +64,7 @@ impl Log {
     fn open(disk: Disk) -> Result<Self, Box<dyn Error>> {
         let batches = disk.segments.values().flatten();
         let end_offset = batches.map(|batch| batch.last_offset + 1).max().unwrap_or(0);
-        let producer_states = ProducerStates::new(ProducerConfig::default());
+        let producer_states = ProducerStates::new(ProducerConfig::recommended());
         let mut log = Self { disk, producer_states, end_offset };
         log.disk.segments.entry(0).or_default();
 
@@ -94,12 +100,7 @@ impl Log {
             RebuildStep::Replay { segment, from, until } => {
                 let batches = self.disk.segments.get(&segment).into_iter().flatten();
                 for batch in batches.filter(|it| it.base_offset >= from && it.last_offset < until) {
-                    let mut append = self.producer_states.begin(Origin::Replication);
-                    let _never_a_duplicate = self.producer_states.push(&mut append, batch)?;
-                    self.producer_states.commit(append, NOW)?;
-                    while self.producer_states.next_completed().is_some() {
-                        self.producer_states.confirm_completed();
-                    }
+                    self.producer_states.replay(batch, NOW)?;
                 }
             }
             other => return Err(format!("unknown step {other:?}").into()),
@@ -149,17 +150,21 @@ impl Log {
             content,
             position: None,
         };
-        let mut append = self.producer_states.begin(Origin::Client);
-        let outcome = self.producer_states.push(&mut append, &batch)?;
-        if !matches!(outcome, ProducerVerdict::Duplicate(_)) {
-            if let Some(mut segment) = self.disk.segments.last_entry() {
-                segment.get_mut().push(batch);
-            }
-            self.end_offset = batch.last_offset + 1;
-            self.producer_states
-                .commit(append, NOW)
-                .map_err(|_| ProducerAppendError::Superseded)?;
+        self.producer_states.check_order(&batch, NOW)?;
+        let mut append = self.producer_states.append(Origin::Client);
+        let verdict = append.push(&batch)?;
+        if matches!(verdict, ProducerVerdict::Duplicate(_)) {
+            return Ok((verdict, base_offset));
         }
-        Ok((outcome, base_offset))
+        if self.disk.is_full {
+            // The producer's next batch is on its way, and must get this error too.
+            return Err(self.producer_states.refuse(&batch, ErrorCode::KafkaStorageError, NOW));
+        }
+        if let Some(mut segment) = self.disk.segments.last_entry() {
+            segment.get_mut().push(batch);
+        }
+        self.end_offset = batch.last_offset + 1;
+        append.commit(NOW);
+        Ok((verdict, base_offset))
     }
 }

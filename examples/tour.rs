@@ -34,14 +34,18 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
     let mut serve = |request: &FetchRequest<'_>, image: &ClusterImage| {
         let context = cache.begin(request, image, NOW);
         let read_log = |it: FetchPartition<'_>| match it.topic {
-            Some(_) => PartitionRead::new(it.slot, 0, 0),
+            // The log has one record of 100 bytes.
+            Some(_) if it.params.fetch_offset == 0 => {
+                PartitionRead::new(it.slot, 1, 0).with_records(100)
+            }
+            Some(_) => PartitionRead::new(it.slot, 1, 0),
             None => PartitionRead::failed(it.slot, ErrorCode::UnknownTopicId),
         };
         let mut reads: Vec<_> = cache.visit(&context).map(read_log).collect();
         let session_id = cache.finish(context, &mut reads, &mut random, NOW).session_id;
         let response = match reads.iter().find(|read| read.is_included()) {
             Some(read) if read.error().is_none() => {
-                format!("high watermark {}", read.high_watermark())
+                format!("{} bytes of records", read.records_size())
             }
             Some(read) => read.error().to_string(),
             None => "an empty response".into(),
@@ -59,17 +63,20 @@ fn fetch(image: &mut ClusterImage) -> Result<Rows> {
         &[1],
     ))?;
     let (_, second) = serve(&FetchRequest::new(18, session), image);
+    let partitions = &[PartitionRequest { partition: 0, params: FetchParams::new(1, 1 << 20) }];
+    let topics = &[RequestTopic { id: ORDERS, name: "", partitions }];
+    let request = FetchRequest { topics, ..FetchRequest::new(18, session.next_incremental()) };
     Ok(vec![
         ("a session starts before its topic id is known", first),
         ("the topic arrives; the next request lists nothing", second),
-        ("nothing changes", serve(&FetchRequest::new(18, session.next_incremental()), image).1),
+        ("the consumer has read all records", serve(&request, image).1),
     ])
 }
 
 fn producer() -> Rows {
     use kafka_coordination::producer::*;
-    let (mut states, mut end_offset) = (ProducerStates::default(), 0);
-    let mut produce = |base_sequence| {
+    let (mut states, mut end_offset) = (ProducerStates::new(ProducerConfig::recommended()), 0);
+    let mut try_produce = |base_sequence, is_disk_full| {
         let batch = ProducerBatch {
             producer_id: 1,
             producer_epoch: 0,
@@ -78,24 +85,29 @@ fn producer() -> Rows {
             content: Content::Data { base_sequence, max_timestamp: TIME, is_transactional: false },
             position: None,
         };
+        states.check_order(&batch, TIME)?;
         let mut append = states.append(Origin::Client);
-        match append.push(&batch) {
-            Err(error) => error.code().to_string(),
-            Ok(ProducerVerdict::Duplicate(it)) => {
-                format!("already at offset {}", it.first_offset())
-            }
-            Ok(_) => {
-                end_offset += 10; // The log writes the batch.
-                append.commit(TIME);
-                format!("written at offset {}", batch.base_offset)
-            }
+        if let ProducerVerdict::Duplicate(original) = append.push(&batch)? {
+            return Ok(format!("already at offset {}", original.first_offset()));
         }
+        if is_disk_full {
+            return Err(states.refuse(&batch, ErrorCode::KafkaStorageError, TIME));
+        }
+        end_offset += 10; // The log writes the batch.
+        append.commit(TIME);
+        Ok(format!("written at offset {}", batch.base_offset))
     };
-    let [.., sixth] = [0, 10, 20, 30, 40, 50].map(&mut produce);
+    let mut produce = |base_sequence, is_disk_full| {
+        try_produce(base_sequence, is_disk_full).unwrap_or_else(|error| error.code().to_string())
+    };
+    let (first, second) = (produce(0, true), produce(10, false));
+    let [.., sixth] = [0, 10, 20, 30, 40, 50].map(|sequence| produce(sequence, false));
     vec![
-        ("the sixth batch of ten records", sixth),
-        ("a retry of the second", produce(10)),
-        ("a retry of the first, which has left the window of 5", produce(0)),
+        ("the disk is full at the first batch of ten records", first),
+        ("the second batch must not overtake it", second),
+        ("the client sends both again, and four more", sixth),
+        ("a retry of the second", produce(10, false)),
+        ("a retry of the first, which has left the window of 5", produce(0, false)),
     ]
 }
 

@@ -4,9 +4,10 @@
 
 // [
 use kafka_coordination::producer::{
-    Origin, ProducerConfig, ProducerEntry, ProducerStates, ProducerVerdict, RecordBatch,
+    Origin, ProducerAppendError, ProducerConfig, ProducerEntry, ProducerStates, ProducerVerdict,
+    RecordBatch,
 };
-use kafka_coordination::{Clock, SystemClock};
+use kafka_coordination::{ErrorCode, Timestamp};
 // ]
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -84,17 +85,19 @@ impl Log {
             // ]
         }
         // [
-        let producers = ProducerStates::with_producers(ProducerConfig::default(), producers)
+        let producers = ProducerStates::with_producers(ProducerConfig::recommended(), producers)
             .map_err(io::Error::other)?;
         // ]
         Ok(Self { topic: topic.to_owned(), partition, prefix, end, objects, producers })
     }
 
-    /// Appends a batch. Returns its base offset, or an error code. Fails if the put does.
+    /// Appends a batch. Returns its base offset, or an error code. If it fails, the caller closes
+    /// the connection.
     pub(crate) fn append(
         &mut self,
         store: &Store,
         mut batch: Vec<u8>,
+        now: Timestamp,
     ) -> io::Result<Result<i64, i16>> {
         let base_offset = self.end;
         let Some(count) = record_count(&batch) else { return Ok(Err(CORRUPT_MESSAGE)) };
@@ -103,12 +106,18 @@ impl Log {
             batch.check_from_client()?;
             batch.producer_batch_at(base_offset)
         });
+        let header = match header {
+            Ok(header) => header,
+            Err(error) => return Ok(Err(error.code().code())),
+        };
+        if let Err(error) = self.producers.check_order(&header, now) {
+            return reject(error);
+        }
         let mut append = self.producers.append(Origin::Client);
-        let header = header.map_err(|error| error.code());
-        match header.and_then(|it| append.push(&it).map_err(|error| error.code())) {
+        match append.push(&header) {
             Ok(ProducerVerdict::Duplicate(original)) => return Ok(Ok(original.first_offset())),
             Ok(_) => {}
-            Err(code) => return Ok(Err(code.code())),
+            Err(error) => return reject(error),
         }
         // ]
         batch.splice(..8, base_offset.to_be_bytes());
@@ -120,6 +129,12 @@ impl Log {
         // ]
         let name = object_name(&self.prefix, base_offset);
         if let Err(error) = store.put_if_absent(&name, &batch) {
+            // [
+            if error.kind() == ErrorKind::StorageFull {
+                // Nothing was written. This is Kafka's code for a storage error in `Produce` v3.
+                return reject(self.producers.refuse(&header, ErrorCode::NotLeaderOrFollower, now));
+            }
+            // ]
             // Another broker has written the object, or this put has, despite its error. Should the
             // reload fail too, the next put finds the name taken.
             drop(append);
@@ -127,7 +142,7 @@ impl Log {
             return Err(error);
         }
         // [
-        append.commit(SystemClock::new().timestamp());
+        append.commit(now);
         // ]
         self.end += count;
         self.objects.insert(self.end, name);
@@ -153,6 +168,15 @@ fn record_count(batch: &[u8]) -> Option<i64> {
 }
 
 // [
+/// The result of a batch that is not stored.
+fn reject(error: ProducerAppendError) -> io::Result<Result<i64, i16>> {
+    match error {
+        // The log has no room to remember the refusal, so the next batch could overtake this one.
+        ProducerAppendError::TooManyRefusals { .. } => Err(io::Error::other(error)),
+        _ => Ok(Err(error.code().code())),
+    }
+}
+
 /// The size of an object's batch, without the producer's entry that may follow it.
 fn batch_size(object: &[u8]) -> usize {
     RecordBatch::read_first(object).map_or(0, |(batch, _)| batch.bytes().len())

@@ -81,8 +81,9 @@ impl Broker {
             for (index, batch) in partitions {
                 let log = self.log(&topic, index).ok()?;
                 let mut log = log.lock().await;
-                // After a failed put only a closed connection keeps the next batch from overtaking.
-                results.push((index, block_in_place(|| log.append(&self.store, batch)).ok()?));
+                let now = self.clock.timestamp();
+                // After a reload only a closed connection keeps the next batch from overtaking.
+                results.push((index, block_in_place(|| log.append(&self.store, batch, now)).ok()?));
             }
             topic_results.push((topic, results));
         }
