@@ -42,6 +42,8 @@ mod log;
 mod refusal_cases;
 mod replica;
 mod restart_mistakes;
+#[cfg(feature = "cluster")]
+mod restored_producers;
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "share")]

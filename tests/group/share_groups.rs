@@ -56,6 +56,24 @@ fn share_groups_are_disabled_by_default_and_their_ids_stay_reserved() {
 }
 
 #[test]
+fn a_share_group_that_is_loaded_near_the_maximum_epoch_reaches_it_and_stays_there() {
+    const GROUP_METADATA_KEY: [u8; 2] = [0, 11];
+    let mut host = Host::new(config());
+    host.heartbeat(&join("m0", &["a"])).unwrap();
+    for (_, value) in host.records.iter_mut().filter(|it| it.0.starts_with(&GROUP_METADATA_KEY)) {
+        // The group epoch follows the version of the value.
+        value.as_mut().unwrap()[2..6].copy_from_slice(&(i32::MAX - 1).to_be_bytes());
+    }
+    let results = [("m1", "b"), ("m2", "c"), ("m1", "b")].map(|(member, topic)| {
+        host.reload(host.records.clone());
+        host.run(|_, _| {});
+        host.now += 2_000;
+        host.heartbeat(&join(member, &[topic])).ok().map(|it| it.member_epoch)
+    });
+    assert_eq!(results, [Some(i32::MAX), None, Some(i32::MAX)]);
+}
+
+#[test]
 fn a_share_group_config_is_validated() {
     let share = ShareGroupConfig::default();
     assert_eq!(config().validate(), Ok(()));

@@ -174,18 +174,23 @@ fn elect(voters: &mut [Host; 3]) -> i32 {
     expected.1
 }
 
-/// Three voters that have elected voter 1, in epoch 6.
-fn quorum() -> [Host; 3] {
-    let mut voters = [1, 2, 3].map(|id| {
+/// Three voters that start with this epoch in their stored election state.
+fn restarted_voters(epoch: i32) -> [Host; 3] {
+    [1, 2, 3].map(|id| {
         let mut config = config();
         config.quorum.local_id = Some(id);
         config.quorum.local_directory_id = key(id).directory_id.unwrap();
         config.quorum.local_endpoints = endpoints(id);
         // These timeouts take the place of random ones.
         config.quorum.election_timeout_ms = 700 * id.unsigned_abs();
-        let election = ElectionState::with_unknown_leader(5, []);
+        let election = ElectionState::with_unknown_leader(epoch, []);
         Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election))
-    });
+    })
+}
+
+/// Three voters that have elected voter 1, in epoch 6.
+fn quorum() -> [Host; 3] {
+    let mut voters = restarted_voters(5);
     assert_eq!(elect(&mut voters), 6);
     voters
 }
@@ -201,4 +206,11 @@ fn a_quorum_keeps_electing_leaders_whatever_epoch_a_peer_sends() {
     let mut voters = quorum();
     fence_fetch(&mut voters[2], MAX_FROM_RESPONSE);
     assert!(elect(&mut voters) > MAX_FROM_RESPONSE);
+}
+
+#[test]
+fn a_quorum_that_restarts_at_or_beyond_a_limit_elects_a_leader() {
+    for epoch in [1 << 30, MAX_FROM_REQUEST, MAX_FROM_RESPONSE, i32::MAX - 1] {
+        assert_eq!(elect(&mut restarted_voters(epoch)), epoch + 1);
+    }
 }

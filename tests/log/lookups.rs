@@ -340,6 +340,25 @@ fn batches_whose_offsets_fit_no_index_entry_are_still_found() {
 }
 
 #[test]
+fn a_reopened_segment_takes_offsets_up_to_the_last_that_fits_an_index_entry() {
+    let last = i64::from(i32::MAX);
+    for operation in [Operation::Restart, Operation::Rebuild] {
+        let mut log = dense_log(2);
+        for offset in last - 2..last + 3 {
+            let records = [record(offset, offset - last + 10)];
+            log.append(&encode(&header_for(&records), &records), at(0));
+            apply(&mut log, operation.clone());
+            let base_offset = if offset <= last { 0 } else { last + 1 };
+            assert_eq!(
+                (log.active().base_offset, log.active().next_offset()),
+                (base_offset, offset + 1)
+            );
+            check_lookups(&log, &mut &log.files, 0, (last - 3..last + 4, 0..14));
+        }
+    }
+}
+
+#[test]
 fn a_log_without_segments_has_no_records() {
     let (segments, reader): (&[Segment], _) = (&[], &mut &Files::default());
     assert_eq!(find_offset(segments, 0, reader), Ok(None));

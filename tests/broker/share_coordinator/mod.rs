@@ -140,6 +140,27 @@ fn cold_snapshots_and_tombstones_take_as_many_batches_as_they_need() {
 }
 
 #[test]
+fn a_share_partition_is_loaded_across_the_wrap_of_its_snapshot_epoch() {
+    // The snapshot epoch follows the version of the value.
+    const EPOCH: core::ops::Range<usize> = 2..6;
+    let mut host = host(|config| config.updates_per_snapshot = 1);
+    call(&mut host, &request(Initialize, [0], []));
+    host.records[0].1.as_mut().unwrap()[EPOCH].copy_from_slice(&(i32::MAX - 1).to_be_bytes());
+    for count in 0..8 {
+        host.load(0);
+        host.handle(RequestId(0), &request(Read, [0], []));
+        let state = host.responses.pop().unwrap().1.partitions.remove(0).1.unwrap();
+        assert!(state.batches.iter().map(|it| it.first_offset).eq((0..count).map(|it| 2 * it)));
+        assert_eq!(call(&mut host, &request(Write, [0], [2 * count])), [0]);
+    }
+    let values = host.records.iter().map(|it| it.1.as_ref().unwrap());
+    let mut epochs: Vec<_> =
+        values.map(|it| i32::from_be_bytes(it[EPOCH].try_into().unwrap())).collect();
+    epochs.dedup();
+    assert_eq!(epochs[..4], [i32::MAX - 1, i32::MAX, i32::MIN, i32::MIN + 1]);
+}
+
+#[test]
 fn bad_share_state_records_are_skipped() {
     let mut host = host(|_| {});
     call(&mut host, &request(Initialize, [0], []));

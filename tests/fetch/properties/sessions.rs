@@ -172,9 +172,16 @@ fn fs_24_the_session_epoch_wraps_to_one() {
         cache.finish(context, &mut reads, &mut random, now)
     };
     let session_id = fetch(&mut cache, &request).session_id;
-    cache.set_session_epoch(session_id, i32::MAX - 1);
     request.topics = &[];
-    for epoch in [i32::MAX - 1, i32::MAX, 1, 2] {
+    let epochs = [i32::MAX - 1, i32::MAX, 1, 2];
+    for (epoch, imports) in [false, true].into_iter().flat_map(|it| epochs.map(|epoch| (epoch, it)))
+    {
+        if epoch == epochs[0] {
+            cache.set_session_epoch(session_id, epoch);
+        }
+        if imports {
+            cache = FetchCache::import(CacheConfig::default(), &cache.export()).unwrap();
+        }
         assert_eq!(CacheSnapshot::of(&cache).session(session_id).unwrap().epoch, epoch);
         request.metadata = FetchMetadata { session_id, epoch };
         let response = fetch(&mut cache, &request);
