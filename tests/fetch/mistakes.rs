@@ -19,7 +19,7 @@ enum Mistake {
     NoRecords,
     NoRevisit,
     NoMark,
-    NoForgotten,
+    IgnoresForgotten,
     NoHandleError,
 }
 
@@ -76,7 +76,7 @@ impl Run {
         }
         let requested = plan.topics(VERSION).flat_map(|it| it.partitions);
         let forgotten = plan.forgotten(VERSION).flat_map(|it| it.partitions);
-        let forgotten = forgotten.filter(|_| self.mistake != Some(Mistake::NoForgotten));
+        let forgotten = forgotten.filter(|_| self.mistake != Some(Mistake::IgnoresForgotten));
         let now = Monotonic::from_millis(0);
         let context = FetchRequest { metadata: plan.metadata(), ..self.template }.with_lists(
             requested.map(|it| (TopicId::ZERO, "foo", it)),
@@ -217,7 +217,7 @@ fn the_mistakes_that_the_crate_cannot_see_have_the_documented_results() {
     let late_backlog = Run::new(Some(Mistake::NoRevisit), ChangeTracking::On, 10);
     assert_eq!(read_backlog(late_backlog, true), (3_020, vec![]));
 
-    for (mistake, invalid_responses) in [(None, 0), (Some(Mistake::NoForgotten), 1)] {
+    for (mistake, invalid_responses) in [(None, 0), (Some(Mistake::IgnoresForgotten), 1)] {
         let mut run = Run::new(mistake, ChangeTracking::Off, 0);
         let ((), calls) = host_mistakes(|| {
             run.drain();

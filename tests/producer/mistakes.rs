@@ -19,7 +19,7 @@ fn making(mistake: Mistake) -> Setup {
 
 /// With this, a refusal in a new log is like one in a log that has the records of other producers.
 fn with_any_first_sequence(setup: Setup) -> Setup {
-    Setup { config: setup.config.clone().with_first_sequence(FirstSequence::Any), ..setup }
+    Setup { config: setup.config.with_first_sequence(FirstSequence::Any), ..setup }
 }
 
 #[test]

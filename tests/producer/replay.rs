@@ -80,9 +80,9 @@ fn the_recommended_config_bounds_the_producers_and_their_memory() {
     for id in 0..100_000 {
         states.replay(&data_batch(id, 0, 0, 0, id), NOW).unwrap();
     }
-    let stats = states.stats();
-    assert_eq!(stats.producers, 100_000);
-    assert!((15_000_000..25_000_000).contains(&stats.bytes), "{stats:?}");
+    let full = states.stats();
+    assert_eq!(full.producers, 100_000);
+    assert!((15_000_000..25_000_000).contains(&full.bytes), "{full:?}");
     states.replay(&data_batch(100_000, 0, 0, 0, 100_000), NOW).unwrap();
     assert!(states.producer_count() <= 100_000 && states.producer(100_000).is_some());
 }

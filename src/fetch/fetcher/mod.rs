@@ -118,6 +118,7 @@ use topics::{TopicIdMap, Topics};
 /// Kafka: `FetchSessionHandler`.
 #[derive(Clone, Debug)]
 #[doc(alias = "FetchSessionHandler")]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct FetcherSession {
     next_metadata: FetchMetadata,
     leaked_session: LeakedSession,
