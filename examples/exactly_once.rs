@@ -49,10 +49,10 @@ struct Store {
 }
 
 impl Store {
-    fn open(directory: &Path) -> Result<Self> {
+    fn open(directory: &Path, clock: SystemClock) -> Result<Self> {
         let mut store = Self::default();
         if !directory.join("objects").try_exists()? {
-            store.objects.extend(import_partition_files(directory)?);
+            store.objects.extend(import_partition_files(directory, clock)?);
         }
         let mut rest = Bytes::from(read_file(&directory.join("objects"))?);
         while let Some((name, bytes)) = take_change(&mut rest) {
@@ -154,12 +154,12 @@ fn keep_torn(directory: &Path, file: &str, bytes: &[u8]) -> Result<()> {
 
 /// Converts a directory of 0.1.2. It has a file with the batches of each partition, the file `topics` with
 /// a line for each topic, and the file `producer-ids`. These can be deleted afterwards.
-fn import_partition_files(directory: &Path) -> Result<Vec<(String, Bytes)>> {
+fn import_partition_files(directory: &Path, clock: SystemClock) -> Result<Vec<(String, Bytes)>> {
     let read = |name: &str| read_file(&directory.join(name));
     let next_id = String::from_utf8(read("producer-ids")?)?;
     let next_id = if next_id.is_empty() { Ok(0) } else { next_id.parse() };
     let next_id = next_id.or(Err("the file `objects` is missing, or `producer-ids` is corrupt"))?;
-    let mut import = Import::new("exactly-once", next_id, SystemClock::new().timestamp());
+    let mut import = Import::new("exactly-once", next_id, clock.timestamp());
     let mut logs = Vec::from(
         ["__consumer_offsets", "__transaction_state"].map(|it| TopicPartition::new(it, 0)),
     );
@@ -311,8 +311,9 @@ fn main() -> Result<()> {
     // No initial rebalance delay, which suits development.
     config.groups = config.groups.with_initial_rebalance_delay_ms(0);
     let broker = Broker::new(config, KeyedCounter(RandomState::new(), 0))?;
-    let store = directory.map(Store::open).transpose()?.unwrap_or_default();
-    let mut host = Host { broker, store, clock: SystemClock::new(), clients: HashMap::new() };
+    let clock = SystemClock::new();
+    let store = directory.map(|it| Store::open(it, clock)).transpose()?.unwrap_or_default();
+    let mut host = Host { broker, store, clock, clients: HashMap::new() };
     host.poll()?;
     let server = &Server { host: Mutex::new(host), timer: Condvar::new() };
     println!("listening on {HOST}:{port}");

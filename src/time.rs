@@ -10,8 +10,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// A point on the host's monotonic clock, in milliseconds from any fixed origin.
 ///
-/// It is meaningful only in the process that read the clock. A clock that goes backwards is
-/// harmless: differences are clamped to zero.
+/// It is meaningful only in the process that read the clock. Deadlines expire only as this time
+/// advances, so all values that a state machine gets must come from one clock, with one origin. A
+/// clock that goes backwards causes no panic, but delays every deadline by as much.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Monotonic(i64);
@@ -94,6 +95,20 @@ impl<C: Clock + ?Sized> Clock for &C {
 
 /// The operating system's clocks. The monotonic clock starts at zero when this value is created,
 /// and copies share that origin.
+///
+/// A clock that is created for each reading always returns zero. No deadline then expires: groups
+/// never finish a rebalance, and abandoned fetch sessions are never evicted. Create one clock when
+/// the process starts, and keep or copy it.
+///
+/// ```
+/// use kafka_coordination::{Clock, SystemClock};
+/// use std::{thread, time::Duration};
+///
+/// let clock = SystemClock::new();
+/// let start = clock.monotonic();
+/// thread::sleep(Duration::from_millis(2));
+/// assert!(clock.monotonic().millis_since(start) >= 2);
+/// ```
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +118,7 @@ pub struct SystemClock {
 
 #[cfg(feature = "std")]
 impl SystemClock {
-    /// A clock whose monotonic origin is now.
+    /// A clock whose monotonic origin is now. Call it once, and not for each reading.
     pub fn new() -> Self {
         Self { origin: Instant::now() }
     }

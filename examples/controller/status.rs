@@ -67,8 +67,9 @@ fn print(response: &DescribeQuorumResponse) -> Result<bool, Failure> {
     let replicas: Vec<_> = voters.chain(observers).collect();
     let max_end_offset =
         replicas.iter().map(|(_, replica)| replica.log_end_offset).max().unwrap_or(0);
+    let clock = SystemClock::new();
     for (role, replica) in replicas {
-        print_line(&row(response, role, replica, max_end_offset));
+        print_line(&row(response, role, replica, max_end_offset, clock));
     }
     Ok(true)
 }
@@ -78,6 +79,7 @@ fn row(
     role: &str,
     replica: &ReplicaState,
     max_end_offset: i64,
+    clock: SystemClock,
 ) -> String {
     let id = replica.replica_id;
     let directory = DirectoryId::from_uuid(replica.replica_directory_id);
@@ -85,7 +87,7 @@ fn row(
     let lag = max_end_offset.saturating_sub(replica.log_end_offset);
     let caught_up = match replica.last_caught_up_timestamp {
         timestamp @ 0.. => {
-            let ago = SystemClock::new().timestamp().as_millis().saturating_sub(timestamp).max(0);
+            let ago = clock.timestamp().as_millis().saturating_sub(timestamp).max(0);
             format!("{ago} ms ago")
         }
         _ => "never".to_owned(),

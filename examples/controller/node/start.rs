@@ -32,7 +32,8 @@ pub(crate) fn format(args: &Args) -> Result<(), Failure> {
     let mut addresses = listen.to_socket_addrs().map_err(|error| format!("{listen}: {error}"))?;
     let address = addresses.next().ok_or("--listen has no address")?;
     let (root, identity, initial_voters) = settings(args, address)?;
-    let now = SystemClock::new().timestamp();
+    let clock = SystemClock::new();
+    let now = clock.timestamp();
     let MetaProperties { node_id, directory_id, .. } =
         Disk::format(root, &identity, &initial_voters, now, &mut SystemRandom::new())?;
     print_line(&format!("formatted directory {directory_id} of node {node_id}"));
