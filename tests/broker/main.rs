@@ -37,6 +37,7 @@ mod host_mistakes;
 mod idempotent_producer;
 mod internal_topics;
 mod log;
+mod peer_errors;
 #[cfg(feature = "wire")]
 #[path = "../support/refusal_cases.rs"]
 mod refusal_cases;

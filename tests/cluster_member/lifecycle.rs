@@ -240,3 +240,62 @@ fn meta_properties_and_the_clean_shutdown_file_have_kafkas_format() {
         None
     );
 }
+
+/// The id of the last request that the lifecycle sends by `now`, and whether it is a heartbeat.
+fn request_at(lifecycle: &mut BrokerLifecycle, now: Monotonic) -> Option<(RequestId, bool)> {
+    lifecycle.handle_timeout(now);
+    let requests = std::iter::from_fn(|| lifecycle.poll_effect()).filter_map(|it| match it {
+        LifecycleEffect::Register { request } => Some((request, false)),
+        LifecycleEffect::Heartbeat { request, .. } => Some((request, true)),
+        _ => None,
+    });
+    requests.last()
+}
+
+#[test]
+fn after_any_error_of_the_controller_a_broker_keeps_its_state_and_repeats_the_request() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let (mut lifecycle, mut now) = (BrokerLifecycle::start(config(), START).unwrap(), START);
+        let mut states = Vec::new();
+        while lifecycle.state() != BrokerState::ShuttingDown {
+            let state = lifecycle.state();
+            states.push(state);
+            let (request, is_heartbeat) = request_at(&mut lifecycle, now).unwrap();
+            if is_heartbeat {
+                lifecycle.handle_heartbeat_response(request, Err(error), now);
+            } else {
+                lifecycle.handle_registration_response(request, Err(error), now);
+            }
+            assert_eq!(request_at(&mut lifecycle, now), None, "no backoff: {error}");
+            now = now.saturating_add(2_000);
+            let (request, is_retry_heartbeat) = request_at(&mut lifecycle, now).unwrap();
+            assert_eq!((lifecycle.state(), is_retry_heartbeat), (state, is_heartbeat), "{error}");
+            if is_heartbeat {
+                let response = HeartbeatResponse::new(true, false, true);
+                lifecycle.handle_heartbeat_response(request, Ok(response), now);
+            } else {
+                lifecycle.handle_registration_response(request, Ok(5), now);
+            }
+            now = now.saturating_add(2_000);
+            if state == BrokerState::Running {
+                lifecycle.shut_down(now);
+            }
+        }
+        assert_eq!(states.len(), 5, "{states:?}");
+    }
+}
+
+#[test]
+fn no_error_of_the_controller_acknowledges_a_failed_directory() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
+        let (request, _) = request_at(&mut lifecycle, START).unwrap();
+        lifecycle.directory_failed(DIRECTORY, START);
+        lifecycle.handle_registration_response(request, Ok(5), START);
+        let (request, _) = request_at(&mut lifecycle, START).unwrap();
+        lifecycle.handle_heartbeat_response(request, Err(error), START);
+        lifecycle.handle_timeout(START.saturating_add(60_000));
+        let mut effects = std::iter::from_fn(|| lifecycle.poll_effect());
+        assert!(effects.any(|it| matches!(it, LifecycleEffect::Halt { .. })), "{error}");
+    }
+}

@@ -3,6 +3,7 @@
 mod compaction;
 mod empty_logs;
 mod failed_updates;
+mod peer_errors;
 mod refetch;
 mod session;
 

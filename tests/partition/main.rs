@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `kafka_defects` | scenarios in which Kafka has a defect that the crate fixes |
 //! | `host_errors` | invalid input, late results and limits |
+//! | `peer_errors` | each error code in the response to `AlterPartition` |
 //! | `stale_results` | results for a partition that was reopened, or a manager that was replaced |
 //! | `broker_layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | work per operation, allocations and memory use |
@@ -35,6 +36,7 @@ mod metadata_log;
 #[cfg(feature = "std")]
 mod monitoring;
 mod operations;
+mod peer_errors;
 mod properties;
 #[path = "../support/replicating_broker.rs"]
 mod replicating_broker;

@@ -35,6 +35,7 @@ mod host;
 mod invariants;
 mod limits;
 mod partition;
+mod peer_errors;
 mod replication;
 #[path = "../support/seed.rs"]
 mod seed;

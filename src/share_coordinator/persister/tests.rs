@@ -223,3 +223,30 @@ fn a_group_id_that_no_request_can_hold_is_not_sent() {
     assert_eq!(host.persister.next_deadline(), None);
     assert_eq!(refusal(host, Read, 32_767, 1), None);
 }
+
+#[test]
+fn any_error_is_retried_or_reaches_the_caller() {
+    use ErrorCode::{
+        CoordinatorLoadInProgress, CoordinatorNotAvailable, NetworkException, NotCoordinator,
+        RequestTimedOut, UnknownTopicOrPartition,
+    };
+    let coordinator_errors = [CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator];
+    let retried =
+        [coordinator_errors, [UnknownTopicOrPartition, NetworkException, RequestTimedOut]];
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let of_partition = ShareStateResponse { partitions: vec![(partition(0), Err(error))] };
+        for response in [Ok(of_partition), Err(error)] {
+            let mut host = Host::new(&[Some(1)]);
+            host.call("a", Write, &[(0, at(3))]);
+            let (id, _, request) = host.poll_one();
+            host.persister.response(id, response, host.now);
+            assert_eq!(host.poll(), [], "{error}");
+            if retried.as_flattened().contains(&error) {
+                host.sleep();
+                assert_eq!((host.poll_one().2, host.completed.len()), (request, 0), "{error}");
+            } else {
+                assert_eq!(host.completed, [("a", vec![Err(error)])]);
+            }
+        }
+    }
+}

@@ -160,3 +160,24 @@ fn only_a_response_that_is_not_processed_is_logged() {
                     verdict=Failed(FetchSessionIdNotFound)";
     assert_eq!(logged, [expected]);
 }
+
+#[test]
+fn after_any_error_no_partition_is_processed_and_the_next_fetch_is_full() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        for is_incremental in [false, true] {
+            let (mut session, keys) = session_with_request_in_flight(is_incremental);
+            let verdict = handle_with_header(&mut session, ResponseHead { error, ..HEADER }, &keys);
+            assert_eq!(
+                (verdict, verdict.is_processable()),
+                (ResponseVerdict::Failed(error), false)
+            );
+            // The full fetch closes the session, unless the broker has lost it.
+            let is_closed = is_incremental && error != ErrorCode::FetchSessionIdNotFound;
+            assert_eq!(
+                session.next_metadata(),
+                metadata(if is_closed { 5 } else { 0 }, 0),
+                "{error}"
+            );
+        }
+    }
+}

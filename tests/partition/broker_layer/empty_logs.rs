@@ -10,7 +10,7 @@ use kafka_coordination::{ErrorCode, LeaderEpochs};
 const START: i64 = 4;
 
 /// A follower that is empty at [`START`], in a new leader epoch with this ISR and ELR.
-fn empty_follower(isr: &[i32], elr: &[i32]) -> Follower {
+pub(super) fn empty_follower(isr: &[i32], elr: &[i32]) -> Follower {
     let mut follower = Follower::new(9);
     follower.fetch(0, None, &[0, 1, 2, 3, 4].map(|offset| batch(offset, false)).concat());
     follower.leader_start_offset = START;
@@ -20,7 +20,7 @@ fn empty_follower(isr: &[i32], elr: &[i32]) -> Follower {
 }
 
 /// A leader's log up to offset 6, with these epochs and their start offsets.
-fn leader(start_offset: i64, entries: &[(i32, i64)]) -> LogState {
+pub(super) fn leader(start_offset: i64, entries: &[(i32, i64)]) -> LogState {
     let mut epochs = LeaderEpochs::new();
     for &(epoch, offset) in entries {
         epochs.assign(epoch, offset).unwrap();

@@ -150,3 +150,15 @@ fn a_copy_takes_no_bad_response() {
         assert_eq!(refetch.fetch_offset(), Some(0));
     }
 }
+
+#[test]
+fn a_response_with_any_error_adds_nothing_to_the_copy() {
+    let mut follower = Follower::overtaken();
+    let mut refetch = follower.begin_refetch().unwrap();
+    let records = [value(0), value(1), value(2)].concat();
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let records = FetchedRecords::new(FetchedPartition { error, ..response(3) }, &records);
+        assert_eq!(refetch.append_fetched(&records, follower.time, |_, _| Ok(())), Err(error));
+        assert_eq!((refetch.end_offset(), refetch.fetch_offset()), (0, Some(0)), "{error}");
+    }
+}

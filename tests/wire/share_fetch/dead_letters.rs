@@ -151,3 +151,17 @@ fn a_stuck_queue_refuses_only_the_fetches_of_its_own_group() {
     assert_eq!(acquired(&serve(leader, other(fetch("m", 2, &[])))), [(0, 8, 8, 1)]);
     assert_eq!(errors(&serve(leader, fetch("m", 10, &[]))), [(0, ErrorCode::OffsetNotAvailable)]);
 }
+
+#[test]
+fn after_any_error_dead_letters_are_sent_again_or_archived_with_a_warning() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let leader = &mut with_queue("dlq.a");
+        fill(leader, 2, 1, 2, 10);
+        reject(leader, 1);
+        let events = events(|| _ = produce(leader, Err(error)));
+        let has_warned = events.iter().any(|it| it.contains("missed their dead-letter queue"));
+        let expected =
+            if error.is_retriable() { (1, vec![], false) } else { (0, vec![ARCHIVED], true) };
+        assert_eq!((leader.dead_letters.len(), written(leader), has_warned), expected, "{error}");
+    }
+}

@@ -7,7 +7,7 @@ use crate::events::events;
 use crate::share_leader::Leader;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{ShareState, ShareStateOperation, StateBatch};
-use kafka_coordination::wire::dispatch::ShareOffsetReset;
+use kafka_coordination::wire::dispatch::{ShareEffect, ShareOffsetReset};
 use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 
 fn stored(state_epoch: i32, start_offset: i64) -> ShareState {
@@ -133,4 +133,63 @@ fn a_start_offset_that_has_passed_deleted_records_is_stored() {
     assert_eq!(writes, [(100, 0)]);
     send(leader, 2, fetch("m", 3, &[]));
     assert_eq!(settle(leader), []);
+}
+
+#[test]
+fn after_any_error_of_the_read_nothing_is_delivered_until_the_state_is_read() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let leader = &mut leader();
+        fill(leader, 0, 1, 10, 1);
+        send(leader, 0, fetch("m", 0, &[0]));
+        leader.run();
+        leader.complete(Err(error));
+        leader.run();
+        pass(leader, 500);
+        let failed = response(leader, 0);
+        assert_eq!((acquired(&failed), errors(&failed).len()), (vec![], 1), "{error}");
+        let response = load(leader, fetch("n", 0, &[0]), stored(1, 4));
+        assert_eq!(acquired(&response), [(0, 4, 9, 1)], "{error}");
+    }
+}
+
+#[test]
+fn after_any_error_of_the_write_an_acknowledgement_fails_and_its_records_are_delivered_again() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let leader = &mut leader();
+        fill(leader, 0, 1, 3, 1);
+        serve(leader, fetch("m", 0, &[0]));
+        send(leader, 1, with_ack(fetch("m", 1, &[]), 0, (0, 2), ACCEPT));
+        leader.run();
+        leader.complete(Err(error));
+        settle(leader);
+        pass(leader, 500);
+        assert_ne!(
+            response(leader, 1).responses[0].partitions[0].acknowledge_error_code,
+            0,
+            "{error}"
+        );
+        serve(leader, fetch("m", -1, &[]));
+        let ranges = acquired(&serve(leader, fetch("n", 0, &[0])));
+        assert!(matches!(*ranges, [(0, 0, 2, _)]), "{error}: {ranges:?}");
+    }
+}
+
+#[test]
+fn after_any_error_of_the_offset_lookup_nothing_is_delivered() {
+    for error in ErrorCode::all().filter(|error| !error.is_none()) {
+        let leader = &mut leader();
+        fill(leader, 0, 1, 10, 1);
+        send(leader, 0, fetch("m", 0, &[0]));
+        leader.run();
+        leader.complete(Ok(stored(1, -1)));
+        let Some(ShareEffect::ListOffsets(id, _)) = leader.manager.poll(&leader.env) else {
+            panic!()
+        };
+        leader.manager.offset_listed(id, error.into(), &leader.env);
+        leader.run();
+        pass(leader, 500);
+        assert_eq!(acquired(&response(leader, 0)), [], "{error}");
+        let response = load(leader, fetch("n", 0, &[0]), stored(1, -1));
+        assert_eq!(acquired(&response), [(0, 0, 9, 1)], "{error}");
+    }
 }
