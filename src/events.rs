@@ -5,6 +5,10 @@
 //! client forge a line of the host's log. These macros take the fields of `tracing`'s, and escape
 //! what they format. The message is a plain literal: a placeholder in it does not compile.
 
+mod call_check;
+
+pub(crate) use call_check::{CHECK_INTERVAL_MS, CallCheck, HostCall};
+
 use core::fmt::{self, Display, Write};
 use tracing::field::DisplayValue;
 

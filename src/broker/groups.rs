@@ -74,7 +74,7 @@ impl GroupShard {
                 config.with_streams_groups(streams.with_description_plugin(topology.has_plugin()));
         }
         Self {
-            coordinator: GroupCoordinator::new(config),
+            coordinator: GroupCoordinator::new(config).in_shard(),
             topology_driver: TopologyDriver::new(topology),
             leader_epoch: Some(leader_epoch),
             load: Load::default(),

@@ -47,6 +47,10 @@
 //! A [`GroupShard`](crate::broker::GroupShard) joins the coordinator to its log, and makes most of
 //! the calls on this page. Start there, unless the host has a log of its own kind.
 //!
+//! A broker that keeps committed offsets in a store of its own can take only the membership from the
+//! coordinator, and needs no log for it. Copy `examples/membership.rs` of the repository: it has the
+//! timer, the requests that wait for their response, and the check of each offset commit.
+//!
 //! # Example: the first member joins a classic group
 //!
 //! ```
@@ -169,7 +173,7 @@
 //! | a member of a consumer group (KIP-848) sends a heartbeat | [`consumer_heartbeat`](GroupCoordinator::consumer_heartbeat) |
 //! | a Kafka Streams application sends a heartbeat (KIP-1071) | [`streams_heartbeat`](GroupCoordinator::streams_heartbeat); see [`streams`] |
 //! | a client commits, reads or deletes offsets | [`commit_offsets`](GroupCoordinator::commit_offsets), [`fetch_offsets`](GroupCoordinator::fetch_offsets), [`delete_offsets`](GroupCoordinator::delete_offsets) |
-//! | a client commits offsets that the host keeps in its own store | [`validate_offset_commit`](GroupCoordinator::validate_offset_commit), which has an example |
+//! | a client commits offsets that the host keeps in its own store | [`validate_offset_commit`](GroupCoordinator::validate_offset_commit), as in `examples/membership.rs` |
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage_offsets`](GroupCoordinator::stage_offsets), [`end_transaction`](GroupCoordinator::end_transaction) |
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
 //! | topics were looked up for a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output | [`resolved`](GroupCoordinator::resolved) |
@@ -199,6 +203,31 @@
 //! [`GroupCoordinator`] has an example of a consumer group (KIP-848). Classic-protocol and
 //! consumer-protocol members can share a group, which migrates online between the two group types.
 //! [`MigrationPolicy`] controls which migrations are allowed. They need no action by the host.
+//!
+//! # Calls that a host leaves out
+//!
+//! Without `loaded_at`, `poll`, `appended`, `committed` or `handle_timeout`, or with a monotonic clock
+//! that stands still, consumers wait for a rebalance forever. Without `image_changed` or `resolved`,
+//! partitions get no consumer. The coordinator logs a warning that names the call, once requests and
+//! timeouts have found the same work undone three times, over at least five seconds.
+//!
+//! The warning has the field `host_must` if only a mistake explains it. Slow I/O looks like a missing
+//! `loaded_at`, `appended`, `committed` or `resolved`, so those warnings have the field `waits_for`.
+//! They are logged only for a load that makes no progress, and for the first write or resolution.
+//!
+//! The crate does not see these mistakes, or sees them late:
+//!
+//! | the host leaves out | what happens |
+//! | --- | --- |
+//! | `handle_timeout` or `poll`, with a single consumer | The consumer waits five minutes for its `JoinGroup` response. No call reaches the coordinator meanwhile, so the warning comes only when consumers retry or start. |
+//! | advancing `GroupEnv::now`, if the wall clock stands still too, or the timer never fires by that clock | Consumers wait as above. Only a moving wall clock in later calls shows the mistake. |
+//! | `replay`, or some of the records | Committed offsets are lost, so consumers read records again or skip them. |
+//! | `close`, when another broker is elected | Members stay with the former coordinator, and a partition can have two consumers. |
+//! | `validate_offset_commit`, with its own store | A member that has lost a partition overwrites the offset of its successor. |
+//! | `end_transaction`, and appends the marker itself | The offsets stay pending until the next load, and consumers that need stable offsets wait. |
+//! | `configure` | The group has the broker's config. |
+//! | `image_changed`, `resolved`, `appended` or `committed`, but only sometimes | Partitions get no consumer, or requests time out. The check of the image also covers only 64 topics. |
+//! | without a coordinator: [`subscribe`](Subscriptions::subscribe), [`on_image_changes`](Subscriptions::on_image_changes), [`request_refresh`](GroupMetadata::request_refresh) or [`commit`](GroupMetadata::commit) | A new topic or partition causes no rebalance, and so gets no consumer. |
 //!
 //! # Writes
 //!

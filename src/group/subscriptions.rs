@@ -1,6 +1,8 @@
 //! The topics that groups subscribe to, the hashes of those topics, and the groups that a metadata
 //! change affects.
 
+mod stale;
+
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -90,7 +92,7 @@ enum TopicLookup {
     /// The topic does not exist.
     Missing,
     /// The topic exists, and all its replicas are on these brokers.
-    Exists { hash: TopicHash, brokers: BrokerFilter },
+    Exists { hash: TopicHash, partitions: i32, brokers: BrokerFilter },
 }
 
 impl Topic {
@@ -113,7 +115,7 @@ impl Topic {
             let mut fresh_hasher = TopicHasher::new();
             let hasher = if image.offset() == offset { hasher } else { &mut fresh_hasher };
             let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
-            TopicLookup::Exists { hash, brokers }
+            TopicLookup::Exists { hash, partitions: topic.partition_count(), brokers }
         });
         if image.offset() >= offset {
             self.lookup = lookup;

@@ -395,6 +395,16 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.writes.front().is_some_and(|first| first.id <= sequence)
     }
 
+    /// Whether the host has polled a write, and has not reported the result of its append.
+    pub(crate) const fn has_write_in_flight(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Whether a write is appended, and no write was ever committed.
+    pub(crate) const fn awaits_first_commit(&self) -> bool {
+        self.appended > 0 && self.last_committed == 0
+    }
+
     /// Returns the next write to append, or `None` while another write is in flight.
     pub(crate) fn poll_write(&mut self) -> Option<GroupWrite> {
         let next = self.writes.get_mut(self.appended).filter(|_| self.in_flight.is_none())?;

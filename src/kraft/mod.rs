@@ -62,6 +62,28 @@
 //! | `kraft.version` | 0: voters are static; 1: they are in the log and can change |
 //! | bootstrap checkpoint | the snapshot that formatting writes, with id (0, 0); its records take effect at offset -1 |
 //!
+//! # Calls that a host leaves out
+//!
+//! A [`Replica`] makes no progress without [`poll_effect`](Replica::poll_effect),
+//! [`handle_timeout`](Replica::handle_timeout), or the call that [reports an effect](ReplicaEffect).
+//! It logs a warning that names the call, once its inputs have found the same work undone three times,
+//! over at least five seconds. The warning has the field `host_must` for the first two calls. Slow I/O
+//! looks like a missing report, so that warning has the field `waits_for`, and is logged only until the
+//! first report of its kind.
+//!
+//! A [`voter_changes::Leader`] or a [`log::ControlLog`] that has missed an append or a truncation
+//! returns an error for the next flush or batch. The crate does not see these mistakes:
+//!
+//! | the host leaves out | what happens |
+//! | --- | --- |
+//! | executing [`Persist`](ReplicaEffect::Persist), or the fsync before [`flushed`](Replica::flushed) | After a crash the replica can vote twice in one epoch, or lack committed records. |
+//! | advancing the monotonic clock, as with a new `SystemClock` for each reading | No timeout expires, so the replica starts no election. |
+//! | any call of a `Replica` that gets no input, such as the only voter without its timer | The replica does nothing, and has no call in which it could warn. |
+//! | `Leader`: [`flushed`](voter_changes::Leader::flushed) or [`fetched`](voter_changes::Leader::fetched) | The high watermark does not move. |
+//! | `VoterChanges`: [`probed`](voter_changes::VoterChanges::probed), [`appended`](voter_changes::VoterChanges::appended) or [`high_watermark_moved`](voter_changes::VoterChanges::high_watermark_moved) | Each change gets `REQUEST_TIMED_OUT`, even if its record is committed. |
+//! | `VoterChanges`: [`poll_effect`](voter_changes::VoterChanges::poll_effect) or [`close`](voter_changes::VoterChanges::close) | The request gets no response. |
+//! | `VoterChanges`: [`handle_timeout`](voter_changes::VoterChanges::handle_timeout) | A change that cannot complete gets its response only when the next one arrives. |
+//!
 //! # From formatting to the log
 //!
 //! What a host does before it calls [`Replica::start`]:

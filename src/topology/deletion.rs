@@ -66,6 +66,7 @@ impl TopologyManager {
         groups: &impl Groups,
         now: Monotonic,
     ) -> OperationId {
+        self.check_host_calls(now);
         let operation = self.next_operation_id();
         let requested: Vec<Arc<str>> = group_ids.into_iter().map(Into::into).collect();
         if self.config.has_plugin() && self.shard.is_none() {
@@ -98,6 +99,7 @@ impl TopologyManager {
         groups: &impl Groups,
         now: Monotonic,
     ) -> ClassicJoin {
+        self.check_host_calls(now);
         let latest = groups.latest(group_id);
         if !self.is_active()
             || latest.is_none_or(|group| group.life == Life::Live)

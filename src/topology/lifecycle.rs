@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::manager::TopologyManager;
+use super::mistakes::Call;
 use super::operation::{
     DeleteProgress, Deletion, DeletionStep, Operation, OperationId, OperationKind, PushStep,
     TopologyEffect,
@@ -40,6 +41,8 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::HandleTimeout);
+        self.check_host_calls(now);
         let mut has_timed_out = false;
         while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");

@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::backoff::Backoff;
 use super::config::TopologyConfig;
+use super::mistakes::Call;
 use super::operation::{
     Atomicity, BeliefWrite, DeleteProgress, DeletionStep, Operation, OperationId, OperationKind,
     TopologyEffect,
@@ -18,7 +19,7 @@ use super::operation::{
 use super::plugin::{PendingCall, PendingCalls, Token};
 use super::state::TopologyCounters;
 use super::stored_epoch::StreamsGroup;
-use crate::events::trace;
+use crate::events::{CallCheck, trace};
 use crate::time::Monotonic;
 
 /// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:
@@ -58,6 +59,7 @@ pub struct TopologyManager {
     pub(super) cleanup_cycle: Option<OperationId>,
     pub(super) counters: TopologyCounters,
     pub(super) effects: VecDeque<TopologyEffect>,
+    pub(super) host_calls: CallCheck<Call>,
 }
 
 /// The reason why a shard was not loaded. Nothing has changed.
@@ -104,6 +106,7 @@ impl TopologyManager {
             cleanup_cycle: None,
             counters: TopologyCounters::default(),
             effects: VecDeque::new(),
+            host_calls: CallCheck::default(),
             config,
         }
     }

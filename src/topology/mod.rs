@@ -220,6 +220,25 @@
 //!
 //! `examples/topology.rs` shows a push, a crash and a delete step by step.
 //!
+//! # Calls that a host leaves out
+//!
+//! Without `loaded`, `poll_effect`, `written`, `set_ended`, `delete_ended` or `handle_timeout`, requests
+//! get no response or empty groups never expire. The manager logs a warning that names the call, once
+//! heartbeats, requests and timeouts have found the same work undone three times, over at least five
+//! seconds. The warning has the field `host_must` if only a mistake explains it. A slow log or plugin
+//! looks like a missing `written`, `set_ended` or `delete_ended`, so those warnings have the field
+//! `waits_for`, and are logged only until the first result of their kind.
+//!
+//! The manager does not see these mistakes:
+//!
+//! | the host leaves out | what happens |
+//! | --- | --- |
+//! | `observe` | The description of an empty group is not deleted, so the group never expires. |
+//! | `may_remove`, or the [`Belief`] in a record | A description stays in the plugin after its group is removed. |
+//! | `heartbeat` | No member is asked for its description. |
+//! | `unloaded` | Requests that wait for a write get no response, and the former coordinator still calls the plugin. |
+//! | advancing the monotonic clock, as with a new `SystemClock` for each reading | No backoff ends, no plugin call times out, and no cleanup starts. |
+//!
 //! # One operation at a time
 //!
 //! A group has one operation at a time, from its barrier to its last write. A second operation is
@@ -250,6 +269,7 @@ mod state;
 mod backoff;
 mod config;
 mod invariants;
+mod mistakes;
 mod plugin;
 mod stored_epoch;
 

@@ -10,6 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::manager::TopologyManager;
+use super::mistakes::Call;
 use super::plugin::{Barrier, DeleteCall, Ending, SetCall, SetOutcome, Token};
 use super::push::PushError;
 use super::stored_epoch::{Belief, Groups, TopologyEpoch};
@@ -405,6 +406,7 @@ impl TopologyManager {
     /// Returns the next effect. Execute all effects after each call, in order, before anything else
     /// changes a group of the shard.
     pub fn poll_effect(&mut self) -> Option<TopologyEffect> {
+        self.host_calls.made(Call::PollEffect);
         let effect = self.effects.pop_front()?;
         if let TopologyEffect::Write { operation, .. } | TopologyEffect::AwaitCommit { operation } =
             &effect
@@ -441,6 +443,7 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::Written);
         // A repeated result may end the operation before its last write is polled.
         self.unlock_finalizing_groups(operation);
         let Some(entry) = self.operations.remove(&operation) else {
@@ -471,6 +474,7 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::SetEnded);
         let waiting = self.waiting_operation(call.token());
         if waiting.is_some_and(|(operation, _)| operation.awaits_set(call.group_id(), call.epoch()))
         {
@@ -489,6 +493,7 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::DeleteEnded);
         let waiting = self.waiting_operation(call.token());
         if waiting.is_some_and(|(operation, index)| operation.awaits_delete(call.group_id(), index))
         {

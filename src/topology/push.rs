@@ -240,6 +240,7 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) -> OperationId {
+        self.check_host_calls(now);
         let operation = self.next_operation_id();
         match self.validate_push(request, groups, now) {
             Ok(ValidatedPush { epoch, step, records }) => {

@@ -174,8 +174,10 @@ impl TopologyManager {
         now: Monotonic,
     ) -> bool {
         if !self.is_active() {
+            self.check_loaded(now);
             return false;
         }
+        self.check_host_calls(now);
         let Some(epoch) = heartbeat.wanted() else {
             return false;
         };

@@ -24,6 +24,7 @@ mod hash;
 #[path = "../support/late_writes.rs"]
 mod late_writes;
 mod limits;
+mod mistakes;
 #[allow(
     clippy::assigning_clones,
     clippy::manual_is_multiple_of,
@@ -34,6 +35,8 @@ mod limits;
     reason = "a model, written to be read"
 )]
 mod mixed_protocols;
+#[cfg(feature = "share")]
+mod peer_errors;
 mod refresh;
 mod regex;
 mod reported_cases;

@@ -18,6 +18,7 @@
 #[path = "../support/share_coordinator.rs"]
 mod share_host;
 
+use crate::events::without_host_mistakes;
 use crate::seed;
 use crate::share_group_host::{Host, compacted, heartbeat};
 use kafka_coordination::broker::{
@@ -547,7 +548,7 @@ proptest! {
         for (operation, fault) in steps {
             (model.host.holds, model.host.refuses) = (fault < 2, fault == 2);
             let calls = model.host.calls.len();
-            model.run(&operation);
+            without_host_mistakes(|| model.run(&operation));
             prop_assert!(!model.host.holds || model.host.calls.len() <= calls, "invariant 5");
             model.check();
         }
@@ -565,7 +566,7 @@ proptest! {
         let mut cluster = Cluster { model, shares, altering: BTreeMap::new(), altered: BTreeMap::new() };
         for (operation, fault, bits) in steps {
             (cluster.model.host.holds, cluster.model.host.refuses) = (fault < 3, fault == 3);
-            cluster.run(&operation, bits);
+            without_host_mistakes(|| cluster.run(&operation, bits));
             cluster.check();
         }
     }

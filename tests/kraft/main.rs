@@ -4,6 +4,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
+//! | a host that leaves out a call; a peer that responds with any error | `mistakes`, `peer_errors` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
@@ -50,10 +51,12 @@ mod leader_invariants;
 mod leader_state;
 mod leadership;
 mod log_index;
+mod mistakes;
 mod monitoring;
 mod new_leaders;
 mod nodes;
 mod operations;
+mod peer_errors;
 mod peer_requests;
 mod peers;
 mod quorum;

@@ -32,13 +32,14 @@ thread_local! {
     static ENTERED_STATES: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A subscriber that records only transitions.
+/// A subscriber that records only transitions. The simulated hosts make all calls that they must, so it
+/// panics if the crate reports a mistake of a host.
 struct TransitionSubscriber;
 
 impl Subscriber for TransitionSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("kafka_coordination::kraft::replica")
-            && metadata.fields().field("state").is_some()
+            && ["state", "host_must"].iter().any(|name| metadata.fields().field(name).is_some())
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -92,6 +93,7 @@ impl Visit for EventFields {
         let string = match field.name() {
             "state" => &mut self.state,
             "leader" => &mut self.leader,
+            "host_must" => panic!("the crate reports that the host must call {value:?}"),
             _ => return,
         };
         write!(string, "{value:?}").expect("writing to a string cannot fail");

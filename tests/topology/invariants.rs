@@ -37,6 +37,7 @@
 
 use crate::deviations::group;
 use crate::driver::{GROUPS, Step, broker, broker_with_groups, complete_all, execute_step, steps};
+use crate::events::without_host_mistakes;
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
@@ -64,7 +65,7 @@ fn run_checked(steps: &[Step], mut check: impl FnMut(&Transition<'_>)) -> Broker
     let mut after = broker();
     for (step_index, step) in (0..).zip(steps) {
         let before = after.clone();
-        execute_step(&mut after, step_index, step);
+        without_host_mistakes(|| execute_step(&mut after, step_index, step));
         let events = std::mem::take(&mut after.events);
         let responses = std::mem::take(&mut after.responses);
         let (before, events, responses) = (&before, &*events, &responses);

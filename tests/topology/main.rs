@@ -19,12 +19,12 @@ mod commit_waits;
 mod deviations;
 mod driver;
 mod edge_cases;
-#[cfg(feature = "std")]
 #[path = "../support/events.rs"]
 mod events;
 mod export_import;
 mod fixtures;
 mod invariants;
+mod mistakes;
 mod monitoring;
 mod operations;
 mod protocol;

@@ -78,6 +78,7 @@ impl GroupCoordinator {
         reason: Option<&str>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let reason = loggable(reason);
         let lookup =
             self.config.classic.check_join(join).and_then(|()| self.look_up(join.group_id));
@@ -179,6 +180,7 @@ impl GroupCoordinator {
     ///
     /// O(1); for the leader, O(members).
     pub fn sync(&mut self, request: RequestId, sync: &SyncGroup<'_>, env: &mut GroupEnv<'_>) {
+        self.check_host_calls(env);
         let outcome = self.look_up(sync.group_id).and_then(|lookup| match lookup {
             GroupLookup::Classic(key) => {
                 let quota = self.quota();
@@ -216,6 +218,7 @@ impl GroupCoordinator {
         heartbeat: &Heartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
             GroupLookup::Classic(key) => self.classic(key, env)?.heartbeat(heartbeat),
             GroupLookup::Consumer(key) => self.handle_classic_heartbeat(key, heartbeat, env),
@@ -248,6 +251,7 @@ impl GroupCoordinator {
         reason: Option<&str>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let reason = loggable(reason);
         let result = match self.look_up(leave.group_id) {
             Err(error) => return self.respond(request, GroupResponse::LeaveGroup(Err(error))),

@@ -5,6 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::GroupCoordinator;
+use super::mistakes::Call;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, Kind};
@@ -41,6 +42,7 @@ impl GroupCoordinator {
         heartbeat: &ConsumerHeartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         match self.handle_heartbeat(request, heartbeat, env) {
             Ok(response) => {
                 self.fail_awaiting_on_upgrade();
@@ -219,6 +221,7 @@ impl GroupCoordinator {
         resolved: Option<&ResolvedExpressions<'_>>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.host_calls.check.made(Call::Resolved);
         let was_running = self.per_type.resolutions.running.remove(group_id);
         if self.runtime.check_available().is_err() || resolved.is_none() && !was_running {
             return;

@@ -9,6 +9,7 @@ mod config;
 mod consumer;
 mod inspect;
 mod load;
+mod mistakes;
 mod modern;
 mod offsets;
 mod output;
@@ -49,6 +50,7 @@ use crate::metadata::ChangedTopic;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
 use load::LoadState;
+use mistakes::{Call, HostCalls};
 use modern::PerType;
 use rollback::Undo;
 use table::{Group, GroupTable, Kind};
@@ -174,6 +176,7 @@ pub struct GroupCoordinator {
     /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
     limit_warning: WarningInterval,
+    host_calls: HostCalls,
     /// The event counters. `stats()` computes the gauges on demand.
     stats: GroupStats,
 }
@@ -198,6 +201,7 @@ impl GroupCoordinator {
             next_expiration: None,
             expiration_cursor: None,
             limit_warning: WarningInterval::default(),
+            host_calls: HostCalls::default(),
             stats: GroupStats::default(),
         }
     }
@@ -222,6 +226,7 @@ impl GroupCoordinator {
     /// Returns the next output for the host to execute. Call it after every other call, until it
     /// returns `None`. O(1).
     pub fn poll(&mut self) -> Option<GroupOutput> {
+        self.host_calls.check.made(Call::Poll);
         let output = self.runtime.poll(GroupOutput::Append);
         debug_assert!(output.is_some() || self.groups.is_consistent());
         debug_assert!(output.is_some() || self.subscriptions.is_consistent());
@@ -241,6 +246,7 @@ impl GroupCoordinator {
         result: Result<i64, ErrorCode>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.host_calls.check.made(Call::Appended);
         match self.runtime.journal.appended(write, result) {
             Some(rollback) => self.roll_back_write(write, rollback, env),
             None => self.complete_deferred(env),
@@ -270,6 +276,8 @@ impl GroupCoordinator {
     /// Handles the earliest expired deadline; equal deadlines are handled in the order in which
     /// they were set. Call it until [`next_deadline`](Self::next_deadline) is in the future.
     pub fn handle_timeout(&mut self, env: &mut GroupEnv<'_>) {
+        self.host_calls.check.made(Call::HandleTimeout);
+        self.check_host_calls(env);
         let timer = self.runtime.timers.first_due(env.now, &mut self.groups, GroupTable::timer);
         let deadlines =
             [timer.map(|(due, _)| due), self.runtime.journal.next_due(), self.next_expiration];

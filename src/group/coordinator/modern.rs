@@ -8,6 +8,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::config::GroupConfig;
+use super::mistakes::Call;
 use super::output::GroupOutput;
 use super::rollback::Undo;
 #[cfg(feature = "share")]
@@ -320,6 +321,7 @@ impl GroupCoordinator {
     /// assignment. Call it for each change. O(changed topics and their subscribed groups), and
     /// with share groups O(groups) if a topic is deleted.
     pub fn image_changed(&mut self, changes: &ImageChanges, env: &mut GroupEnv<'_>) {
+        self.host_calls.check.made(Call::ImageChanged);
         self.per_type.resolutions.new_topics.on_image(env.image.offset(), changes.created().len());
         self.last_write_before_image = self.runtime.journal.last_write();
         let affected = self.subscriptions.on_image_changes(changes, env.image);

@@ -63,7 +63,8 @@ impl GroupCoordinator {
 
     /// Checks that the caller of an `OffsetCommit` or, if `is_transactional`, a `TxnOffsetCommit` is
     /// allowed to commit these offsets, and stores nothing. It is for a host that keeps committed
-    /// offsets in a store of its own. O(partitions).
+    /// offsets in a store of its own. `examples/membership.rs` is such a host, with the timer and
+    /// the waiting requests that it needs. O(partitions).
     ///
     /// The result holds until the next call that changes the coordinator. So write or queue the
     /// offsets before that call, or a member that has lost a partition could overwrite the offset of
@@ -72,114 +73,6 @@ impl GroupCoordinator {
     /// # Errors
     /// [`OffsetsError`], for the whole request: what [`commit_offsets`](Self::commit_offsets) or
     /// [`stage_offsets`](Self::stage_offsets) would respond, apart from limits.
-    ///
-    /// # Example
-    ///
-    /// This host takes only the membership from the coordinator, and stores none of its records.
-    /// After a restart the members join again.
-    ///
-    /// ```
-    /// use kafka_coordination::group::offsets::{Caller, CommitOffsets, OffsetToCommit};
-    /// use kafka_coordination::group::{
-    ///     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupProtocol, GroupResponse,
-    ///     JoinGroup, SyncGroup,
-    /// };
-    /// use kafka_coordination::metadata::ClusterImage;
-    /// use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp, TopicId};
-    /// use std::collections::HashMap;
-    ///
-    /// struct Host {
-    ///     groups: GroupCoordinator,
-    ///     log_end_offset: i64,
-    ///     /// By group, topic and partition. The host serves `OffsetFetch` from it.
-    ///     offsets: HashMap<(String, String, i32), i64>,
-    /// }
-    ///
-    /// impl Host {
-    ///     fn offset_commit(&mut self, commit: &CommitOffsets<'_>) -> Result<(), ErrorCode> {
-    ///         self.groups.validate_offset_commit(commit, false).map_err(|error| error.code())?;
-    ///         for it in commit.offsets {
-    ///             let key = (commit.group_id.into(), it.topic.into(), it.partition);
-    ///             self.offsets.insert(key, it.offset);
-    ///         }
-    ///         Ok(())
-    ///     }
-    ///
-    ///     /// Returns the next response. Each write is acknowledged and dropped.
-    ///     fn poll(&mut self, env: &mut GroupEnv<'_>) -> Option<GroupResponse> {
-    ///         loop {
-    ///             match self.groups.poll()? {
-    ///                 GroupOutput::Append(write) => {
-    ///                     self.groups.appended(write.id(), Ok(self.log_end_offset), env);
-    ///                     self.log_end_offset += write.records().count() as i64;
-    ///                     self.groups.committed(self.log_end_offset, env);
-    ///                 }
-    ///                 GroupOutput::Respond { response, .. } => return Some(response),
-    ///                 other => unreachable!("no member has a regular expression: {other:?}"),
-    ///             }
-    ///         }
-    ///     }
-    /// }
-    ///
-    /// let env = &mut GroupEnv {
-    ///     now: Monotonic::from_millis(0),
-    ///     time: Timestamp::from_millis(1_700_000_000_000),
-    ///     image: &ClusterImage::new(),
-    ///     random: &mut SeededRandom::new(7),
-    /// };
-    /// let mut groups = GroupCoordinator::new(GroupConfig::default());
-    /// groups.loaded_at(0, 0, env);
-    /// let mut host = Host { groups, log_end_offset: 0, offsets: HashMap::new() };
-    ///
-    /// // A member joins, and gets generation 1 after the initial rebalance delay.
-    /// let join = JoinGroup {
-    ///     version: 3,
-    ///     group_id: "billing",
-    ///     member_id: "",
-    ///     instance_id: None,
-    ///     client_id: "worker",
-    ///     client_host: "/10.0.0.1",
-    ///     session_timeout_ms: 45_000,
-    ///     rebalance_timeout_ms: 300_000,
-    ///     protocol_type: "consumer",
-    ///     protocols: &[GroupProtocol { name: "range", metadata: &Default::default() }],
-    /// };
-    /// host.groups.join(RequestId(1), &join, env);
-    /// env.now = Monotonic::from_millis(3_000);
-    /// host.groups.handle_timeout(env);
-    /// let Some(GroupResponse::JoinGroup(joined)) = host.poll(env) else { unreachable!() };
-    /// let member_id = &*joined.member_id.unwrap_or_default();
-    /// let sync = SyncGroup {
-    ///     group_id: "billing",
-    ///     member_id,
-    ///     instance_id: None,
-    ///     generation: 1,
-    ///     protocol_type: None,
-    ///     protocol: None,
-    ///     assignments: &[],
-    /// };
-    /// host.groups.sync(RequestId(2), &sync, env);
-    /// assert!(matches!(host.poll(env), Some(GroupResponse::SyncGroup(Ok(_)))));
-    ///
-    /// // Only this member can commit, and only in this generation.
-    /// let mut commit = |member_id, epoch, offset| {
-    ///     let offsets = &[OffsetToCommit {
-    ///         topic: "orders",
-    ///         topic_id: TopicId::ZERO,
-    ///         partition: 0,
-    ///         offset,
-    ///         leader_epoch: None,
-    ///         metadata: "",
-    ///     }];
-    ///     let caller = Caller { version: 9, member_id, instance_id: None, epoch };
-    ///     let group_id = "billing";
-    ///     host.offset_commit(&CommitOffsets { group_id, caller, retention_ms: None, offsets })
-    /// };
-    /// assert_eq!(commit(member_id, 1, 42), Ok(()));
-    /// assert_eq!(commit(member_id, 0, 7), Err(ErrorCode::IllegalGeneration));
-    /// assert_eq!(commit("zombie", 1, 7), Err(ErrorCode::UnknownMemberId));
-    /// assert!(host.offsets.into_values().eq([42]));
-    /// ```
     #[doc(alias = "validateOffsetCommit")]
     pub fn validate_offset_commit(
         &self,
@@ -201,6 +94,7 @@ impl GroupCoordinator {
         producer: Option<Producer>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let caller = &commit.caller;
         let new_group_bytes = Group::new_usage(commit.group_id).bytes;
         let context =
@@ -251,6 +145,7 @@ impl GroupCoordinator {
         fetch: &FetchOffsets<'_>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let group = if fetch.require_stable {
             let key = self.groups.key(fetch.group_id);
             key.and_then(|key| self.groups.get(key)).map(CommittedGroup::new)

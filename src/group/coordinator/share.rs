@@ -35,6 +35,7 @@ impl GroupCoordinator {
         heartbeat: &ShareHeartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         match self.handle_share_heartbeat(heartbeat, env) {
             Ok((response, missing)) => {
                 let response = GroupResponse::ShareGroupHeartbeat(Ok(response));

@@ -124,6 +124,7 @@ impl GroupCoordinator {
         heartbeat: &StreamsHeartbeat<'_>,
         env: &mut GroupEnv<'_>,
     ) {
+        self.check_host_calls(env);
         let result = self.handle_streams_heartbeat(heartbeat, env);
         let Err(error) = &result else {
             let response = GroupResponse::StreamsGroupHeartbeat(result);

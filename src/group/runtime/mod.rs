@@ -86,7 +86,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     }
 
     /// Whether the log is still being read. The load may continue until the log is committed.
-    const fn is_replaying(&self) -> bool {
+    pub(super) const fn is_replaying(&self) -> bool {
         self.is_loading() && self.log_end_offset.is_none()
     }
 

@@ -3,10 +3,12 @@
 use super::epoch_limit::EpochLimit;
 use super::leader::DelayedFetches;
 use super::listener::ListenerContext;
+use super::mistakes::Call;
 use super::peers::Connections;
 use super::stats::Counters;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
+use crate::events::CallCheck;
 use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::election_state::ElectionState;
@@ -146,6 +148,7 @@ impl Replica {
             effects: VecDeque::from([ReplicaEffect::Persist(started.persist)]),
             fatal: None,
             counters: Counters::default(),
+            host_calls: CallCheck::default(),
         };
         replica.run_handler(now, random, |replica, context: &mut Context<'_>| {
             let may_start_election = matches!(
@@ -162,6 +165,7 @@ impl Replica {
 
     /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ReplicaEffect> {
+        self.host_calls.made(Call::PollEffect);
         self.effects.pop_front()
     }
 
@@ -189,6 +193,7 @@ impl Replica {
     /// O(1), a few nanoseconds, if nothing is due. With n delayed fetches (at most 10,000),
     /// expiring one is O(log n), and writing new records completes all of them in O(n).
     pub fn handle_timeout(&mut self, random: &mut dyn Random, now: Monotonic) {
+        self.host_calls.made(Call::HandleTimeout);
         if self.is_idle(now) {
             return;
         }

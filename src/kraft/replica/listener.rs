@@ -1,5 +1,6 @@
 //! Delivery of committed records and leader changes to the host's state machine.
 
+use super::mistakes::Call;
 use super::{Fatal, Replica};
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::epoch::EpochState;
@@ -41,6 +42,7 @@ impl Replica {
     /// Reports that the state machine has applied the last `Deliver` or `LoadSnapshot` effect.
     /// `next_offset` is the first offset that it has not applied.
     pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
+        self.host_calls.made(Call::Applied);
         self.run_handler(now, random, |replica, _| {
             let listener = &mut replica.listener_context;
             listener.next_offset = listener.next_offset.max(Some(next_offset));

@@ -26,10 +26,13 @@ mod stats;
 
 mod invariants;
 
+mod mistakes;
+
 pub use lifecycle::{ResignError, StartReplicaError, Storage};
 pub use stats::ReplicaStats;
 pub use writes::ReplicaAppendError;
 
+use crate::events::CallCheck;
 use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::epoch::ReplicaRole;
@@ -42,6 +45,7 @@ use epoch_limit::EpochLimit;
 use leader::{DelayedFetches, RejectedFetches};
 use lifecycle::Shutdown;
 use listener::ListenerContext;
+use mistakes::Call;
 use peers::Connections;
 use snapshots::SnapshotDownload;
 use stats::Counters;
@@ -283,6 +287,7 @@ pub struct Replica {
     effects: VecDeque<ReplicaEffect>,
     fatal: Option<Fatal>,
     counters: Counters,
+    host_calls: CallCheck<Call>,
 }
 
 impl Replica {

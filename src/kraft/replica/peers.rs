@@ -2,6 +2,7 @@
 //! request per node, and handling of the epoch and leader in every response.
 
 use super::epoch_limit::EpochSource;
+use super::mistakes::Call;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::{error, warn};
@@ -94,6 +95,11 @@ impl Connections {
         self.states.insert(to.id, ConnectionState::InFlight { correlation, sent_at: now });
         effects.push_back(ReplicaEffect::Send { correlation, to, request });
         SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
+    }
+
+    /// Whether a request was ever sent.
+    pub(super) const fn has_sent(&self) -> bool {
+        self.next_correlation_id > 0
     }
 
     pub(super) fn has_timed_out(&self, node: i32, now: Monotonic) -> bool {
@@ -217,6 +223,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::HandleResponse);
         self.run_handler(now, random, |replica, context| {
             if !replica.connections.is_response_expected(correlation) {
                 return Ok(());
@@ -536,6 +543,7 @@ impl Replica {
         if self.fatal.is_some() {
             return;
         }
+        self.check_host_calls(now);
         let (mut context, before) = (Context { now, random }, self.progress());
         if let Err(fatal) = handler(self, &mut context) {
             error!(%fatal, "the replica stops");

@@ -1,5 +1,6 @@
 //! Snapshots: sent by a leader, received by a follower, created by the state machine.
 
+use super::mistakes::Call;
 use super::{Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::{debug, info};
@@ -159,6 +160,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
+        self.host_calls.made(Call::SnapshotInstalled);
         if self.pending_log_change != Some(ReplicaEffect::InstallSnapshot(snapshot)) {
             return debug!(?snapshot, "unexpected snapshot installation ignored");
         }

@@ -1,6 +1,7 @@
 //! Log writes: batching of a leader's records, and the host's reports that appends, flushes and
 //! truncations are complete.
 
+use super::mistakes::Call;
 use super::voter_changes::LeaderOnlyState;
 use super::{Context, Fatal, Replica};
 use crate::codec::BATCH_HEADER_SIZE;
@@ -334,6 +335,7 @@ impl Replica {
 
     /// Reports that the log is durable up to `end_offset`, exclusive.
     pub fn flushed(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
+        self.host_calls.made(Call::Flushed);
         self.run_handler(now, random, |replica, context| {
             replica.flushed_offset =
                 replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
@@ -361,6 +363,7 @@ impl Replica {
     /// Reports that the log was truncated and ends at `end_offset`, which is at most the requested
     /// offset. Ignored unless the replica [waits for](Self::waits_for) a truncation.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
+        self.host_calls.made(Call::Truncated);
         if !matches!(self.pending_log_change, Some(ReplicaEffect::Truncate { .. })) {
             return debug!(end_offset, "unexpected truncation ignored");
         }

@@ -2,6 +2,7 @@
 //! violated invariant by its label, GC-n, from `src/group/classic/mod.rs`.
 
 use crate::classic::simulation::{Fault, Op, Simulation};
+use crate::events::without_host_mistakes;
 use crate::mixed_protocols::fraction_of_cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -32,10 +33,12 @@ fn operation() -> impl Strategy<Value = Op> {
 
 fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> Simulation {
     let mut simulation = Simulation::new(fault, max_size, seed);
-    for &operation in operations {
-        simulation.apply_op(operation);
-    }
-    simulation.expire_all();
+    without_host_mistakes(|| {
+        for &operation in operations {
+            simulation.apply_op(operation);
+        }
+        simulation.expire_all();
+    });
     simulation
 }
 

@@ -2,6 +2,7 @@
 //! The parent module defines the labels. A panic in `checker`, `snapshot` or `simulation` names the
 //! violated invariant.
 
+use crate::events::without_host_mistakes;
 use crate::mixed_protocols::simulation::{CLIENTS, Fault, GROUPS, Op, Simulation};
 use kafka_coordination::group::MigrationPolicy;
 use proptest::prelude::*;
@@ -74,10 +75,12 @@ fn run(operations: &[Op], fault: Fault, policy: MigrationPolicy, seed: u64) -> S
 }
 
 fn run_in(mut simulation: Simulation, operations: &[Op]) -> Simulation {
-    for &operation in operations {
-        simulation.apply_op(operation);
-    }
-    simulation.converge();
+    without_host_mistakes(|| {
+        for &operation in operations {
+            simulation.apply_op(operation);
+        }
+        simulation.converge();
+    });
     simulation
 }
 

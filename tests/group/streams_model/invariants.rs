@@ -2,6 +2,7 @@
 //! `simulation` names the violated invariant by its label, GS-n, from the parent module.
 
 use super::simulation::{CLIENTS, Fault, Op, Simulation};
+use crate::events::without_host_mistakes;
 use crate::mixed_protocols::fraction_of_cases;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -63,10 +64,12 @@ fn batch_max_bytes() -> impl Strategy<Value = usize> {
 }
 
 fn run(mut simulation: Simulation, operations: &[Op]) -> Simulation {
-    for &operation in operations {
-        simulation.apply_op(operation);
-    }
-    simulation.converge();
+    without_host_mistakes(|| {
+        for &operation in operations {
+            simulation.apply_op(operation);
+        }
+        simulation.converge();
+    });
     simulation
 }
 
