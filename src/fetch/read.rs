@@ -122,8 +122,9 @@ impl PartitionRead {
     /// Makes the session's next request read the partition even if the host does not mark it as
     /// changed.
     ///
-    /// Needed if the read withheld data (because of a size limit, a quota or tiered storage), and
-    /// for a follower that is not in the ISR.
+    /// Only a cache with [change tracking](super::ChangeTracking) needs it: if the read withheld
+    /// data (because of a size limit, a quota or tiered storage), and for a follower that is not in
+    /// the ISR.
     #[must_use]
     pub const fn with_revisit(self) -> Self {
         self.with_flag(REVISIT)

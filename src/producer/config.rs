@@ -86,7 +86,7 @@ impl ProducerConfig {
     ///
     /// The second setting has a cost if a topic is deleted and created again while a producer
     /// writes to it. Java's client then starts a new epoch and goes on, but librdkafka reports a
-    /// fatal error to its application. A host can set [`FirstSequence::Any`] if it closes the
+    /// fatal error to its application. A host should set [`FirstSequence::Any`] if it closes the
     /// connection in place of responding that a partition is unknown, or if it uses
     /// `wire::dispatch::ProduceOrder`.
     ///

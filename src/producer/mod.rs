@@ -27,6 +27,7 @@
 //!         return Ok(original.first_offset());
 //!     }
 //!     if let Err(code) = written {
+//!         // If the result is `TooManyRefusals`, a host closes the connection in place of a response.
 //!         return Err(states.refuse(&batch, code, now).code());
 //!     }
 //!     append.commit(now);
@@ -69,7 +70,8 @@
 //!
 //! 1. Create the state with [`ProducerConfig::recommended`].
 //! 2. At startup, [`replay`](ProducerStates::replay) each batch of the log. After a truncation, do
-//!    the same with a new state. A log with [snapshots](#snapshots) replays less.
+//!    the same with a new state, and [close the producers' connections](#refusals). A log with
+//!    [snapshots](#snapshots) replays less.
 //! 3. For each batch of a client, call [`check_order`](ProducerStates::check_order) and
 //!    [`push`](HeldAppend::push). Unless the batch is a duplicate, write it and
 //!    [`commit`](HeldAppend::commit). Do this also for batches without a producer id, since the
@@ -216,7 +218,8 @@
 //! A refusal ends:
 //! - when the log has that sequence or a later epoch, also by replication;
 //! - a minute after the producer's next batch, and at the latest after five minutes. Later batches
-//!   do not extend this time. So a client that never retries the refused batch waits for a minute;
+//!   do not extend this time. So a client that never retries the refused batch waits for a minute.
+//!   Each further `refuse` of that batch starts both times anew;
 //! - with a `dispatch::ProduceOrder` of the feature `wire`, when the client retries a later batch
 //!   without it. Only a connection shows that, since a log also gets late copies of a batch.
 //!
@@ -232,13 +235,14 @@
 //!
 //! No state remembers a refusal if the host does not have the partition yet, as with
 //! `UNKNOWN_TOPIC_OR_PARTITION`, or if it replaces the state after a write with an unknown outcome.
-//! Refusals are not in snapshots or exported states either. In these cases, close the connection and
-//! serve none of its later requests. The client then sends its batches again, in order. With the
+//! Refusals are not in snapshots or exported states either. So if the partition is missing, close the
+//! connection. If you replace the state, close every connection that has produced to the partition.
+//! Serve none of their later requests. Each client then sends its batches again, in order. With the
 //! feature `wire`, `dispatch::ProduceOrder` remembers these errors instead.
 //!
 //! A host that responds with the error for an unknown partition relies on
-//! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch,
-//! unless another producer has written to the new partition first.
+//! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch
+//! in an empty log. If another producer has written first, the first batch is lost without a warning.
 //!
 //! No broker knows what another has refused. As in Kafka, a new leader stores the second batch of
 //! an unknown producer if it comes first, unless [`FirstSequence`] forbids it.
