@@ -79,22 +79,27 @@ fn a_refused_request_without_acknowledgements_closes_its_connection() {
 
 #[test]
 fn a_refusal_that_no_response_can_report_is_a_misuse_and_closes_the_connection() {
-    let produce = frame(PRODUCE, 1, produce("orders", 0, batch(&["a"])));
+    let write = |value| frame(PRODUCE, 1, produce("orders", 0, batch(&[value])).with_acks(0));
     let cases = [
-        (produce.clone(), ErrorCode::None),
-        (produce, ErrorCode::DuplicateSequenceNumber),
+        (write("refused"), ErrorCode::None),
+        (write("refused"), ErrorCode::DuplicateSequenceNumber),
         (frame(12, 1, metadata("new")), QUOTA),
         (frame(3, 1, FindCoordinatorRequest::default()), QUOTA),
     ];
     for (request, code) in cases {
         let mut config = config();
-        config.host_apis = vec![(ApiKey::FindCoordinator, 0..=3)];
+        config.host_apis = vec![(ApiKey::FindCoordinator as i16, 0..=3)];
         let mut host = Host::with_orders(config);
         let client = host.connect();
+        host.broker.receive(client, write("earlier")).unwrap();
         let result = host.broker.refuse(client, request.clone(), code);
         assert!(matches!(result, Err(CallError::Misuse { .. })));
+        host.broker.receive(client, write("later")).unwrap();
         host.poll();
-        assert!(host.is_closed(client) && host.requests.is_empty());
+        host.take_frame(client);
+        assert!(host.is_closed(client) && host.own_requests.is_empty());
+        assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["earlier"]);
+        assert_eq!(host.broker.stats().partitions, 2);
         assert_eq!(host.broker.refuse(client, request, code), Err(CallError::ConnectionClosed));
     }
 }

@@ -16,7 +16,7 @@ use kafka_coordination::wire::{Preamble, encode_response};
 
 pub(crate) fn with_handshake() -> BrokerConfig {
     let mut config = config();
-    config.host_apis = vec![(ApiKey::SaslHandshake, 1..=1)];
+    config.host_apis = vec![(ApiKey::SaslHandshake as i16, 1..=1)];
     config
 }
 
@@ -72,7 +72,7 @@ fn a_request_of_the_host_keeps_its_place_in_its_connection() {
 #[test]
 fn an_api_of_the_host_replaces_that_of_the_broker() {
     let mut config = config();
-    config.host_apis = vec![(ApiKey::Metadata, 4..=9)];
+    config.host_apis = vec![(ApiKey::Metadata as i16, 4..=9)];
     let mut host = Host::new(config);
     assert_eq!(versions_of(&mut host, ApiKey::Metadata), [(4, 9)]);
     let client = host.connect();
@@ -85,6 +85,23 @@ fn an_api_of_the_host_replaces_that_of_the_broker() {
 
     host.send(client, 10, metadata("orders"));
     assert!(host.is_closed(client) && host.own_requests.is_empty());
+}
+
+#[test]
+fn the_host_may_serve_an_api_that_kafka_does_not_have() {
+    let mut config = config();
+    config.host_apis = vec![(1_000, 0..=0)];
+    let mut host = Host::new(config);
+    let advertised = host.request(0, ApiVersionsRequest::default()).api_keys;
+    assert!(advertised.iter().any(|it| it.api_key == 1_000));
+    let client = host.connect();
+    let request = Bytes::from_static(b"\x03\xe8\0\0\0\0\0\x07ping");
+    host.broker.receive(client, request.clone()).unwrap();
+    host.poll();
+    assert_eq!(host.own_requests, [(client, request)]);
+    host.broker.respond(client, Bytes::from_static(b"\0\0\0\x07pong")).unwrap();
+    host.poll();
+    assert_eq!(host.take_frame(client).unwrap(), b"\0\0\0\x08\0\0\0\x07pong"[..]);
 }
 
 #[test]
@@ -122,11 +139,11 @@ fn the_host_gets_no_request_of_a_connection_that_it_has_ended() {
 fn the_host_cannot_take_over_produce_or_list_an_api_wrongly() {
     #[allow(clippy::reversed_empty_ranges, reason = "the mistake under test")]
     let lists = [
-        vec![(ApiKey::Produce, 3..=9)],
-        vec![(ApiKey::ApiVersions, 0..=3)],
-        vec![(ApiKey::SaslHandshake, 1..=0)],
-        vec![(ApiKey::SaslHandshake, -1..=0)],
-        vec![(ApiKey::SaslHandshake, 0..=0), (ApiKey::SaslHandshake, 1..=1)],
+        vec![(ApiKey::Produce as i16, 3..=9)],
+        vec![(ApiKey::ApiVersions as i16, 0..=3)],
+        vec![(ApiKey::SaslHandshake as i16, 1..=0)],
+        vec![(ApiKey::SaslHandshake as i16, -1..=0)],
+        vec![(ApiKey::SaslHandshake as i16, 0..=0), (ApiKey::SaslHandshake as i16, 1..=1)],
     ];
     for host_apis in lists {
         let mut config = config();
@@ -152,7 +169,7 @@ fn a_client_is_served_after_its_login_with_the_rights_of_that_login() {
     });
     let denial = logged.iter().find(|it| it.contains("was denied")).unwrap();
     let (_, number) = denial.split_once("connection=").unwrap();
-    assert_eq!(format!("{client:?}"), format!("ConnectionId({number})"));
+    assert_eq!(client.to_string(), number);
 
     let trusted = host.broker.connect_with_authorizer([127, 0, 0, 1].into(), |_, _| true).unwrap();
     assert_eq!(produced(&host.call(trusted, PRODUCE, produce("orders", 0, batch(&["b"])))), Ok(1));

@@ -45,10 +45,10 @@ fn a_request_that_the_storage_never_completes_is_reported_with_its_name() {
         assert_one(&warnings(|| host.advance(1)), &[name, "Broker::complete", "age_ms=30000"]);
         assert_eq!(warnings(|| host.advance(60_000)).len(), 6);
         let stats = host.broker.stats();
-        assert_eq!((stats.storage_requests, stats.oldest_storage_request_ms), (1, 90_000));
+        assert_eq!((stats.storage_requests, stats.oldest_storage_request_age_ms), (1, 90_000));
         host.release();
         let stats = host.broker.stats();
-        assert_eq!((stats.storage_requests, stats.oldest_storage_request_ms), (0, 0));
+        assert_eq!((stats.storage_requests, stats.oldest_storage_request_age_ms), (0, 0));
         assert_eq!(warnings(|| host.advance(60_000)), [""; 0]);
     }
 }
@@ -76,6 +76,24 @@ fn a_slow_storage_under_load_gets_one_warning_in_ten_seconds() {
     // A warning at the end of a second counts for that second.
     assert!(names_the_object && times.windows(2).all(|it| it[1] - it[0] >= 9), "{times:?}");
     assert!(times.len() <= 21, "{times:?}");
+}
+
+#[test]
+fn a_host_that_blocks_on_a_slow_storage_gets_one_warning_in_ten_seconds() {
+    let mut config = config();
+    config.queued_bytes_max = 1;
+    let mut host = Host::with_orders(config);
+    host.hold_writes();
+    let [consumer, producer] = [host.connect(), host.connect()];
+    let logged = warnings(|| {
+        host.send(consumer, FETCH, fetch("orders", &[(1, 0)]).with_max_wait_ms(500));
+        for _ in 0..3 {
+            host.send(producer, PRODUCE, produce("orders", 0, batch(&["a"])));
+        }
+        host.clock.advance(6_000);
+        host.release_one(0);
+    });
+    assert_one(&logged, &["queued_bytes_max"]);
 }
 
 #[test]

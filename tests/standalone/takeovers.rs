@@ -1,6 +1,7 @@
 //! A second broker on a store, and a storage that fails.
 
 use crate::client::{PRODUCE, batch, metadata, produce, produced};
+use crate::events::events;
 use crate::host::{Host, Store, config, execute};
 use kafka_coordination::wire::standalone::{BrokerError, StorageRequest, StorageResponse};
 
@@ -106,6 +107,36 @@ fn a_load_ends_on_a_storage_that_reports_a_conflict_with_each_of_its_own_retries
 }
 
 #[test]
+fn a_load_goes_on_after_a_conflict_with_an_attempt_that_has_failed() {
+    let mut host = Host::unloaded(config(), Host::with_orders(config()).store);
+    host.hold_writes();
+    host.poll();
+    let (id, _) = host.held.pop_front().unwrap();
+    host.broker.complete(id, StorageResponse::AlreadyExists).unwrap();
+    host.release();
+    host.poll();
+    assert_eq!(host.produce("orders", 0, batch(&["a"])), Ok(0));
+}
+
+#[test]
+fn a_former_broker_whose_write_hangs_stops_at_its_next_check_of_the_fence() {
+    for is_stored in [false, true] {
+        let mut config = config();
+        config.fence_check_interval_ms = Some(5_000);
+        let mut old = Host::with_orders(config.clone());
+        old.hold_writes();
+        let client = old.connect();
+        old.send(client, PRODUCE, produce("orders", 0, batch(&["a"])));
+        if is_stored {
+            execute(&mut old.store, &old.held[0].1);
+        }
+        assert_eq!(old.try_advance(5_000), Ok(()));
+        old.store = Host::open(config, old.store.clone()).unwrap().store;
+        assert_eq!(old.try_advance(5_000), Err(BrokerError::Fenced));
+    }
+}
+
+#[test]
 fn a_former_broker_without_writes_stops_at_its_next_check_of_the_fence() {
     let mut config = config();
     config.fence_check_interval_ms = Some(5_000);
@@ -118,13 +149,14 @@ fn a_former_broker_without_writes_stops_at_its_next_check_of_the_fence() {
 }
 
 #[test]
-fn a_check_of_the_fence_that_fails_or_finds_the_brokers_own_write_changes_nothing() {
+fn a_check_of_the_fence_that_fails_or_finds_the_brokers_own_write_does_not_stop_it() {
     let mut config = config();
     config.fence_check_interval_ms = Some(5_000);
     let mut host = Host::with_orders(config);
     host.holds = |it| matches!(it, StorageRequest::Read { .. });
     host.advance(5_000);
-    host.fail_held().unwrap();
+    let logged = events(|| host.fail_held().unwrap());
+    assert!(logged[0].starts_with("WARN the storage cannot be read"), "{logged:?}");
     host.advance(20_000);
     assert_eq!(host.held.len(), 1);
     assert_eq!(host.produce("orders", 0, batch(&["a"])), Ok(0));

@@ -160,7 +160,7 @@ async fn log_gauges(broker: &Broker) -> Infallible {
             indexed_batches = stats.indexed_batches,
             queued_bytes = stats.queued_bytes,
             storage_requests = stats.storage_requests,
-            oldest_storage_request_ms = stats.oldest_storage_request_ms,
+            oldest_storage_request_age_ms = stats.oldest_storage_request_age_ms,
             "gauges"
         );
     }

@@ -41,22 +41,25 @@ pub struct BrokerConfig {
     /// to existing topics. Other configs have Kafka's defaults, but `retention.ms` is -1.
     pub topic_defaults: BTreeMap<String, String>,
     regex_compiler: Option<RegexCompiler>,
-    /// The APIs and versions that the host serves, such as `SaslHandshake`. None by default.
+    /// The API keys and versions that the host serves, such as `(ApiKey::SaslHandshake as i16, 0..=1)`. None
+    /// by default.
     ///
     /// `ApiVersions` advertises them, and each such request comes back as an
     /// [`Output::Request`](super::Output::Request). An API here replaces the broker's own, also one that a
     /// later release adds. It must not be `Produce` or `ApiVersions`. **The broker checks neither a login
     /// nor any rights for these requests.**
     ///
-    /// librdkafka logs in only if `SaslHandshake` is advertised from version 0, though it sends version 1.
-    /// After version 0, tokens come without a header, so respond to that with `UNSUPPORTED_VERSION`.
-    pub host_apis: Vec<(ApiKey, RangeInclusive<i16>)>,
-    /// Whether a connection needs an authorizer, from [`set_authorizer`](super::Broker::set_authorizer) or
-    /// [`connect_with_authorizer`](super::Broker::connect_with_authorizer). False by default.
+    /// List `SaslHandshake` from version 0, or librdkafka does not log in. Respond to a request of version 0
+    /// with `UNSUPPORTED_VERSION`, since tokens without a header would follow it.
+    pub host_apis: Vec<(i16, RangeInclusive<i16>)>,
+    /// Whether each connection needs a login. False by default.
     ///
-    /// A request that arrives before that closes its connection at once, unless it is `ApiVersions` or one
-    /// of the [`host_apis`](Self::host_apis). Limit the frames of a client without a login to 512 KiB, as
-    /// Kafka does.
+    /// Any authorizer counts as a login, from [`set_authorizer`](super::Broker::set_authorizer) or
+    /// [`connect_with_authorizer`](super::Broker::connect_with_authorizer). So set none while a login is in
+    /// progress, and give the clients of a listener without logins one that allows everything.
+    ///
+    /// A request that arrives before the login closes its connection at once, unless it is `ApiVersions` or
+    /// one of the [`host_apis`](Self::host_apis). Limit the frames of such a client to 512 KiB, as Kafka does.
     pub requires_login: bool,
 
     /// The limit on the partitions of all topics: 100,000 by default, and at most 1,000,000.
@@ -103,7 +106,8 @@ pub struct BrokerConfig {
     /// How often retention is applied: `log.retention.check.interval.ms`. Five minutes by default.
     pub retention_check_interval_ms: i64,
     /// How often the broker reads the storage to learn of a [takeover](super#takeovers). Never by default.
-    /// A former broker without this check serves its old state until its next write.
+    /// A former broker without this check serves its old state until its next write. While the storage
+    /// cannot be read, the broker warns, and goes on serving.
     pub fence_check_interval_ms: Option<i64>,
 
     /// The config of the group coordinator. The broker sets the hash seed, here and in the other configs.
@@ -213,19 +217,19 @@ impl BrokerConfig {
     fn check_host_apis(&self) -> Result<(), String> {
         for (index, (key, versions)) in self.host_apis.iter().enumerate() {
             // The broker must see each batch of a producer, or it could store them out of order.
-            if matches!(key, ApiKey::Produce | ApiKey::ApiVersions) {
-                return Err(format!("only the broker can serve {key:?}"));
-            } else if versions.is_empty() || *versions.start() < 0 {
-                return Err(format!("{versions:?} are no versions of {key:?}"));
+            if [ApiKey::Produce as i16, ApiKey::ApiVersions as i16].contains(key) {
+                return Err(format!("only the broker can serve the API {key}"));
+            } else if *key < 0 || *versions.start() < 0 || versions.is_empty() {
+                return Err(format!("there is no API {key} with the versions {versions:?}"));
             } else if self.host_apis.iter().take(index).any(|(earlier, _)| earlier == key) {
-                return Err(format!("{key:?} is listed twice"));
+                return Err(format!("the API {key} is listed twice"));
             }
         }
         Ok(())
     }
 
     pub(super) fn is_host_api(&self, api_key: i16) -> bool {
-        self.host_apis.iter().any(|(key, _)| *key as i16 == api_key)
+        self.host_apis.iter().any(|(key, _)| *key == api_key)
     }
 
     /// Sets what a host cannot choose.

@@ -47,8 +47,15 @@ const SLOW_READER_CHECK_MS: i64 = 1_000;
 pub(super) struct Unstarted {
     pub(super) arrival: Arrival,
     pub(super) frame: Bytes,
-    /// The error, if the host has refused it.
-    pub(super) refusal: Option<ErrorCode>,
+    pub(super) refusal: Option<Refusal>,
+}
+
+/// What becomes of a request that the host has refused.
+#[derive(Clone, Copy)]
+pub(super) enum Refusal {
+    Respond(ErrorCode),
+    /// No response can report it, for this reason.
+    Close(&'static str),
 }
 
 /// A request goes through `unstarted`, `current`, `committing` if it is a `Produce`, and `unsent`.
@@ -307,11 +314,12 @@ impl Broker {
         &mut self,
         id: ConnectionId,
         frame: Bytes,
-        refusal: Option<ErrorCode>,
+        refusal: Option<Refusal>,
     ) -> Result<(), CallError> {
         let connection = self.connections.connected(id)?;
         if connection.lacks_login(&frame, &self.config) {
-            let reason = "the client has not logged in";
+            let reason =
+                "the client has not logged in: the host has not called Broker::set_authorizer";
             self.limits.unserved(&connection.client, &frame, &reason, self.now);
             self.close_by_id(id, reason);
             return Ok(());
@@ -319,18 +327,14 @@ impl Broker {
         // A later batch must not be stored without this one.
         if connection.request_count() >= self.config.pipelined_requests_max {
             let reason = "the connection has over pipelined_requests_max requests whose responses are not sent";
-            return Err(self.close_for_misuse(id, reason));
+            self.close_by_id(id, reason);
+            return Err(CallError::Misuse { reason });
         }
         let arrival = self.room.next_arrival();
         connection.unstarted.push_back(Unstarted { arrival, frame, refusal });
         connection.has_requests = true;
         connection.last_activity = None;
         Ok(())
-    }
-
-    pub(super) fn close_for_misuse(&mut self, id: ConnectionId, reason: &'static str) -> CallError {
-        self.close_by_id(id, reason);
-        CallError::Misuse { reason }
     }
 
     /// Runs the connections until each waits.

@@ -1,45 +1,67 @@
 //! The periodic search for a successor's fence, which a broker without writes would never meet.
 
-use super::format::{Kind, Object};
+use super::format::{self, Kind, Object, Opened, WriteHeader};
 use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, BrokerError};
+use crate::events::warn;
 use crate::time::Monotonic;
 
 #[derive(Debug, Default)]
 pub(super) struct FenceCheck {
     /// The start of the last check, or the first poll after the load.
     last_start: Option<Monotonic>,
-    is_in_flight: bool,
+    reads_in_flight: usize,
 }
 
 impl Broker {
     pub(super) fn fence_check_deadline(&self) -> Option<Monotonic> {
         let interval_ms = self.config.fence_check_interval_ms?;
-        let last_start = self.fence_check.last_start.filter(|_| !self.fence_check.is_in_flight)?;
+        let last_start =
+            self.fence_check.last_start.filter(|_| self.fence_check.reads_in_flight == 0)?;
         Some(last_start.saturating_add(interval_ms))
     }
 
-    /// Reads the name of the next write, which is where a successor puts its fence.
+    /// A successor puts its fence in the place of the first write that is missing. That is the next one, or
+    /// one that is in flight, and may hang.
     pub(super) fn start_fence_check(&mut self) {
         self.fence_check.last_start.get_or_insert(self.now);
-        if self.fence_check_deadline().is_some_and(|at| at <= self.now) {
-            self.fence_check = FenceCheck { last_start: Some(self.now), is_in_flight: true };
-            let number = self.journal.next_write;
-            let request = StorageRequest::read(Object(Kind::Write, number));
-            self.storage.submit(request, Purpose::FenceCheck(number));
+        if self.fence_check_deadline().is_none_or(|at| at > self.now) {
+            return;
+        }
+        self.fence_check.last_start = Some(self.now);
+        for number in self.logs.next_write..=self.journal.next_write {
+            let write = Object(Kind::Write, number);
+            self.storage.submit(StorageRequest::read(write), Purpose::FenceCheck(write));
+            self.fence_check.reads_in_flight += 1;
         }
     }
 
     pub(super) fn end_fence_check(
         &mut self,
-        number: u64,
+        write: Object,
         response: &StorageResponse,
     ) -> Result<(), BrokerError> {
-        self.fence_check.is_in_flight = false;
-        // If this broker has begun that write meanwhile, the object may be its own. The write finds out.
-        if matches!(response, StorageResponse::Bytes(_)) && number == self.journal.next_write {
-            return Err(BrokerError::Fenced);
+        self.fence_check.reads_in_flight -= 1;
+        match response {
+            StorageResponse::Bytes(bytes) if is_of_successor(write, bytes, self.logs.epoch) => {
+                return Err(BrokerError::Fenced);
+            }
+            StorageResponse::Failed if self.limits.is_due("fence check", self.now) => {
+                warn!("the storage cannot be read, so the broker would not notice a takeover");
+            }
+            _ => {}
         }
         Ok(())
+    }
+}
+
+/// The object may also be the broker's own write. If it is damaged, the broker's write of that name decides.
+fn is_of_successor(write: Object, bytes: &[u8], epoch: i32) -> bool {
+    match format::open(write, bytes) {
+        Ok(Opened::Version1(_)) => false,
+        Ok(Opened::Version2 { mut header, .. }) => {
+            WriteHeader::decode(&mut header).is_ok_and(|it| it.epoch > epoch)
+        }
+        Err(damage) => damage.is_newer,
     }
 }

@@ -7,7 +7,7 @@ use kafka_protocol::messages::ApiKey;
 
 use super::admin::REFUSABLE_APIS;
 use super::config::check_address;
-use super::connection::Connection;
+use super::connection::{Connection, Refusal};
 use super::requests::{Request, frame_length};
 use super::{Broker, BrokerConfig, CallError, ConnectionId};
 use crate::error_code::ErrorCode;
@@ -15,9 +15,13 @@ use crate::wire::Preamble;
 use crate::wire::dispatch::{APIS, DATA_APIS, Operation, Resource};
 
 impl Broker {
-    /// Takes a request in place of [`receive`](Self::receive), and fails it with `error`, for a quota or a
-    /// test. The request has no effect, and its response keeps the order of the connection.
-    /// O(log connections).
+    /// Takes a request in place of [`receive`](Self::receive), and fails it with `error`. The request has no
+    /// effect, and its response keeps the order of the connection. O(log connections).
+    ///
+    /// To slow a client down, delay `receive` instead: a refusal has no throttle time, and reaches the
+    /// application unless its client retries that error. To shed load, refuse a `Produce` with
+    /// `NOT_ENOUGH_REPLICAS`, which clients retry. Pass the APIs that this table lacks to `receive`, among
+    /// them `ApiVersions` and `Metadata`.
     ///
     /// | request | what has the error |
     /// | --- | --- |
@@ -33,23 +37,24 @@ impl Broker {
     /// # Errors
     /// As for [`receive`](Self::receive). Also [`CallError::Misuse`] for `NONE` and
     /// `DUPLICATE_SEQUENCE_NUMBER`, which clients take for a success, and for an API that is the host's or
-    /// is not in the table. That closes the connection too. A later release may refuse further APIs.
+    /// is not in the table. The connection is then closed, after its earlier requests have started. A later
+    /// release may refuse further APIs.
     pub fn refuse(
         &mut self,
         connection: ConnectionId,
         frame: Bytes,
         error: ErrorCode,
     ) -> Result<(), CallError> {
-        self.connections.connected(connection)?;
         let reason = if matches!(error, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
             "clients take that error for a success"
         } else if Preamble::read(&frame).is_ok_and(|it| !is_refusable(it.api_key, &self.config)) {
             "a request of that API cannot be refused"
         } else {
-            return self.receive_frame(connection, frame, Some(error));
+            return self.receive_frame(connection, frame, Some(Refusal::Respond(error)));
         };
-        // The connection's later requests must not run without this one.
-        Err(self.close_for_misuse(connection, reason))
+        // The connection's earlier requests must still run, and its later ones must not.
+        self.receive_frame(connection, frame, Some(Refusal::Close(reason)))?;
+        Err(CallError::Misuse { reason })
     }
 
     /// Takes the response to an [`Output::Request`](super::Output::Request): its header and body, without
@@ -57,8 +62,9 @@ impl Broker {
     /// an [`Output::Send`](super::Output::Send). O(log connections).
     ///
     /// # Errors
-    /// [`CallError::ConnectionClosed`]. [`CallError::Misuse`], if no request of the connection waits for
-    /// the host, or the response does not begin with its correlation id. The request then goes on waiting.
+    /// [`CallError::ConnectionClosed`], which any client can cause: drop the response, and go on.
+    /// [`CallError::Misuse`], if no request of the connection waits for the host, or the response does not
+    /// begin with its correlation id. The request then goes on waiting.
     pub fn respond(&mut self, connection: ConnectionId, response: Bytes) -> Result<(), CallError> {
         let request = self.connections.connected(connection)?.current.as_mut();
         let reason = match request.and_then(Request::awaited_response) {
@@ -77,16 +83,19 @@ impl Broker {
         Err(CallError::Misuse { reason })
     }
 
-    /// Ends the login of a connection. From now on `authorizer` decides what its client may do, also for
-    /// requests that have arrived and not ended. It replaces an earlier one. O(log connections).
+    /// Completes the login of a connection. `authorizer` decides on each request that has not started yet,
+    /// and replaces an earlier one. O(log connections).
     ///
     /// Call it before you [respond](Self::respond) to the last request of the login. Without
     /// [`requires_login`](BrokerConfig::requires_login), a client that skips the login may do everything.
-    /// To end a login that has failed, respond, write that [`Send`](super::Output::Send), and call
-    /// [`disconnect`](Self::disconnect) in place of [`sent`](Self::sent).
+    ///
+    /// If a login fails, respond, write that [`Send`](super::Output::Send), and call
+    /// [`disconnect`](Self::disconnect) in place of [`sent`](Self::sent). The client could otherwise guess
+    /// again. If the connection has an authorizer already, first set one that denies everything, since the
+    /// next request may start as soon as you have responded.
     ///
     /// # Errors
-    /// [`CallError::ConnectionClosed`].
+    /// [`CallError::ConnectionClosed`], which any client can cause.
     pub fn set_authorizer(
         &mut self,
         connection: ConnectionId,

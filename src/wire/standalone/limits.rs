@@ -64,6 +64,7 @@ impl Limits {
             .split_first_chunk()
             .is_some_and(|(prefix, rest)| u32::from_be_bytes(*prefix) as usize == rest.len());
         warn!(
+            connection = client.connection.0,
             client = %client.address,
             api_key,
             api_version,

@@ -230,10 +230,15 @@ impl Broker {
                 self.list_journal(load);
             }
             Step::Fence { epoch, cluster_id, .. } if is_done => {
+                if self.logs.cluster_id.is_empty() {
+                    info!(%cluster_id, "the storage is empty, so the broker creates a new cluster");
+                }
                 self.logs.add_fence(epoch, cluster_id);
                 let request = StorageRequest::list(Kind::Checkpoint, 0);
                 load.request(Step::VerifyFence, request, &mut self.storage);
             }
+            // The conflict may be with an attempt that then fails, so the object need not exist.
+            Step::Fence { is_first: true, .. } => self.list_journal(load),
             // Another broker has won the race for the name.
             Step::Fence { .. } => load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]),
             Step::VerifyReplay | Step::VerifyFence => {
@@ -403,7 +408,6 @@ impl Broker {
         let mut cluster_id = self.logs.cluster_id.clone();
         if cluster_id.is_empty() {
             cluster_id = TopicId::from_u128(random_id(&mut *self.random)).to_string();
-            info!(%cluster_id, "the storage is empty, so the broker creates a new cluster");
         }
         // The clocks tell two brokers apart whose hosts have passed the same seed.
         let clocks = u128::from(self.time.as_millis().cast_unsigned()) << 64

@@ -83,7 +83,7 @@
 //!
 //! | to | use |
 //! | --- | --- |
-//! | fail a request, as for a quota | [`refuse`](Broker::refuse), in place of `receive` |
+//! | fail a request, as to shed load | [`refuse`](Broker::refuse), in place of `receive` |
 //! | serve an API itself, such as those of SASL | [`host_apis`](BrokerConfig::host_apis), [`Output::Request`] and [`respond`](Broker::respond) |
 //! | require a login | [`requires_login`](BrokerConfig::requires_login), and [`set_authorizer`](Broker::set_authorizer) at its end |
 //! | have a second listener | [`set_advertised_address`](Broker::set_advertised_address) |
@@ -97,7 +97,7 @@
 //!
 //! | the host | is warned |
 //! | --- | --- |
-//! | does not [complete](Broker::complete) a request to the storage | after 30 seconds, with the object's name. [`BrokerStats`] shows it at once |
+//! | does not [complete](Broker::complete) a request to the storage | after 30 seconds, with the object's name. [`BrokerStats`] counts such requests |
 //! | does not call [`sent`](Broker::sent) or [`respond`](Broker::respond) | after 30 seconds, if a request waits for that |
 //! | passes a frame with its length prefix | as the connection is closed |
 //! | does not poll at the deadline | at a poll that is five seconds late |
@@ -221,6 +221,13 @@ const NODE_ID: i32 = 1;
 /// Identifies a client's connection. A broker never issues one twice, and does not know another's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnectionId(u64);
+
+/// The number that events have in their field `connection`.
+impl fmt::Display for ConnectionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// What a [`Broker`] asks of its host. A later release emits a further variant only if a new config
 /// turns it on, so a host may ignore those that it does not know.
@@ -356,8 +363,8 @@ pub struct BrokerStats {
     pub transactions: TransactionStats,
     /// The [requests to the storage](Output::Storage) that the host has not completed.
     pub storage_requests: usize,
-    /// The age of the oldest of these at the last poll, or 0.
-    pub oldest_storage_request_ms: i64,
+    /// The age of the oldest of these at the last poll, or 0. So on a quiet broker it can be 30 seconds behind.
+    pub oldest_storage_request_age_ms: i64,
 }
 
 /// A broker that owns all its partitions, with the node id 1. The [module](self) has an example.
@@ -599,7 +606,8 @@ impl Broker {
             groups: self.coordinators.groups.stats(),
             transactions: self.coordinators.transactions.stats(),
             storage_requests: self.storage.in_flight_count(),
-            oldest_storage_request_ms: oldest.map_or(0, |(since, _)| self.now.millis_since(since)),
+            oldest_storage_request_age_ms: oldest
+                .map_or(0, |(since, _)| self.now.millis_since(since)),
         }
     }
 
@@ -635,8 +643,8 @@ impl Broker {
         match (purpose, response) {
             (Purpose::Load | Purpose::Probe, response) => return self.continue_load(id, response),
             (Purpose::Batches(read), response) => self.batches_read(read, response),
-            (Purpose::FenceCheck(number), response) => {
-                return self.end_fence_check(number, &response);
+            (Purpose::FenceCheck(write), response) => {
+                return self.end_fence_check(write, &response);
             }
             (Purpose::Delete(object), _) => self.logs.objects.deleted(object),
             (Purpose::Write(number), StorageResponse::Done) => return self.write_stored(number),

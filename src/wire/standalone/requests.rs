@@ -7,7 +7,7 @@ use core::fmt::Display;
 use kafka_protocol::messages::{MetadataRequest, RequestHeader, RequestKind, ResponseKind};
 
 use super::client::Client;
-use super::connection::{Connection, Unstarted};
+use super::connection::{Connection, Refusal, Unstarted};
 use super::coordinators::Caller;
 use super::fetch::Fetch;
 use super::journal::Position;
@@ -142,6 +142,11 @@ impl Broker {
         Unstarted { arrival, frame, refusal }: Unstarted,
     ) -> Result<(), Closed> {
         const MALFORMED: Closed = Closed("a request is malformed");
+        let refusal = match refusal {
+            Some(Refusal::Close(reason)) => return Err(Closed(reason)),
+            Some(Refusal::Respond(code)) => Some(code),
+            None => None,
+        };
         let client = &connection.client;
         let mut unserved = |reason: &dyn Display, closed| {
             self.limits.unserved(client, &frame, reason, self.now);

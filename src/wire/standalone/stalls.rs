@@ -47,11 +47,13 @@ impl Broker {
 
     fn warn_of_late_poll(&mut self, now: Monotonic) {
         let late_ms = self.work_deadline().map_or(0, |at| now.millis_since(at.max(self.now)));
-        if late_ms >= MAX_DELAY_MS && self.limits.is_due("late poll", now) {
+        // A host that blocks on its storage is late whenever that is slow.
+        let interval = if self.storage.has_responses() { SLOW_STORAGE } else { "late poll" };
+        if late_ms >= MAX_DELAY_MS && self.limits.is_due(interval, now) {
             warn!(
                 late_ms,
                 "a poll is late, which delays fetches, joins and writes. Unless the process was paused, \
-                 call Broker::poll at Broker::next_deadline"
+                 call Broker::poll at Broker::next_deadline, also while the storage is slow"
             );
         }
     }

@@ -132,8 +132,8 @@ pub(super) enum Purpose {
     Load,
     /// The load creates an object, and takes `AlreadyExists` without comparing the bytes.
     Probe,
-    /// The read of this write, which only a successor can have stored.
-    FenceCheck(u64),
+    /// The read of a write, in whose place a successor may have put its fence.
+    FenceCheck(Object),
     Write(u64),
     /// A checkpoint, or a part of its index.
     Checkpoint,
@@ -255,6 +255,11 @@ impl Storage {
 
     pub(super) fn in_flight_count(&self) -> usize {
         self.in_flight.len()
+    }
+
+    /// Whether the host has completed a request since the last poll.
+    pub(super) fn has_responses(&self) -> bool {
+        !self.responded.is_empty()
     }
 
     /// Since when the host has its oldest request, and the name in it.

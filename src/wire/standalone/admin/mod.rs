@@ -11,6 +11,7 @@ pub(super) use refusals::{REFUSABLE_APIS, error_response};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse,
     RequestHeader, RequestKind, ResponseKind,
@@ -43,10 +44,10 @@ const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 7] = [
 ];
 const NOT_SERVED: Closed = Closed("the API or its version is not served");
 
-/// The APIs that the broker or its host serves, the most frequent first.
+/// The APIs that the broker itself serves, the most frequent first.
 fn served_apis(config: &BrokerConfig) -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
     let own = DATA_APIS.into_iter().chain(APIS).chain(ADMIN_APIS).chain([OFFSET_FOR_LEADER_EPOCH]);
-    own.filter(|(key, _)| !config.is_host_api(*key as i16)).chain(config.host_apis.iter().cloned())
+    own.filter(|(key, _)| !config.is_host_api(*key as i16))
 }
 
 /// Fails for an API or version that is not served. Returns the response if that can be reported.
@@ -54,11 +55,12 @@ pub(super) fn check_version(
     request: Preamble,
     config: &BrokerConfig,
 ) -> Result<Option<ResponseKind>, Closed> {
-    let (key, versions) =
-        served_apis(config).find(|(key, _)| *key as i16 == request.api_key).ok_or(NOT_SERVED)?;
+    let own = served_apis(config).map(|(key, versions)| (key as i16, versions));
+    let mut apis = own.chain(config.host_apis.iter().cloned());
+    let (key, versions) = apis.find(|(key, _)| *key == request.api_key).ok_or(NOT_SERVED)?;
     if versions.contains(&request.api_version) {
         return Ok(None);
-    } else if key != ApiKey::ApiVersions {
+    } else if key != ApiKey::ApiVersions as i16 {
         return Err(NOT_SERVED);
     }
     // The client asks again, in one of these versions (KIP-511).
@@ -170,10 +172,15 @@ impl Broker {
     }
 
     fn api_versions(&self, version: i16, request: &ApiVersionsRequest) -> ApiVersionsResponse {
-        match check_api_versions(request, version, &self.logs.cluster_id, NODE_ID) {
-            Ok(()) => api_versions_response(version, served_apis(&self.config), &FEATURES),
-            Err(code) => ApiVersionsResponse::default().with_error_code(code.code()),
+        if let Err(code) = check_api_versions(request, version, &self.logs.cluster_id, NODE_ID) {
+            return ApiVersionsResponse::default().with_error_code(code.code());
         }
+        let mut response = api_versions_response(version, served_apis(&self.config), &FEATURES);
+        response.api_keys.extend(self.config.host_apis.iter().map(|(key, versions)| {
+            let api = ApiVersion::default().with_api_key(*key);
+            api.with_min_version(*versions.start()).with_max_version(*versions.end())
+        }));
+        response
     }
 
     /// Serves a request that may change topics, and queues its changes.
