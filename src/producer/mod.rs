@@ -236,9 +236,10 @@
 //! No state remembers a refusal if the host does not have the partition yet, as with
 //! `UNKNOWN_TOPIC_OR_PARTITION`, or if it replaces the state after a write with an unknown outcome.
 //! Refusals are not in snapshots or exported states either. So if the partition is missing, close the
-//! connection. If you replace the state, close every connection that has produced to the partition.
-//! Serve none of their later requests. Each client then sends its batches again, in order. With the
-//! feature `wire`, `dispatch::ProduceOrder` remembers these errors instead.
+//! connection. If you replace the state, close every connection that has sent a batch for the
+//! partition, even a refused one. Serve none of their later requests. Each client then sends its
+//! batches again, in order. With the feature `wire`, `dispatch::ProduceOrder` remembers these errors
+//! instead.
 //!
 //! A host that responds with the error for an unknown partition relies on
 //! [`FirstSequence::ZeroInNewLog`], which the recommended config has. It rejects the second batch
