@@ -304,7 +304,9 @@ impl Broker {
                 return Ok(());
             }
             State::Host(_, response) => {
-                response.into_iter().for_each(|it| self.send(connection, it));
+                if let Some(response) = response {
+                    self.send(connection, response);
+                }
                 return Ok(());
             }
             State::Coordinator(exchange) => {

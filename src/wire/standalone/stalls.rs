@@ -3,6 +3,7 @@
 use super::Broker;
 use super::connection::Connection;
 use super::limits::SLOW_STORAGE;
+use super::requests::Request;
 use crate::events::warn;
 use crate::time::{Monotonic, Timestamp};
 
@@ -79,7 +80,7 @@ impl Broker {
 
     /// Warns if a request has waited too long for a call of the host. Otherwise returns when it will have.
     pub(super) fn watch_connection(&mut self, connection: &Connection) -> Option<Monotonic> {
-        let request_since = connection.current.as_ref().and_then(|it| it.passed_to_host());
+        let request_since = connection.current.as_ref().and_then(Request::passed_to_host);
         let since = request_since.or_else(|| connection.blocking_response_time())?;
         let age_ms = self.now.millis_since(since);
         if age_ms < OVERDUE_MS {
