@@ -21,6 +21,18 @@ impl ApiError {
     }
 }
 
+impl From<(ErrorCode, String)> for ApiError {
+    fn from((code, message): (ErrorCode, String)) -> Self {
+        Self { code, message: Cow::Owned(message) }
+    }
+}
+
+impl From<ApiError> for (ErrorCode, String) {
+    fn from(error: ApiError) -> Self {
+        (error.code, error.message.into_owned())
+    }
+}
+
 impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.name())

@@ -326,6 +326,7 @@ PROVOKED_BY_CLIENTS = {
     "host-memory": LOST_CONNECTIONS,
     "host-objects": LOST_CONNECTIONS,
     "diskless-directory": LATE_LEASE,
+    "diskless-retention": [*LOST_CONNECTIONS, *LATE_LEASE],
     "diskless-s3": FAILED_PUTS,
     "refusals-node": [*LOST_CONNECTIONS, r"new records are refused, for there is no more room"],
     "refusals-cluster": [
@@ -344,6 +345,7 @@ ON_BOTH_EXAMPLES = {
     "kcat": [],
     "times": LOST_CONNECTIONS,
     "topics": [TOPIC_COMMAND],
+    "transactions": [],
     "streams": KILLED_STREAMS,
     "own-tests": [],
 }

@@ -1,12 +1,15 @@
 //! Any frames: each request gets one response or its connection is closed, and the store loads
 //! afterwards. The fuzz target `standalone_frames` runs this too.
 
-use crate::client::{EARLIEST, FETCH, error, fetch};
+use crate::client::{EARLIEST, FETCH, error, fetch, text};
 use crate::host::{Host, config};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::Preamble;
 use kafka_coordination::wire::bytes::{Buf as _, Bytes};
-use kafka_coordination::wire::kafka_protocol::messages::{ApiKey, MetadataRequest};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    ApiKey, DescribeConfigsRequest, DescribeConfigsResponse, MetadataRequest,
+    describe_configs_request::DescribeConfigsResource,
+};
 use kafka_coordination::wire::standalone::ConnectionId;
 use std::collections::VecDeque;
 
@@ -67,6 +70,13 @@ fn topics(host: &mut Host) -> Vec<(String, u128, usize)> {
     topics
         .map(|it| (it.name.unwrap().to_string(), it.topic_id.as_u128(), it.partitions.len()))
         .collect()
+}
+
+fn configs(host: &mut Host) -> DescribeConfigsResponse {
+    let resource = DescribeConfigsResource::default().with_resource_type(2);
+    let names = topics(host).into_iter().map(|(name, ..)| text(&name));
+    let resources = names.map(|name| resource.clone().with_resource_name(name));
+    host.request(4, DescribeConfigsRequest::default().with_resources(resources.collect()))
 }
 
 pub(crate) fn check(input: &[u8]) {
@@ -131,8 +141,10 @@ fn check_waits(host: &mut Host, clients: &mut [Client]) {
 
 fn check_load(host: &mut Host) {
     let before = topics(host);
+    let configs_before = configs(host);
     host.reload();
     assert_eq!(topics(host), before);
+    assert_eq!(configs(host), configs_before);
     for (topic, _, partitions) in before {
         for partition in (0..).take(partitions) {
             let (offset, _) = host.look_up(&topic, partition, EARLIEST);

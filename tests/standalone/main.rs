@@ -51,3 +51,4 @@ mod stalls;
 mod takeovers;
 mod timeouts;
 mod topic_client;
+mod upgrades;

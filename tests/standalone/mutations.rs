@@ -10,11 +10,16 @@ use crate::frames::{DISCONNECT, HOLD_WRITES, RELEASE_WRITES, WAIT, check, start}
 use crate::host::frame;
 use crate::lookups::timed_batch;
 use crate::seed::storage_seeds;
-use crate::topic_client::{create_partitions, create_topics, delete_records, delete_topics};
+use crate::topic_client::{
+    create_partitions, create_topics, delete_records, delete_topics, describe_producers,
+    set_configs,
+};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::{
-    ApiVersionsRequest, DeleteGroupsRequest, DescribeConfigsRequest, DescribeGroupsRequest,
-    DescribeTransactionsRequest, FindCoordinatorRequest, ListGroupsRequest, WriteTxnMarkersRequest,
+    AlterConfigsRequest, ApiVersionsRequest, DeleteGroupsRequest, DescribeConfigsRequest,
+    DescribeGroupsRequest, DescribeLogDirsRequest, DescribeTransactionsRequest,
+    FindCoordinatorRequest, ListGroupsRequest, WriteTxnMarkersRequest,
+    alter_configs_request::AlterConfigsResource,
     describe_configs_request::DescribeConfigsResource,
     write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic},
 };
@@ -73,7 +78,7 @@ fn valid_frame(producer: Producer, dice: &Dice) -> Bytes {
     };
     let resource = DescribeConfigsResource::default().with_resource_type(2);
     let resources = vec![resource.with_resource_name(text(topic))];
-    match dice.below(28) {
+    match dice.below(33) {
         0 | 1 => frame(PRODUCE, 0, produce(topic, 0, records).with_acks(dice.pick(&[-1, 0, 1]))),
         2 | 3 => {
             let request = produce(topic, 0, mutated_batch(&records, dice));
@@ -113,6 +118,20 @@ fn valid_frame(producer: Producer, dice: &Dice) -> Bytes {
             frame(dice.pick(&[3, TRANSACTIONS]), 24, producer.commit_offset("g", topic, 0, offset))
         }
         25 => frame(1, 25, write_marker(producer, topic, commits)),
+        26 | 27 => {
+            let config =
+                dice.pick(&[("retention.ms", "2000"), ("cleanup.policy", "compact,delete")]);
+            let mut request = set_configs(topic, &[config]);
+            request.resources[0].configs[0].config_operation = dice.pick(&[0, 0, 1, 2, 3]);
+            frame(dice.pick(&[0, 1]), 27, request)
+        }
+        28 => {
+            let resource = AlterConfigsResource::default().with_resource_type(2);
+            let resources = vec![resource.with_resource_name(text(topic))];
+            frame(dice.pick(&[0, 2]), 28, AlterConfigsRequest::default().with_resources(resources))
+        }
+        29 => frame(0, 29, describe_producers(topic, &[0, number])),
+        30 => frame(dice.pick(&[1, 5]), 30, DescribeLogDirsRequest::default().with_topics(None)),
         _ => frame(dice.pick(&[3, TRANSACTIONS]), 26, producer.end(commits)),
     }
 }

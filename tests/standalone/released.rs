@@ -1,27 +1,19 @@
 //! The store that `examples/diskless` of 0.1.2 wrote. The index in its checkpoint has no times.
 
-use crate::host::{Host, Store, config};
+use crate::host::{Host, config};
 use crate::lookups::Model;
+use crate::upgrades::{VERSION_1, released_store};
 use kafka_coordination::Timestamp;
 use kafka_coordination::wire::kafka_protocol::messages::MetadataRequest;
 use kafka_coordination::wire::standalone::BrokerConfig;
-use std::fs;
 
-const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/directories/diskless");
 const DAY_MS: i64 = 24 * 3_600_000;
 /// Twice a plain record and two transactions with their markers, and one record of an open transaction.
 const RECORDS: i64 = 2 * 5 + 1;
 
 /// Also returns the name of its topic.
 fn open(config: BrokerConfig) -> (Host, String) {
-    let mut store = Store::new();
-    for folder in ["checkpoints", "journal", "owners"] {
-        for file in fs::read_dir(format!("{STORE}/{folder}")).unwrap().map(Result::unwrap) {
-            let name = format!("{folder}/{}", file.file_name().display());
-            store.insert(name, fs::read(file.path()).unwrap().into());
-        }
-    }
-    let mut host = Host::open(config, store).unwrap();
+    let mut host = Host::open(config, released_store(VERSION_1)).unwrap();
     let topics = host.request(12, MetadataRequest::default().with_topics(None)).topics;
     (host, topics[0].name.as_ref().unwrap().to_string())
 }

@@ -7,17 +7,14 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
 };
 use kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use kafka_protocol::messages::{
-    AlterReplicaLogDirsResponse, DescribeLogDirsResponse, DescribeUserScramCredentialsResponse,
-    ListConfigResourcesResponse, RequestKind, ResponseKind,
+    AlterReplicaLogDirsResponse, DescribeUserScramCredentialsResponse, ListConfigResourcesResponse,
+    RequestKind, ResponseKind,
 };
 
 /// Builds the response from the request alone. `None` closes the connection.
 pub(super) fn response(request: RequestKind, error: ErrorCode) -> Option<ResponseKind> {
     let code = error.code();
     Some(match request {
-        RequestKind::DescribeLogDirs(_) => {
-            DescribeLogDirsResponse::default().with_error_code(code).into()
-        }
         RequestKind::ListConfigResources(_) => {
             ListConfigResourcesResponse::default().with_error_code(code).into()
         }

@@ -39,7 +39,7 @@ pub(super) async fn handle(
             Ok(decoded) => decoded,
             Err(error) => return close(peer, format_args!("invalid config request: {error}")),
         };
-        if let Some(preprocessed) = Preprocessed::new(publisher, requester, &mut decoded) {
+        if let Some(preprocessed) = Preprocessed::new(publisher, requester, &header, &mut decoded) {
             let count = preprocessed.forwarded_count();
             let forwarded =
                 match forward_resources(controller, requester, &header, &decoded, count).await {

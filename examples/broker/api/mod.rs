@@ -278,7 +278,7 @@ async fn respond(
             cluster.view(&cache.topics()).describe_topic_partitions(&request).into()
         }
         RequestKind::DescribeProducers(request) => {
-            describe_producers::handle(&cache.topics(), requester, request).into()
+            describe_producers::handle(&cache.topics(), requester, header, request).into()
         }
         RequestKind::DeleteRecords(request) => {
             let store = || broker.logs.checkpoint(&broker.replicas);
@@ -291,7 +291,7 @@ async fn respond(
             let topics = cache.topics();
             let configs = publisher.broker_configs(topics.image());
             let store = publisher.logs.store.as_deref();
-            describe_log_dirs::handle(&topics, &configs, store, version, request).into()
+            describe_log_dirs::handle(&topics, &configs, store, requester, header, &request).into()
         }
         RequestKind::AlterReplicaLogDirs(request) => {
             let topics = cache.topics();
@@ -334,11 +334,9 @@ async fn respond(
             let mut local = metadata_source.local()?;
             local.create_partitions(&request, &requester.context(&cache.topics(), header)).into()
         }
-        RequestKind::AlterConfigs(request) => {
-            configs::alter::legacy(metadata_source.local()?, request).into()
-        }
-        RequestKind::IncrementalAlterConfigs(request) => {
-            configs::alter::incremental(metadata_source.local()?, request).into()
+        RequestKind::AlterConfigs(_) | RequestKind::IncrementalAlterConfigs(_) => {
+            let local = metadata_source.local()?;
+            local.alter_configs(&request, &requester.context(&cache.topics(), header))?
         }
         request => {
             return coordinators::respond(

@@ -5,14 +5,15 @@
 //! what it can validate.
 
 use super::access::{PER_IP, PER_IP_OVERRIDES, Reconfigurable, STORE_KEYS, blocks_connections};
-use super::alter::AlterConfigOp;
 use super::definitions::DEFINITIONS;
+use super::resource::{ApplyChanges, DELETE};
 use super::static_config::{as_topic_value, broker_configs, is_ignored_topic_config};
 use super::{BrokerDefaults, ConfigOverrides, group, overrides_in};
 use crate::api_error::ApiError;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::log::{ConfigDefinition, ConfigType};
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
+use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 
 const CORDONED: &str = "cordoned.log.dirs";
 /// The first `metadata.version` with cordoned directories: 4.3-IV0.
@@ -98,21 +99,22 @@ pub(crate) fn validate(
     defaults: &BrokerDefaults,
     image: &ClusterImage,
     resource: &str,
-    changes: &[(&str, AlterConfigOp)],
+    changes: &[AlterableConfig],
+    apply: ApplyChanges<'_>,
 ) -> Result<ConfigOverrides, ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
-    let mut configs = overrides_in(image, ConfigResourceType::BROKER, resource);
     let mut written = Vec::new();
-    for &(name, ref change) in changes {
-        if matches!(change, AlterConfigOp::Delete) {
-            configs.remove(name);
-            continue;
-        }
+    for change in changes.iter().filter(|it| it.config_operation != DELETE) {
+        let name = change.name.as_str();
         written.extend(check_name(resource, name).map_err(invalid)?.map(|kind| (name, kind)));
-        let definition = definitions().find(|(known, _)| *known == name).map(|(_, it)| it);
-        let applied = change.clone().apply_to(definition, defaults, &mut configs, name);
-        applied.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
     }
+    let known = definitions().map(|(name, it)| ConfigDefinition::new(name, it.kind, it.default));
+    let current = overrides_in(image, ConfigResourceType::BROKER, resource);
+    let configs = apply(&current, &known.collect::<Vec<_>>())?;
+    // `AlterConfigs` deletes the configs that it omits, but a value must still fit them.
+    let mut combined = current;
+    combined.retain(|name, _| changes.iter().all(|change| change.name.as_str() != name));
+    combined.extend(configs.clone());
     for (name, kind) in written {
         let value = configs.get(name).map_or("", String::as_str);
         kind.check(name, as_topic_value(name, value))
@@ -124,7 +126,7 @@ pub(crate) fn validate(
         if name == CORDONED {
             check_cordoned(defaults, image, value)?;
         } else {
-            check_value(&configs, name).map_err(invalid)?;
+            check_value(&combined, name).map_err(invalid)?;
         }
     }
     Ok(configs)

@@ -5,7 +5,6 @@
 //! [`group`] has the group configs, and [`static_config`] and [`dynamic_broker`] those of the broker.
 
 pub(crate) mod access;
-pub(crate) mod alter;
 mod bounds;
 pub(crate) mod definitions;
 pub(crate) mod dynamic_broker;

@@ -3,6 +3,7 @@
 use super::{ConfigOverrides, overrides_in};
 use crate::api_error::ApiError;
 use kafka_coordination::ErrorCode;
+use kafka_coordination::log::ConfigDefinition;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 
 /// The ids of Kafka's `ConfigResource.Type`.
@@ -11,6 +12,15 @@ pub(crate) const BROKER: i8 = 4;
 pub(crate) const BROKER_LOGGER: i8 = 8;
 pub(crate) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
+
+/// The `config_operation` that deletes a config.
+pub(crate) const DELETE: i8 = 1;
+
+/// The function of `dispatch::alter_configs` that returns the configs of a resource after its changes.
+pub(crate) type ApplyChanges<'a> = &'a dyn Fn(
+    &ConfigOverrides,
+    &[ConfigDefinition],
+) -> Result<ConfigOverrides, (ErrorCode, String)>;
 
 pub(crate) fn group_configs(image: &ClusterImage, group_id: &str) -> ConfigOverrides {
     overrides_in(image, ConfigResourceType::GROUP, group_id)

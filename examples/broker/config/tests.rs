@@ -2,7 +2,6 @@
 
 mod kafka;
 
-use super::alter::AlterConfigOp;
 use super::definitions::{DEFINITIONS, find};
 use super::{
     BrokerDefaults, ConfigOverrides, ConfigSource, TopicConfig, group, internal_topic_overrides,
@@ -172,32 +171,6 @@ fn records_get_the_compression_type_of_the_topic() {
         assert_eq!(uncompressed, sent, "{name}");
         let kept = validate_and_append(&[("compression.type", "producer")], stored).unwrap();
         assert_eq!(header(&kept).compression, expected);
-    }
-}
-
-#[test]
-fn configs_are_altered_incrementally() {
-    let defaults = defaults();
-    let mut topic = overrides(&[("retention.ms", "5")]);
-    let mut apply = |change: AlterConfigOp, name: &str| {
-        change.apply(DEFINITIONS, &defaults, &mut topic, name).map(|()| topic.get(name).cloned())
-    };
-    let some = |value: &str| Ok(Some(value.to_owned()));
-    let policy = "cleanup.policy";
-    assert_eq!(
-        apply(AlterConfigOp::Append("compact,delete".to_owned()), policy),
-        some("delete,compact")
-    );
-    assert_eq!(apply(AlterConfigOp::Subtract("delete".to_owned()), policy), some("compact"));
-    assert_eq!(apply(AlterConfigOp::Set("6".to_owned()), "retention.ms"), some("6"));
-    assert_eq!(apply(AlterConfigOp::Delete, "retention.ms"), Ok(None));
-    for (change, operation) in [
-        (AlterConfigOp::Append("1".to_owned()), "APPEND"),
-        (AlterConfigOp::Subtract("1".to_owned()), "SUBTRACT"),
-    ] {
-        let expected =
-            format!("Can't {operation} to key retention.ms because its type is not LIST.");
-        assert_eq!(apply(change, "retention.ms"), Err(expected));
     }
 }
 

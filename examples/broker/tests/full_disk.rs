@@ -1,13 +1,12 @@
 //! Stopping, starting and freeing space on a full disk.
 
 use super::client::batch;
-use super::configs::{alter, create_with};
+use super::configs::{SET, alter, create_with};
 use super::crash::Directory;
 use super::disk::start;
 use super::error_codes::KAFKA_STORAGE_ERROR;
 use super::retention::delete;
 use crate::config::resource::TOPIC;
-use crate::metadata::local::configs::SET;
 use crate::scheduler;
 use crate::storage::disk::{DISK_BLOCK_BYTES, injection};
 use kafka_coordination::Timestamp;

@@ -30,7 +30,7 @@ mod tests;
 mod throttle;
 
 use broker::{Broker, Config};
-use clap::Parser;
+use clap::{ArgAction, Parser};
 use kafka_coordination::SystemClock;
 use kafka_coordination::wire::standalone::BrokerConfig;
 use memory::RequestBytes;
@@ -64,6 +64,10 @@ struct Args {
     /// Address that clients are sent to [default: the listen address]
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     advertised: Option<(String, u16)>,
+    /// Create unknown topics that clients request
+    #[arg(long, value_name = "on|off", default_value = "on")]
+    #[arg(action = ArgAction::Set, value_parser = on_or_off)]
+    auto_create: bool,
     /// Delete older records, in all topics that do not set retention.ms; -1 keeps them
     #[arg(long, value_name = "MS", default_value_t = -1, allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
@@ -91,11 +95,20 @@ fn host_and_port(address: &str) -> Result<(String, u16), &'static str> {
     parsed.ok_or("expected HOST:PORT")
 }
 
+fn on_or_off(value: &str) -> Result<bool, &'static str> {
+    match value.to_ascii_lowercase().as_str() {
+        "on" | "true" => Ok(true),
+        "off" | "false" => Ok(false),
+        _ => Err("expected on or off"),
+    }
+}
+
 fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
     let advertised = args.advertised.clone();
     let (host, port) = advertised.unwrap_or_else(|| (address.ip().to_string(), address.port()));
     let memory_bytes = usize::try_from(args.memory_mib << 20).unwrap_or(usize::MAX);
     let mut broker = BrokerConfig::new(host, port).with_regex_compiler(pattern::compile);
+    broker.auto_create_topics = args.auto_create;
     broker.default_partitions = 3;
     broker.ignores_replication_factor = true;
     broker.topic_defaults.insert("retention.ms".into(), args.retention_ms.to_string());

@@ -92,18 +92,22 @@ pub fn describe_configs(
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
+/// The resource whose ACLs apply to a config resource.
+pub(super) const fn secured_resource(kind: i8, name: &str) -> Resource<'_> {
+    match kind {
+        TOPIC => Resource::Topic(name),
+        GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
+}
+
 fn check_resource(
     kind: i8,
     name: &str,
     context: &Context<'_>,
     node_id: i32,
 ) -> Result<(), ApiError> {
-    let secured = match kind {
-        TOPIC => Resource::Topic(name),
-        GROUP => Resource::Group(name),
-        _ => Resource::Cluster,
-    };
-    context.authorize(Operation::DescribeConfigs, secured).map_err(denied)?;
+    context.authorize(Operation::DescribeConfigs, secured_resource(kind, name)).map_err(denied)?;
     let message = match (kind, name) {
         (TOPIC, _) => {
             return TopicName::validate(name).map_err(|error| (error.code(), error.to_string()));

@@ -7,8 +7,9 @@
 //! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
 //! [`ProduceExchange`] and [`Exchange::list_offsets`] serve `Produce` and `ListOffsets` in the same
 //! way. [`FetchExchange`] serves `Fetch`, and has its own example. With the feature `share`,
-//! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`. [`TopicAdmin`], [`delete_records()`]
-//! and [`describe_configs`] serve the admin APIs of topics.
+//! `SharePartitionManager` serves `ShareFetch` and `ShareAcknowledge`. [`TopicAdmin`], [`delete_records()`],
+//! [`describe_configs`] and [`alter_configs()`] serve the admin APIs of topics, and [`describe_producers`] and
+//! [`describe_log_dirs`] those of replicas.
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -85,6 +86,9 @@
 //! | `DeleteTopics` | `DELETE` on the cluster, or else on each topic, with `DESCRIBE` if it is given by name |
 //! | `DeleteRecords` | `DELETE` on each topic |
 //! | `DescribeConfigs` | `DESCRIBE_CONFIGS` on each topic or group, and on the cluster for other resources |
+//! | `IncrementalAlterConfigs`, `AlterConfigs` | `ALTER_CONFIGS` on each topic or group, and on the cluster for other resources |
+//! | `DescribeProducers` | `READ` on each topic |
+//! | `DescribeLogDirs` | `DESCRIBE` on the cluster |
 //! | `InitProducerId` | `WRITE` on the transactional id, and `TWO_PHASE_COMMIT` if the request enables 2PC. Without a transactional id, `IDEMPOTENT_WRITE` on the cluster or `WRITE` on any topic |
 //! | `AddPartitionsToTxn` | `WRITE` on the transactional id and the topics. From version 4, `CLUSTER_ACTION` instead |
 //! | `AddOffsetsToTxn` | `WRITE` on the transactional id, `READ` on the group |
@@ -112,6 +116,7 @@
 mod acls;
 mod admin;
 mod admission;
+mod alter_configs;
 mod api_error;
 mod api_versions;
 mod append;
@@ -131,6 +136,7 @@ mod produce;
 #[cfg(all(feature = "access", feature = "cluster"))]
 mod quotas;
 mod repeats;
+mod replicas;
 #[cfg(feature = "share")]
 mod share_fetch;
 #[cfg(feature = "share")]
@@ -146,6 +152,8 @@ pub use crate::authorization::{Operation, Resource};
 #[cfg_attr(docsrs, doc(cfg(feature = "access")))]
 pub use acls::describe_acls;
 pub use admission::AdmissionCall;
+pub(super) use alter_configs::ApplyChanges;
+pub use alter_configs::alter_configs;
 pub(super) use api_error::ApiError;
 pub use api_versions::check_api_versions;
 pub use append::{AppendCall, CommitCall, PreparedAppend};
@@ -174,6 +182,7 @@ pub use produce::{DATA_APIS, ProduceExchange, ProduceOrder, ProduceOutcome};
 #[cfg(all(feature = "access", feature = "cluster"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "access", feature = "cluster"))))]
 pub use quotas::describe_client_quotas;
+pub use replicas::{describe_log_dirs, describe_producers};
 #[cfg(feature = "share")]
 #[cfg_attr(docsrs, doc(cfg(feature = "share")))]
 pub use share_fetch::{

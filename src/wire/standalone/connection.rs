@@ -28,7 +28,7 @@ const REPLACEABLE_SILENCE_MS: i64 = 1_000;
 /// The same for a fetch that waits, whose client may be gone: some hosts read on only after the response.
 const REPLACEABLE_FETCH_MS: i64 = 5_000;
 /// The APIs, apart from those that read batches, for which a small request can get a large response.
-const LISTING_APIS: [ApiKey; 9] = [
+const LISTING_APIS: [ApiKey; 11] = [
     ApiKey::Metadata,
     ApiKey::OffsetFetch,
     ApiKey::DescribeConfigs,
@@ -38,6 +38,8 @@ const LISTING_APIS: [ApiKey; 9] = [
     ApiKey::ConsumerGroupDescribe,
     ApiKey::ListTransactions,
     ApiKey::DescribeTransactions,
+    ApiKey::DescribeProducers,
+    ApiKey::DescribeLogDirs,
 ];
 /// For how long a connection may keep a response while fetches wait for memory.
 const SLOW_READER_MS: i64 = 5_000;

@@ -11,7 +11,6 @@ use super::client::Client;
 use super::logs::Logs;
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
-use crate::metadata::MetadataImage as _;
 use crate::wire::dispatch::check_leader_epoch;
 use crate::wire::dispatch::epochs::{EpochQuery, offset_for_leader_epoch};
 
@@ -34,8 +33,7 @@ impl Broker {
 /// Deviation: each earlier epoch ends where the current one begins, and in Kafka where the next begins. No
 /// committed batch is ever truncated here, so a consumer's position is valid by both rules.
 fn end_of_epoch(logs: &Logs, query: EpochQuery<'_>) -> Result<Option<OffsetAndEpoch>, ErrorCode> {
-    let topic = logs.image.topic_by_name(query.topic).and_then(|it| logs.topics.0.get(&it.id()));
-    let partition = topic.and_then(|it| it.partition(query.partition));
+    let partition = logs.partition(query.topic, query.partition);
     let log = &partition.ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
     let own_epoch = log.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
     check_leader_epoch(query.current_leader_epoch, own_epoch)?;

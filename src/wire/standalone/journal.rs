@@ -230,6 +230,7 @@ impl Broker {
         let changes = match change {
             TopicChange::Create { id, partitions, ref name, .. } => {
                 info!(topic = %name, partitions, "a topic was created");
+                self.planned.configs_stored(id);
                 let changes = self.logs.apply(change)?;
                 self.open_partitions(id, 0)?;
                 changes
@@ -256,6 +257,7 @@ impl Broker {
                 if let Some(topic) = self.logs.topics.0.get(&id) {
                     info!(topic = %topic.name, ?configs, "the configs of a topic were changed");
                 }
+                self.planned.configs_stored(id);
                 self.logs.apply(change)?
             }
         };

@@ -118,6 +118,10 @@ impl Logs {
         }
     }
 
+    pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
+        self.topics.0.get(&self.image.topic_by_name(topic)?.id())?.partition(index)
+    }
+
     pub(super) fn log(&mut self, key: LogKey) -> Option<&mut PartitionLog> {
         match key {
             LogKey::Groups => Some(&mut self.groups),

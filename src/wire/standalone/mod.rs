@@ -111,13 +111,18 @@
 //!
 //! The [`APIS`](super::dispatch::APIS) of groups and transactions, `Produce`, `Fetch`, `ListOffsets`,
 //! `OffsetForLeaderEpoch`, `ApiVersions`, `Metadata`, `CreateTopics`, `CreatePartitions`, `DeleteTopics`,
-//! `DeleteRecords` and `DescribeConfigs`. Any other request closes its connection, with a warning. So
-//! configs cannot be altered, and there is no SASL, no quota, and no streams or share group. Without the
-//! feature `codecs`, a compressed batch gets `UNSUPPORTED_COMPRESSION_TYPE`.
+//! `DeleteRecords`, `DescribeConfigs`, `IncrementalAlterConfigs`, `AlterConfigs`, `DescribeProducers` and
+//! `DescribeLogDirs`. Without the feature `codecs`, a compressed batch gets `UNSUPPORTED_COMPRESSION_TYPE`.
 //!
-//! A topic's configs are validated, stored and described. These are applied: `retention.ms`,
-//! `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator). There
-//! is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. Nothing is
+//! Any other request closes its connection, with a warning. The broker lacks `DescribeCluster`,
+//! `DescribeTopicPartitions`, `ListConfigResources` and `AlterReplicaLogDirs`. It also lacks the APIs of SASL,
+//! ACLs, SCRAM, delegation tokens, quotas, client metrics, reassignments, elections, features, the quorum,
+//! streams groups and share groups. The coordinators' logs are no topics, so no client can read
+//! `__consumer_offsets`.
+//!
+//! Only the configs of topics can be altered. They are validated, stored and described. These are applied:
+//! `retention.ms`, `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator).
+//! There is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. Nothing is
 //! compacted: a topic with only the policy `compact` keeps all its records.
 //!
 //! # Objects

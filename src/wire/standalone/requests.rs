@@ -163,12 +163,15 @@ impl Broker {
             return Ok(());
         }
         let checked = CheckedRequest::new(&frame).map_err(|it| unserved(&it, MALFORMED))?;
-        let elements = self.limit_request(frame.len(), checked.elements())?;
+        let mut elements = self.limit_request(frame.len(), checked.elements())?;
         let (header, request) = checked.decode().map_err(|error| {
             self.limits.unserved(client, &frame, &error, self.now);
             MALFORMED
         })?;
         let state = self.begin_state(connection, arrival, &header, request, refusal)?;
+        if let State::Admin(_, response) = &state {
+            elements += admin::described_producers(response);
+        }
         connection.current = Some(Request { header, elements, state });
         Ok(())
     }

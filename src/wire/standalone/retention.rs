@@ -92,7 +92,9 @@ impl Broker {
             if id != cursor.topic_id {
                 cursor = TopicIdPartition::new(id, 0);
             }
-            let config = topic.log_config;
+            // A start offset is stored after the queued changes, so it must follow their retention.
+            let config =
+                self.planned.queued_configs(id).map_or(topic.log_config, |it| it.log_config);
             let has_limit = config.retention_ms.is_some() || config.retention_bytes.is_some();
             let has_retention = config.delete && has_limit;
             let partition = topic.partitions.get_mut(cursor.partition.unsigned_abs() as usize);

@@ -19,6 +19,7 @@ import groups
 import hosts
 import killed
 import large_batches
+import operator_tools
 import own_tests
 import pattern
 import refusals
@@ -188,6 +189,7 @@ def on_standalone(run_scenario: Callable[..., None], kinds: Collection[Kind], ex
         run("times", standalone.times, consumers)
     if JAVA in kinds:
         run("topics", standalone.topics)
+        run("transactions", operator_tools.transactions)
         run("streams", standalone.word_count, by_default=False)
     if FRANZ_GO in kinds:
         run("own-tests", own_tests.franz_go, by_default=False)
@@ -249,6 +251,8 @@ def with_files(run_scenario, kinds, options, program):
                 return on_s3(log, refusals.HoldingProxy())
 
             run_scenario("diskless-directory", transform.transform, transformers, start=on_directory)
+            if JAVA in kinds:
+                run_scenario("diskless-retention", operator_tools.retention, start=on_directory)
             run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
 

@@ -1,4 +1,4 @@
-"""The two examples on `wire::standalone`, with their defaults: lookups by time, `kafka-topics` and Kafka Streams."""
+"""The two examples on `wire::standalone`, with their defaults: lookups by time, Kafka's tools and Kafka Streams."""
 
 import re
 import time
@@ -88,11 +88,11 @@ def times(report: Report, example: Example, launcher: Launcher, kinds: Iterable[
 
 
 def topics(report: Report, example: Example, launcher: Launcher) -> None:
-    """Each `kafka-topics` of the transcript prints what it prints with Apache Kafka, in any order of the topics."""
+    """Each command of the transcript prints what it prints with Apache Kafka, in any order of the topics."""
     tools = Tools(launcher)
     for step in transcript.read(TRANSCRIPTS / "topics.txt"):
         # The examples accept any replication factor, as their releases did.
-        if step.command.startswith("kafka-topics") and "--replication-factor 3" not in step.command:
+        if "--replication-factor 3" not in step.command:
             recorded = [as_on_example(line) for line in step.output if not ABSENT.match(line)]
             printed = tools.run(step.command)
             if "--topics-with-overrides" in step.command:
@@ -104,6 +104,8 @@ def topics(report: Report, example: Example, launcher: Launcher) -> None:
 def as_on_example(line: str) -> str:
     """Kafka's node has a segment size of its own, and another default for the number of partitions."""
     line = line.replace(",segment.bytes=1048576", "")
+    line = line.replace("segment.bytes=1048576 ", "segment.bytes=1073741824 ")
+    line = line.replace("STATIC_BROKER_CONFIG:log.segment.bytes=1048576, ", "")
     # Without `DescribeTopicPartitions` the tool asks for `Metadata`, which has no eligible leader replicas.
     line = line.replace("Elr: LastKnownElr:", "Elr: N/A LastKnownElr: N/A")
     return re.sub(r"(?<=Topic: defaults TopicId: ID PartitionCount: )1", str(DEFAULT_PARTITIONS), line)

@@ -20,6 +20,7 @@ CLASSES = {
     "kafka-delete-records": "DeleteRecordsCommand",
     "kafka-get-offsets": "GetOffsetShell",
     "kafka-groups": "GroupsCommand",
+    "kafka-log-dirs": "LogDirsCommand",
     "kafka-reassign-partitions": "reassign.ReassignPartitionsCommand",
     "kafka-share-groups": "consumer.group.ShareGroupCommand",
     "kafka-streams-groups": "streams.StreamsGroupCommand",

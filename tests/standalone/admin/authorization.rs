@@ -1,19 +1,22 @@
 //! The permissions that each request needs.
 
+use super::alter_configs::{alter, resource};
 use super::{
-    BROKER, TOPIC, add, create, delete_each, delete_records, describe, grow, listing,
+    BROKER, GROUP, TOPIC, add, create, delete_each, delete_records, describe, grow, listing,
     low_watermark, outcome, topic,
 };
 use crate::client::{batch, error, metadata, text};
 use crate::host::{Host, config};
+use crate::topic_client::describe_producers;
 use kafka_coordination::ErrorCode::{
     self, ClusterAuthorizationFailed, TopicAuthorizationFailed, UnknownTopicOrPartition,
 };
 use kafka_coordination::TopicId;
 use kafka_coordination::wire::dispatch::Operation::{
-    self, Alter, Create, Delete, Describe, DescribeConfigs,
+    self, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs,
 };
 use kafka_coordination::wire::dispatch::Resource::{self, Cluster, Topic};
+use kafka_coordination::wire::kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_coordination::wire::standalone::ConnectionId;
 
 const ORDERS: Resource<'_> = Topic("orders");
@@ -136,5 +139,47 @@ fn configs_need_describe_configs_on_their_resource() {
             assert_eq!(&outcome(result.error_code, result.error_message.as_ref()), expected);
             assert_eq!(result.configs.is_empty(), expected != &ok);
         }
+    }
+}
+
+#[test]
+fn a_change_of_configs_needs_alter_configs_on_its_resource() {
+    let host = &mut Host::with_orders(config());
+    let codes = |host: &mut Host, allowed| {
+        let client = client(host, allowed);
+        let set = [("retention.ms", 0, Some("7"))];
+        let resources = [(TOPIC, "orders"), (TOPIC, "."), (BROKER, "1"), (GROUP, "g")];
+        let request = alter(resources.map(|(kind, name)| resource(kind, name, &set)));
+        let responses = host.call(client, 1, request).responses;
+        responses.iter().map(|it| error(it.error_code)).collect::<Vec<_>>()
+    };
+    let (no_topic, no_group) = (TopicAuthorizationFailed, ErrorCode::GroupAuthorizationFailed);
+    let others = [(AlterConfigs, Cluster), (Alter, ORDERS), (DescribeConfigs, ORDERS)];
+    assert_eq!(codes(host, &others), [no_topic, no_topic, ErrorCode::InvalidRequest, no_group]);
+    assert!(host.own_configs("orders").is_empty());
+    let expected = [ErrorCode::None, no_topic, ClusterAuthorizationFailed, no_group];
+    assert_eq!(codes(host, &[(AlterConfigs, ORDERS)]), expected);
+}
+
+#[test]
+fn producers_need_read_on_the_topic_and_log_directories_describe_on_the_cluster() {
+    let host = &mut Host::with_orders(config());
+    let reader = client(host, &[(Operation::Read, ORDERS), (Describe, ORDERS)]);
+    let operator = client(host, &[(Describe, Cluster), (Describe, ORDERS)]);
+    let denied = (TopicAuthorizationFailed, "Topic authorization failed.".into());
+    for (client, name, expected) in [
+        (reader, "orders", &(ErrorCode::None, String::new())),
+        (reader, "unknown", &denied),
+        (operator, "orders", &denied),
+    ] {
+        let result = &host.call(client, 0, describe_producers(name, &[0])).topics[0].partitions[0];
+        assert_eq!(&outcome(result.error_code, result.error_message.as_ref()), expected);
+    }
+    let all = || DescribeLogDirsRequest::default().with_topics(None);
+    for version in 1..=4 {
+        let response = host.call(reader, version, all());
+        let code = if version < 3 { ErrorCode::None } else { ClusterAuthorizationFailed };
+        assert_eq!((error(response.error_code), response.results), (code, Vec::new()));
+        assert_eq!(host.call(operator, version, all()).results[0].topics.len(), 1);
     }
 }

@@ -1,14 +1,17 @@
 //! `ApiVersions`, `Metadata` and the admin APIs. The expected messages are those in Kafka's source.
 
+mod alter_configs;
 mod authorization;
 mod configs;
 mod limits;
 mod queued;
+mod replicas;
 mod topics;
 mod versions;
 
 use crate::client::{error, text};
 use crate::host::Host;
+use crate::topic_client::TOPIC;
 use kafka_coordination::wire::kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteTopicsRequest, DescribeConfigsRequest, MetadataRequest,
@@ -22,8 +25,7 @@ use kafka_coordination::wire::kafka_protocol::messages::{
 use kafka_coordination::wire::kafka_protocol::protocol::StrBytes;
 use kafka_coordination::{ErrorCode, TopicId};
 
-/// The types of config resources.
-const TOPIC: i8 = 2;
+/// The other types of config resources.
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;

@@ -49,6 +49,10 @@ fn the_admin_apis_are_advertised_in_kafkas_versions() {
             (ApiKey::DescribeConfigs, Some(1..=4)),
             (ApiKey::CreatePartitions, Some(0..=3)),
             (ApiKey::OffsetForLeaderEpoch, Some(2..=4)),
+            (ApiKey::IncrementalAlterConfigs, Some(0..=1)),
+            (ApiKey::AlterConfigs, Some(0..=2)),
+            (ApiKey::DescribeProducers, Some(0..=0)),
+            (ApiKey::DescribeLogDirs, Some(1..=5)),
             (ApiKey::DescribeAcls, None),
             (ApiKey::ShareGroupDescribe, None),
         ] {

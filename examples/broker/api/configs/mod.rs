@@ -1,6 +1,5 @@
 //! The config APIs: topic configs, group configs, and the broker configs that are their defaults.
 
-pub(super) mod alter;
 pub(super) mod describe;
 pub(super) mod list;
 pub(super) mod preprocess;

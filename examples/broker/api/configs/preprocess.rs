@@ -1,28 +1,27 @@
 //! The resources of a config request that a broker in a cluster answers itself, before it forwards
 //! the others. Kafka: `ConfigAdminManager.preprocess`.
 
-use super::alter::{
-    ResourceResult, incremental_changes, incremental_response, legacy_changes, legacy_response,
-    result_of, with_uniqueness,
-};
 use crate::access::Requester;
 use crate::api_error::ApiError;
 use crate::config::dynamic_broker;
-use crate::config::resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use crate::config::resource::{ApplyChanges, BROKER, BROKER_LOGGER};
 use crate::metadata::Publisher;
-use crate::metadata::local::configs::{ResourceConfigChanges, check_changes, parse_change};
 use crate::tasks::block;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::access::{Operation, Resource};
+use kafka_coordination::wire::dispatch::{Context, alter_configs};
+use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use kafka_protocol::messages::{RequestKind, ResponseKind};
+use kafka_protocol::messages::{RequestHeader, RequestKind, ResponseKind};
+use kafka_protocol::protocol::StrBytes;
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
-const MAX_ERROR_MESSAGE_CHARS: usize = 200;
-
-/// The resources of a request, each with its error unless it is forwarded.
-pub(in crate::api) struct Preprocessed(Vec<ResourceResult>);
+/// The response to a request, in which the forwarded resources have no error yet.
+pub(in crate::api) struct Preprocessed {
+    response: ResponseKind,
+    forwarded: HashSet<(i8, StrBytes)>,
+}
 
 impl Preprocessed {
     /// Removes the resources that must not reach the controller from a request. `None` if there
@@ -30,71 +29,73 @@ impl Preprocessed {
     pub(in crate::api) fn new(
         publisher: &Publisher,
         requester: Requester<'_>,
+        header: &RequestHeader,
         request: &mut RequestKind,
     ) -> Option<Self> {
-        let resources = match request {
-            RequestKind::IncrementalAlterConfigs(it) => incremental_changes(it.clone()),
-            RequestKind::AlterConfigs(it) => legacy_changes(it.clone()),
-            _ => return None,
-        };
         let authorized =
             LazyCell::new(|| requester.authorize(Operation::AlterConfigs, Resource::Cluster));
-        let results = with_uniqueness(resources).map(|(resource, is_unique)| {
-            let result = is_unique.and_then(|()| check(publisher, &resource, || *authorized));
-            result_of(resource, result.map_err(truncate))
-        });
-        let preprocessed = Self(results.collect());
-        match request {
-            RequestKind::IncrementalAlterConfigs(it) => preprocessed.retain(&mut it.resources),
-            RequestKind::AlterConfigs(it) => preprocessed.retain(&mut it.resources),
-            _ => {}
-        }
-        let forwards_all = preprocessed.are_forwarded().all(|it| it);
-        (!forwards_all).then_some(preprocessed)
-    }
-
-    fn retain<T>(&self, resources: &mut Vec<T>) {
-        let mut are_forwarded = self.are_forwarded();
-        resources.retain(|_| are_forwarded.next() == Some(true));
-    }
-
-    fn are_forwarded(&self) -> impl Iterator<Item = bool> {
-        self.0.iter().map(|(_, code, _)| *code == ErrorCode::None.code())
+        let topics = publisher.cache.topics();
+        // It has no authorizer, since the controller authorizes what is forwarded.
+        let context = Context::new(header, requester.address, topics.image(), 0, 0);
+        let mut forwarded = HashSet::new();
+        let response = alter_configs(request, &context, |resource, _, apply| {
+            check(publisher, resource, apply, || *authorized)?;
+            forwarded.insert((resource.resource_type, resource.resource_name.clone()));
+            Ok(())
+        })?;
+        let is_local = |kind, name: &StrBytes| !forwarded.contains(&(kind, name.clone()));
+        let local_count = match request {
+            RequestKind::IncrementalAlterConfigs(request) => {
+                let resources = &mut request.resources;
+                resources.extract_if(.., |it| is_local(it.resource_type, &it.resource_name)).count()
+            }
+            RequestKind::AlterConfigs(request) => {
+                let resources = &mut request.resources;
+                resources.extract_if(.., |it| is_local(it.resource_type, &it.resource_name)).count()
+            }
+            _ => 0,
+        };
+        (local_count > 0).then_some(Self { response, forwarded })
     }
 
     pub(in crate::api) fn forwarded_count(&self) -> usize {
-        self.are_forwarded().filter(|it| *it).count()
+        self.forwarded.len()
     }
 
     /// Adds the controller's results, in the order of the request.
     pub(in crate::api) fn into_response(
-        self,
-        forwarded: Vec<AlterConfigsResourceResponse>,
+        mut self,
+        results: Vec<AlterConfigsResourceResponse>,
     ) -> ResponseKind {
-        let by_resource = forwarded
+        let by_resource = results
             .into_iter()
             .map(|it| ((it.resource_type, it.resource_name), (it.error_code, it.error_message)));
-        let mut answered: HashMap<_, _> = by_resource.collect();
-        let is_incremental = self.0.iter().any(|(resource, ..)| resource.is_incremental);
-        let results = self.0.into_iter().map(|(resource, code, message)| {
-            if code != ErrorCode::None.code() {
-                return (resource, code, message);
+        let mut results: HashMap<_, _> = by_resource.collect();
+        let mut fill_in =
+            |kind, name: &StrBytes, code: &mut i16, message: &mut Option<StrBytes>| {
+                let resource = (kind, name.clone());
+                if self.forwarded.contains(&resource) {
+                    let missing = (ErrorCode::UnknownServerError.code(), None);
+                    (*code, *message) = results.remove(&resource).unwrap_or(missing);
+                }
+            };
+        match &mut self.response {
+            ResponseKind::IncrementalAlterConfigs(response) => {
+                for it in &mut response.responses {
+                    let name = &it.resource_name;
+                    fill_in(it.resource_type, name, &mut it.error_code, &mut it.error_message);
+                }
             }
-            let answer = answered.remove(&(resource.kind, resource.name.clone()));
-            let (code, message) = answer.unwrap_or((ErrorCode::UnknownServerError.code(), None));
-            (resource, code, message)
-        });
-        if is_incremental {
-            incremental_response(results).into()
-        } else {
-            legacy_response(results).into()
+            ResponseKind::AlterConfigs(response) => {
+                for it in &mut response.responses {
+                    let name = &it.resource_name;
+                    fill_in(it.resource_type, name, &mut it.error_code, &mut it.error_message);
+                }
+            }
+            _ => {}
         }
+        self.response
     }
-}
-
-/// A message can quote a name or a value, and must still fit into a response.
-fn truncate(ApiError { code, message }: ApiError) -> ApiError {
-    ApiError::of(code, &format_args!("{message:.MAX_ERROR_MESSAGE_CHARS$}"))
 }
 
 fn invalid(reason: &str) -> ApiError {
@@ -104,22 +105,21 @@ fn invalid(reason: &str) -> ApiError {
 /// Checks that a resource may be forwarded. `authorize` checks `ALTER_CONFIGS` on the cluster.
 fn check(
     publisher: &Publisher,
-    resource: &ResourceConfigChanges,
+    resource: &AlterConfigsResource,
+    apply: ApplyChanges<'_>,
     authorize: impl Fn() -> Result<(), ErrorCode>,
 ) -> Result<(), ApiError> {
-    check_changes(resource).map_err(|reason| invalid(&reason))?;
-    match resource.kind {
-        TOPIC | GROUP | CLIENT_METRICS => Ok(()),
+    match resource.resource_type {
         // The reason can depend on the broker's configs, so only a client that may alter them gets it.
-        BROKER => validate(publisher, resource, &authorize)
+        BROKER => validate(publisher, resource, apply, &authorize)
             .map_err(|error| authorize().err().map_or(error, ApiError::from)),
         // The controller would take it for its own loggers, which need another permission.
-        BROKER_LOGGER if resource.is_incremental => {
+        BROKER_LOGGER => {
             authorize()?;
-            check_own_id(publisher, &resource.name)?;
+            check_own_id(publisher, &resource.resource_name)?;
             Err(ApiError::new(ErrorCode::InvalidConfig, "This broker has no loggers. Use RUST_LOG"))
         }
-        kind => Err(invalid(&format!("Unknown resource type {kind}"))),
+        _ => Ok(()),
     }
 }
 
@@ -138,23 +138,19 @@ fn check_own_id(publisher: &Publisher, name: &str) -> Result<(), ApiError> {
 /// the broker that it names can do that.
 fn validate(
     publisher: &Publisher,
-    resource: &ResourceConfigChanges,
+    resource: &AlterConfigsResource,
+    apply: ApplyChanges<'_>,
     authorize: impl Fn() -> Result<(), ErrorCode>,
 ) -> Result<(), ApiError> {
-    let name = &*resource.name;
+    let name = &*resource.resource_name;
     if !name.is_empty() {
         check_own_id(publisher, name)?;
     }
-    let changes = resource
-        .changes
-        .iter()
-        .map(|(name, operation, value)| Ok((&**name, parse_change(*operation, value.as_deref())?)));
-    let changes = changes.collect::<Result<Vec<_>, ApiError>>()?;
     let (topics, listeners) = (publisher.cache.topics(), &publisher.cache.node.listeners);
-    let mut configs =
-        dynamic_broker::validate(&publisher.defaults, topics.image(), name, &changes)?;
-    let written: BTreeSet<_> = changes.iter().map(|(name, _)| *name).collect();
-    configs.retain(|name, _| resource.is_incremental || written.contains(&**name));
+    let changes = &resource.configs;
+    let configs =
+        dynamic_broker::validate(&publisher.defaults, topics.image(), name, changes, apply)?;
+    let written: BTreeSet<_> = changes.iter().map(|it| it.name.as_str()).collect();
     if let Some(validation) =
         listeners.validation(topics.image(), name, configs, written.into_iter())
     {

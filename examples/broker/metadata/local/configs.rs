@@ -2,154 +2,72 @@
 
 use super::{LocalController, NODE_ID};
 use crate::api_error::ApiError;
-use crate::config::alter::AlterConfigOp;
 use crate::config::definitions::DEFINITIONS;
-use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
+use crate::config::resource::{ApplyChanges, BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{ConfigOverrides, TopicConfig, group};
-use kafka_coordination::log::ConfigDefinition;
-use kafka_coordination::{ErrorCode, TopicName};
-use kafka_protocol::protocol::StrBytes;
-use std::collections::HashSet;
+use kafka_coordination::ErrorCode;
+use kafka_coordination::wire::dispatch::{self, Context};
+use kafka_protocol::messages::{RequestKind, ResponseKind};
 
-/// The changes that a request makes to one resource.
-pub(crate) struct ResourceConfigChanges {
-    pub(crate) kind: i8,
-    pub(crate) name: StrBytes,
-    /// The name, operation and value of each altered config.
-    pub(crate) changes: Vec<(StrBytes, i8, Option<StrBytes>)>,
-    /// Whether the configs that the request omits are kept, as in `IncrementalAlterConfigs`.
-    pub(crate) is_incremental: bool,
-}
+impl LocalController {
+    /// Serves `IncrementalAlterConfigs` and `AlterConfigs`.
+    pub(crate) fn alter_configs(
+        &self,
+        request: &RequestKind,
+        context: &Context<'_>,
+    ) -> Option<ResponseKind> {
+        dispatch::alter_configs(request, context, |resource, validate_only, apply| {
+            let name = resource.resource_name.as_str();
+            let reason = match resource.resource_type {
+                TOPIC => return Ok(self.alter_topic(name, validate_only, apply)?),
+                GROUP => return Ok(self.alter_group(name, validate_only, apply)?),
+                BROKER => {
+                    check_broker(NODE_ID, name)?;
+                    let names: Vec<_> = resource.configs.iter().map(|it| &*it.name).collect();
+                    format!("Cannot update these configs dynamically: Set({})", names.join(", "))
+                }
+                other => format!("Unknown resource type {other}"),
+            };
+            Err((ErrorCode::InvalidRequest, reason))
+        })
+    }
 
-/// The ids of Kafka's `AlterConfigOp.OpType`.
-pub(crate) const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
-
-/// Changes the configs of one resource.
-pub(crate) fn alter(
-    local: &LocalController,
-    resource: &ResourceConfigChanges,
-    validate_only: bool,
-) -> Result<(), ApiError> {
-    let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
-    check_changes(resource).map_err(invalid)?;
-    let name = &*resource.name;
-    match resource.kind {
-        TOPIC => {}
-        GROUP if name.is_empty() => {
-            return Err(invalid("Default group resources are not allowed.".to_owned()));
+    fn alter_topic(
+        &self,
+        name: &str,
+        validate_only: bool,
+        apply: ApplyChanges<'_>,
+    ) -> Result<(), ApiError> {
+        let altered = |overrides: &ConfigOverrides| {
+            TopicConfig::new(self.defaults(), apply(overrides, DEFINITIONS)?)
+                .map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
+        };
+        match self.topics().by_name(name) {
+            Some(topic) if validate_only => altered(topic.config.overrides()).map(drop),
+            Some(_) => self.alter_topic_config(name, altered),
+            None => {
+                altered(&ConfigOverrides::new())?;
+                let message = format_args!("The topic '{name}' does not exist.");
+                Err(ApiError::of(ErrorCode::UnknownTopicOrPartition, &message))
+            }
         }
-        GROUP if validate_only => {
-            return altered_group_configs(
-                local,
-                resource,
-                &group_configs(local.topics().image(), name),
-            )
-            .map(drop);
+    }
+
+    fn alter_group(
+        &self,
+        name: &str,
+        validate_only: bool,
+        apply: ApplyChanges<'_>,
+    ) -> Result<(), ApiError> {
+        let altered = |overrides: &ConfigOverrides| {
+            let overrides = apply(overrides, group::DEFINITIONS)?;
+            group::validate(self.defaults(), &overrides)
+                .map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
+            Ok(overrides)
+        };
+        if validate_only {
+            return altered(&group_configs(self.topics().image(), name)).map(drop);
         }
-        GROUP => {
-            let alter =
-                |overrides: &ConfigOverrides| altered_group_configs(local, resource, overrides);
-            return local.alter_group_configs(name, alter);
-        }
-        BROKER => {
-            check_broker(NODE_ID, name)?;
-            let names: Vec<_> = resource.changes.iter().map(|(name, ..)| &**name).collect();
-            let names = names.join(", ");
-            return Err(invalid(format!("Cannot update these configs dynamically: Set({names})")));
-        }
-        other => return Err(invalid(format!("Unknown resource type {other}"))),
+        self.alter_group_configs(name, altered)
     }
-    if name.is_empty() {
-        return Err(invalid("Default topic resources are not allowed.".to_owned()));
-    }
-    TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
-    let topics = local.topics();
-    let topic = topics.by_name(name);
-    if validate_only || topic.is_none() {
-        let none = ConfigOverrides::new();
-        altered_topic_config(
-            local,
-            resource,
-            topic.map_or(&none, |topic| topic.config.overrides()),
-        )?;
-        return topic.map(drop).ok_or_else(|| {
-            let message = format_args!("The topic '{name}' does not exist.");
-            ApiError::of(ErrorCode::UnknownTopicOrPartition, &message)
-        });
-    }
-    local.alter_topic_config(name, |overrides| altered_topic_config(local, resource, overrides))
-}
-
-/// Rejects duplicate keys and missing values, for any type of resource.
-pub(crate) fn check_changes(resource: &ResourceConfigChanges) -> Result<(), String> {
-    let mut names = HashSet::new();
-    if !resource.changes.iter().all(|(name, ..)| names.insert(name)) {
-        return Err("Error due to duplicate config keys".to_owned());
-    }
-    let lacks_value = |(_, operation, value): &&(StrBytes, i8, Option<StrBytes>)| {
-        *operation != DELETE && value.is_none()
-    };
-    let names: Vec<_> =
-        resource.changes.iter().filter(lacks_value).map(|(name, ..)| &**name).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(format!("Null value not supported for : {}", names.join(", ")))
-}
-
-/// The configs of a topic after the changes.
-fn altered_topic_config(
-    local: &LocalController,
-    resource: &ResourceConfigChanges,
-    overrides: &ConfigOverrides,
-) -> Result<TopicConfig, ApiError> {
-    let overrides = apply_changes(local, DEFINITIONS, resource, overrides)?;
-    TopicConfig::new(local.defaults(), overrides)
-        .map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
-}
-
-/// The configs of a group after the changes.
-fn altered_group_configs(
-    local: &LocalController,
-    resource: &ResourceConfigChanges,
-    overrides: &ConfigOverrides,
-) -> Result<ConfigOverrides, ApiError> {
-    let overrides = apply_changes(local, group::DEFINITIONS, resource, overrides)?;
-    let validated = group::validate(local.defaults(), &overrides);
-    validated.map(|()| overrides).map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
-}
-
-/// Returns the overrides with the changes applied, without validating the values.
-fn apply_changes(
-    local: &LocalController,
-    definitions: &'static [ConfigDefinition],
-    resource: &ResourceConfigChanges,
-    overrides: &ConfigOverrides,
-) -> Result<ConfigOverrides, ApiError> {
-    let invalid = |reason: String| ApiError::of(ErrorCode::InvalidConfig, &reason);
-    let mut overrides =
-        if resource.is_incremental { overrides.clone() } else { ConfigOverrides::new() };
-    for (name, operation, value) in &resource.changes {
-        let change = parse_change(*operation, value.as_deref())?;
-        change.apply(definitions, local.defaults(), &mut overrides, name).map_err(invalid)?;
-    }
-    Ok(overrides)
-}
-
-/// Converts the operation and the value that a request has for one config.
-pub(crate) fn parse_change(operation: i8, value: Option<&str>) -> Result<AlterConfigOp, ApiError> {
-    let value = value.unwrap_or_default().to_owned();
-    Ok(match operation {
-        SET => AlterConfigOp::Set(value),
-        DELETE => AlterConfigOp::Delete,
-        APPEND => AlterConfigOp::Append(value),
-        SUBTRACT => AlterConfigOp::Subtract(value),
-        other => {
-            let message = format_args!("Unknown operations type {other}");
-            return Err(ApiError::of(ErrorCode::InvalidRequest, &message));
-        }
-    })
 }

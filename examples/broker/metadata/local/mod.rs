@@ -3,7 +3,7 @@
 //! It validates a change, stores it in `metadata.journal`, and then has the broker apply the
 //! records that Kafka's controller would write for it. The change is visible when the call returns.
 
-pub(crate) mod configs;
+mod configs;
 pub(crate) mod topics;
 
 use super::{Journal, Publisher};

@@ -134,3 +134,15 @@ fn a_retention_size_is_a_default_of_topics_only_with_its_flag() {
     assert_eq!(default(&[]), None);
     assert_eq!(default(&["--retention-bytes", "7"]).as_deref(), Some("7"));
 }
+
+#[test]
+fn topics_are_created_on_request_unless_the_flag_turns_that_off() {
+    let creates = |flags: &[&str]| {
+        let args = <crate::Args as clap::Parser>::try_parse_from(["diskless"].iter().chain(flags));
+        args.ok().map(|args| crate::config(&args, args.listen, 1).broker.auto_create_topics)
+    };
+    assert_eq!(creates(&[]), Some(true));
+    for (value, expected) in [("on", Some(true)), ("off", Some(false)), ("yes", None)] {
+        assert_eq!(creates(&["--auto-create", value]), expected);
+    }
+}

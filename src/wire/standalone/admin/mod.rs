@@ -4,9 +4,11 @@ mod configs;
 mod planned;
 mod planner;
 mod refusals;
+mod replicas;
 
 pub(super) use planned::PlannedTopics;
 pub(super) use refusals::{REFUSABLE_APIS, error_response};
+pub(super) use replicas::described_producers;
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -33,7 +35,7 @@ use crate::wire::dispatch::{
 use planner::{Plan, Planner};
 
 const API_VERSIONS: (ApiKey, RangeInclusive<i16>) = (ApiKey::ApiVersions, 0..=5);
-const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 7] = [
+const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 11] = [
     (ApiKey::Metadata, 0..=13),
     API_VERSIONS,
     (ApiKey::CreateTopics, 2..=7),
@@ -41,6 +43,10 @@ const ADMIN_APIS: [(ApiKey, RangeInclusive<i16>); 7] = [
     (ApiKey::DeleteRecords, 0..=2),
     (ApiKey::DescribeConfigs, 1..=4),
     (ApiKey::CreatePartitions, 0..=3),
+    (ApiKey::IncrementalAlterConfigs, 0..=1),
+    (ApiKey::AlterConfigs, 0..=2),
+    (ApiKey::DescribeProducers, 0..=0),
+    (ApiKey::DescribeLogDirs, 1..=5),
 ];
 const NOT_SERVED: Closed = Closed("the API or its version is not served");
 
@@ -167,7 +173,18 @@ impl Broker {
             RequestKind::DeleteRecords(request) => self.plan(client, header, |planner, context| {
                 planner.delete_records(request, context).into()
             }),
-            _ => return Err(NOT_SERVED),
+            RequestKind::DescribeProducers(request) => {
+                self.with_context(client, header, |it| self.describe_producers(request, it))
+            }
+            RequestKind::DescribeLogDirs(request) => {
+                let describe = |context: &Context<'_>| self.describe_log_dirs(&request, context);
+                (Position::default(), self.with_context(client, header, describe).into())
+            }
+            request => {
+                let (position, response) =
+                    self.plan(client, header, |planner, it| planner.alter_configs(&request, it));
+                (position, response.ok_or(NOT_SERVED)?)
+            }
         })
     }
 
@@ -184,12 +201,12 @@ impl Broker {
     }
 
     /// Serves a request that may change topics, and queues its changes.
-    fn plan(
+    fn plan<R>(
         &mut self,
         client: &Client,
         header: &RequestHeader,
-        respond: impl FnOnce(&mut Planner<'_>, &Context<'_>) -> ResponseKind,
-    ) -> (Position, ResponseKind) {
+        respond: impl FnOnce(&mut Planner<'_>, &Context<'_>) -> R,
+    ) -> (Position, R) {
         let mut planner = Planner::new(
             &mut self.planned,
             &self.logs,

@@ -3,11 +3,21 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 
+use crate::log::LogConfig;
 use crate::random::Random;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use crate::wire::standalone::journal::{Journal, Position};
 use crate::wire::standalone::logs::Logs;
 use crate::wire::standalone::{BrokerConfig, random_id};
+
+/// The configs of a topic after its last queued change.
+#[derive(Debug)]
+pub(in crate::wire::standalone) struct QueuedConfigs {
+    pub(super) configs: BTreeMap<String, String>,
+    pub(in crate::wire::standalone) log_config: LogConfig,
+    /// How many changes that set them are not stored yet, the topic's creation included.
+    changes: usize,
+}
 
 /// The topics as they are once all queued changes are stored. Admin requests are checked against these.
 /// Each call is O(log topics).
@@ -22,6 +32,7 @@ pub(in crate::wire::standalone) struct PlannedTopics {
     partition_count: usize,
     /// The log start offsets that are queued, by a request or by retention.
     start_offsets: BTreeMap<TopicIdPartition, i64>,
+    configs: BTreeMap<TopicId, QueuedConfigs>,
     /// The position after each change that a request has queued, until it is seen to be committed.
     queued_changes: VecDeque<Position>,
     issued_ids: u32,
@@ -119,6 +130,33 @@ impl PlannedTopics {
     ) {
         if self.queued_start_offset(partition) == Some(offset) {
             self.start_offsets.remove(&partition);
+        }
+    }
+
+    /// `None` if the stored configs of the topic are its last.
+    pub(in crate::wire::standalone) fn queued_configs(
+        &self,
+        id: TopicId,
+    ) -> Option<&QueuedConfigs> {
+        self.configs.get(&id)
+    }
+
+    pub(super) fn configs_queued(
+        &mut self,
+        id: TopicId,
+        configs: BTreeMap<String, String>,
+        log_config: LogConfig,
+    ) {
+        let changes = self.configs.get(&id).map_or(0, |it| it.changes) + 1;
+        self.configs.insert(id, QueuedConfigs { configs, log_config, changes });
+    }
+
+    pub(in crate::wire::standalone) fn configs_stored(&mut self, id: TopicId) {
+        let queued = self.configs.get_mut(&id);
+        debug_assert!(queued.is_some(), "each change of configs is planned before it is queued");
+        match queued {
+            Some(queued) if queued.changes > 1 => queued.changes -= 1,
+            _ => drop(self.configs.remove(&id)),
         }
     }
 

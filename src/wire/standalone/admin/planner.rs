@@ -5,23 +5,27 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::cell::Cell;
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, RequestKind, ResponseKind,
+};
 
 use super::PlannedTopics;
 use super::configs::static_default;
+use super::planned::QueuedConfigs;
 use crate::error_code::ErrorCode;
-use crate::log::ConfigDefinition;
+use crate::log::{ConfigDefinition, LogConfig, TopicConfig};
 use crate::metadata::MetadataImage as _;
 use crate::random::Random;
 use crate::topic::{TopicId, TopicIdPartition, TopicName, is_internal};
 use crate::wire::dispatch::{
-    ApiError, Context, MAX_NEW_PARTITIONS, TopicAdmin, delete_records, excessive_partitions,
-    prohibited_topic,
+    ApiError, ApplyChanges, Context, MAX_NEW_PARTITIONS, TOPIC, TopicAdmin, alter_configs,
+    delete_records, excessive_partitions, prohibited_topic,
 };
 use crate::wire::standalone::codec::check_compression;
+use crate::wire::standalone::config::as_pairs;
 use crate::wire::standalone::format::TopicChange;
 use crate::wire::standalone::journal::Journal;
 use crate::wire::standalone::logs::Logs;
@@ -33,6 +37,8 @@ const MAX_CONFIG_BYTES: usize = 2_048;
 /// While this many changes wait for the storage, a request can only delete topics. Clients that do not
 /// stay for their responses could otherwise queue any number.
 const MAX_QUEUED_CHANGES: usize = 10_000;
+/// How many topics one request may alter. Kafka allows it as many changed configs.
+const MAX_ALTERED_TOPICS: usize = 10_000;
 
 /// What a request leaves to do. [`PlannedTopics`] has its changes already, so all must be queued.
 #[must_use]
@@ -108,7 +114,8 @@ impl<'a> Planner<'a> {
             let (id, _) = self.find_topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let topic = self.logs.topics.0.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let log = &topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?.log;
-            let offset = topic.log_config.deletion_offset(offset, log.high_watermark())?;
+            let config = self.queued_configs(id).map_or(topic.log_config, |it| it.log_config);
+            let offset = config.deletion_offset(offset, log.high_watermark())?;
             let partition = TopicIdPartition::new(id, index);
             // The response follows the queued changes, so the log starts there by then.
             let queued = self.planned.queued_start_offset(partition);
@@ -123,6 +130,66 @@ impl<'a> Planner<'a> {
             self.changes.push(TopicChange::StartOffset { partition, offset });
             Ok(offset)
         })
+    }
+
+    /// Returns `None` for a request that alters no configs.
+    ///
+    /// Deviation: Kafka also alters the configs of brokers, loggers, groups and client metrics.
+    pub(super) fn alter_configs(
+        &mut self,
+        request: &RequestKind,
+        context: &Context<'_>,
+    ) -> Option<ResponseKind> {
+        let mut topics = 0;
+        alter_configs(request, context, |resource, validate_only, apply| {
+            if resource.resource_type != TOPIC {
+                let message = "This broker can only alter the configs of topics.";
+                return Err((ErrorCode::InvalidRequest, message.into()));
+            }
+            if topics == MAX_ALTERED_TOPICS {
+                let message = format!("One request may not alter more than {topics} topics.");
+                return Err((ErrorCode::PolicyViolation, message));
+            }
+            topics += 1;
+            self.alter_topic(&resource.resource_name, validate_only, apply)
+        })
+    }
+
+    fn alter_topic(
+        &mut self,
+        name: &str,
+        validate_only: bool,
+        apply: ApplyChanges<'_>,
+    ) -> Result<(), ApiError> {
+        let id = self.find_topic(name).map(|(id, _)| id);
+        let none = BTreeMap::new();
+        let current = id.and_then(|id| self.configs_of(id)).unwrap_or(&none);
+        let configs = apply(current, TopicConfig::DEFINITIONS)?;
+        TopicConfig::new(as_pairs(&configs), |it| self.default_config(it))
+            .map_err(|error| (error.code(), error.to_string()))?;
+        let id = id.ok_or_else(|| {
+            (ErrorCode::UnknownTopicOrPartition, format!("The topic '{name}' does not exist."))
+        })?;
+        // An imported topic may be above the limit, and must be able to get below it in steps.
+        let log_config = self.check_configs(&configs, size_bytes(current).max(MAX_CONFIG_BYTES))?;
+        if validate_only || configs == *current {
+            return Ok(());
+        }
+        self.check_queue()?;
+        self.planned.configs_queued(id, configs.clone(), log_config);
+        self.changes.push(TopicChange::Configs { id, configs });
+        Ok(())
+    }
+
+    fn configs_of(&self, id: TopicId) -> Option<&BTreeMap<String, String>> {
+        let queued = self.queued_configs(id).map(|it| &it.configs);
+        queued.or_else(|| Some(&self.logs.topics.0.get(&id)?.configs))
+    }
+
+    fn queued_configs(&self, id: TopicId) -> Option<&QueuedConfigs> {
+        let queued = self.planned.queued_configs(id);
+        self.note_lookup(queued.is_none());
+        queued
     }
 
     /// Makes the response wait, if what it has looked up is not what is stored.
@@ -156,15 +223,20 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn check_configs(&self, configs: &BTreeMap<String, String>) -> Result<(), ApiError> {
-        let bytes: usize = configs.iter().map(|(name, value)| name.len() + value.len()).sum();
-        if bytes > MAX_CONFIG_BYTES {
+    /// Checks what this broker requires beyond Kafka.
+    fn check_configs(
+        &self,
+        configs: &BTreeMap<String, String>,
+        max_bytes: usize,
+    ) -> Result<LogConfig, ApiError> {
+        if size_bytes(configs) > max_bytes {
             let message =
                 format!("The configs of a topic may not exceed {MAX_CONFIG_BYTES} bytes.");
             return Err((ErrorCode::PolicyViolation, message));
         }
-        check_compression(&self.logs.topic_config(configs))
-            .map_err(|it| (ErrorCode::InvalidConfig, it.into()))
+        let config = self.logs.topic_config(configs);
+        check_compression(&config).map_err(|it| (ErrorCode::InvalidConfig, it.into()))?;
+        Ok(config.log_config())
     }
 }
 
@@ -215,7 +287,7 @@ impl TopicAdmin for Planner<'_> {
         if is_internal(name) {
             return Err(prohibited_topic(name));
         }
-        self.check_configs(configs)?;
+        let log_config = self.check_configs(configs, MAX_CONFIG_BYTES)?;
         self.reserve(partitions.unsigned_abs() as usize, validate_only)?;
         let id = self.planned.new_id(self.random, self.logs.epoch);
         if validate_only {
@@ -223,6 +295,7 @@ impl TopicAdmin for Planner<'_> {
         }
         let name = TopicName::from(name);
         self.planned.insert(id, name.clone(), partitions);
+        self.planned.configs_queued(id, configs.clone(), log_config);
         self.changes.push(TopicChange::Create { id, name, partitions, configs: configs.clone() });
         Ok(id)
     }
@@ -252,6 +325,10 @@ impl TopicAdmin for Planner<'_> {
         self.changes.push(TopicChange::Delete { id });
         Ok(())
     }
+}
+
+fn size_bytes(configs: &BTreeMap<String, String>) -> usize {
+    configs.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 const fn unknown_topic() -> ApiError {
