@@ -267,7 +267,7 @@ impl MetadataImage for ClusterImage {
     }
 
     fn topic_by_id(&self, id: TopicId) -> Option<TopicView<'_>> {
-        self.topics.get(&id).map(|topic| TopicView::new(id, &topic.name, topic))
+        self.topics.get(&id).map(|topic| TopicView::sharing_name(id, &topic.name, topic))
     }
 
     fn topic_by_name(&self, name: &str) -> Option<TopicView<'_>> {

@@ -1,6 +1,6 @@
 //! The queries that state machines make of the cluster's metadata.
 
-use crate::topic::TopicId;
+use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -50,13 +50,23 @@ impl<R: AsRef<[i32]> + Sync> Partitions for Vec<R> {
 pub struct TopicView<'a> {
     id: TopicId,
     name: &'a str,
+    /// The same name, if the image can share it.
+    shared_name: Option<&'a TopicName>,
     partitions: &'a dyn Partitions,
 }
 
 impl<'a> TopicView<'a> {
     /// Creates a view of a topic.
     pub const fn new(id: TopicId, name: &'a str, partitions: &'a dyn Partitions) -> Self {
-        Self { id, name, partitions }
+        Self { id, name, shared_name: None, partitions }
+    }
+
+    pub(super) fn sharing_name(
+        id: TopicId,
+        name: &'a TopicName,
+        partitions: &'a dyn Partitions,
+    ) -> Self {
+        Self { id, name, shared_name: Some(name), partitions }
     }
 
     /// The topic's id.
@@ -67,6 +77,12 @@ impl<'a> TopicView<'a> {
     /// The topic's name.
     pub const fn name(self) -> &'a str {
         self.name
+    }
+
+    /// The topic's name as an owned value. It allocates, unless the image shares its own.
+    #[cfg_attr(not(feature = "wire"), allow(dead_code, reason = "only requests need it"))]
+    pub(crate) fn to_name(self) -> TopicName {
+        self.shared_name.map_or_else(|| self.name.into(), TopicName::clone)
     }
 
     /// The topic's partition count.

@@ -59,12 +59,12 @@ fn produce(version: i16, topics: u128, partitions: i32) -> u64 {
 fn a_produce_request_allocates_a_few_times_for_each_topic() {
     // The limit is the count of the example broker's own handler at commit `a37e4295`.
     for (topics, partitions, by_name, by_id, limit) in [
-        (1, 1, 5, 4, 7),
-        (1, 2, 6, 5, 7),
-        (2, 2, 10, 8, 10),
-        (1, 100, 11, 10, 22),
-        (10, 1, 35, 25, 42),
-        (10, 10, 39, 29, 85),
+        (1, 1, 4, 3, 7),
+        (1, 2, 5, 4, 7),
+        (2, 2, 8, 6, 10),
+        (1, 100, 10, 9, 22),
+        (10, 1, 25, 15, 42),
+        (10, 10, 29, 19, 85),
     ] {
         let counts = [12, 13].map(|version| produce(version, topics, partitions));
         assert_eq!(counts, [by_name, by_id], "{topics} topics of {partitions} partitions");

@@ -74,7 +74,7 @@ pub(super) enum AppendResult {
 /// What the response to a write waits for.
 #[derive(Debug)]
 pub(super) enum Wait {
-    HighWatermark(Box<CommitCall>),
+    HighWatermark(CommitCall),
     #[cfg(feature = "cluster")]
     Replication,
 }
@@ -358,8 +358,8 @@ impl PreparedAppend {
             // As in Kafka, only `acks=all` has a timeout. A producer with `acks=1` has no reason to
             // set one, and would store its records again after each.
             let timeout_ms = if self.call.acks == -1 { self.call.timeout_ms } else { i32::MAX };
-            let call = CommitCall { id, partition, appended: appended.clone(), timeout_ms };
-            Wait::HighWatermark(Box::new(call))
+            let appended = appended.clone();
+            Wait::HighWatermark(CommitCall { id, partition, appended, timeout_ms })
         });
         self.into_reply(log, wait)
     }

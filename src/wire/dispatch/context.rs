@@ -174,11 +174,7 @@ impl<'a> Context<'a> {
 
     /// The name of a topic. It allocates, unless a `ClusterImage` can share its own.
     pub(super) fn topic_name(&self, id: TopicId) -> Option<TopicName> {
-        #[cfg(feature = "cluster")]
-        if let Some(leaders) = self.leaders {
-            return crate::metadata::TopicNames::topic_name(leaders.image(), id);
-        }
-        self.image.topic_by_id(id).map(|topic| topic.name().into())
+        self.image.topic_by_id(id).map(TopicView::to_name)
     }
 
     pub(super) fn may_read(&self, topic: &str) -> bool {

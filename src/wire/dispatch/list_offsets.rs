@@ -18,7 +18,7 @@ use crate::leader_epoch::OffsetAndEpoch;
 #[cfg(feature = "share")]
 use crate::share_partition::ShareOffsetReset;
 use crate::time::Timestamp;
-use crate::topic::{TopicId, TopicName, TopicPartition};
+use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
 use crate::{
     broker::{ListOffsetsQuery, Replication},
@@ -229,8 +229,7 @@ impl Exchange<ListOffsetsResponse> {
         let (mut calls, mut responses) = (Vec::new(), Vec::new());
         for ListOffsetsTopic { name, partitions, .. } in topics {
             let authorization = context.authorize(Operation::Describe, Resource::Topic(&name));
-            let topic =
-                context.image.topic_by_name(&name).map(|it| (it, TopicName::from(it.name())));
+            let topic = context.image.topic_by_name(&name).map(|it| (it, it.to_name()));
             let partitions = mark_repeats(partitions).map(|(requested, is_repeated)| {
                 let ListOffsetsPartition { partition_index: index, timestamp, .. } = requested;
                 let topic =

@@ -26,7 +26,7 @@ use crate::codec::{BatchHeader, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicView;
 use crate::producer::{BatchSequence, TransactionSupport};
-use crate::topic::{TopicName, TopicPartition, is_internal};
+use crate::topic::{TopicPartition, is_internal};
 use crate::wire::str_bytes;
 use leaders::add_current_leaders;
 pub use order::ProduceOrder;
@@ -303,7 +303,7 @@ impl ProduceExchange {
                 Ok(_) if !(-1..=1).contains(&self.acks) => ErrorCode::InvalidRequiredAcks,
                 Ok(topic) if is_internal(topic.name()) => ErrorCode::InvalidTopicException,
                 Ok(topic) => {
-                    let name = name.get_or_insert_with(|| TopicName::from(topic.name()));
+                    let name = name.get_or_insert_with(|| topic.to_name());
                     let header = first_header(records.as_ref());
                     let has_producer = header.as_ref().and_then(BatchSequence::of_header).is_some();
                     let call = AppendCall {
@@ -488,7 +488,7 @@ impl ProduceExchange {
             None => self.finish(id.index, ErrorCode::None),
             Some(Wait::HighWatermark(call)) => {
                 self.set_state(call.id, State::Committing);
-                self.calls.push_back((call.id, Call::Commit(*call)));
+                self.calls.push_back((call.id, Call::Commit(call)));
             }
             #[cfg(feature = "cluster")]
             Some(Wait::Replication) => match self.current_write(id).and_then(|it| it.replicated) {
