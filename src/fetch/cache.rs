@@ -2,6 +2,7 @@
 //!
 //! A *detached* session has been removed, but its partitions are kept to finish its pending fetch.
 
+use alloc::boxed::Box;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -22,6 +23,9 @@ use crate::events::debug;
 use crate::metadata::TopicNames;
 use crate::random::Random;
 use crate::time::Monotonic;
+
+/// The size of the largest table that is kept for the next fetch without a session.
+const SPARE_TABLE_BYTES: usize = 16 << 10;
 
 /// All fetch sessions of a broker.
 ///
@@ -53,6 +57,8 @@ pub struct FetchCache {
     pub(super) mistakes: Mistakes,
     /// The changes that the current request makes to its session. Reused to avoid allocations.
     delta: TableDelta,
+    /// The table of a finished fetch without a session. The next such fetch reuses its memory.
+    spare_table: Option<Box<PartitionTable>>,
 }
 
 /// An empty cache with Kafka's default config.
@@ -75,6 +81,7 @@ impl FetchCache {
             stats: CacheStats::default(),
             mistakes: Mistakes::default(),
             delta: TableDelta::default(),
+            spare_table: None,
             config,
         }
     }
@@ -135,7 +142,12 @@ impl FetchCache {
         let session_key = self.sessions.find(request.metadata.session_id);
         if request.metadata.is_full() {
             let closed_table = session_key.and_then(|key| self.remove(key, RemovalReason::Closed));
-            return FetchContext::full(request, names, self.config.hash_seed, closed_table);
+            let seed = self.config.hash_seed;
+            if request.metadata.epoch == FetchMetadata::FINAL_EPOCH {
+                let table = closed_table.or_else(|| self.spare_table.take());
+                return FetchContext::sessionless(request, names, seed, table);
+            }
+            return FetchContext::full(request, names, seed, closed_table);
         }
         let Some((key, session)) = session_key.and_then(|it| Some((it, self.sessions.get(it)?)))
         else {
@@ -358,6 +370,9 @@ impl FetchCache {
             Uncached::Sessionless(table) => {
                 for read in reads {
                     read.set_included(table.entry(read.slot()).is_some());
+                }
+                if table.bytes() <= SPARE_TABLE_BYTES {
+                    self.spare_table = Some(table);
                 }
                 (ErrorCode::None, FetchMetadata::INVALID_SESSION_ID)
             }

@@ -93,17 +93,14 @@ impl FetchContext {
         Self { version, fetch: FetchState::Uncached(uncached) }
     }
 
-    /// Creates the context of a full request. `closed_table` is the table of the session that the
-    /// request closed. O(partitions in the request).
+    /// Creates the context of a request for a new session. `closed_table` is the table of the session
+    /// that the request closed. O(partitions in the request).
     pub(super) fn full(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
         seed: u64,
         closed_table: Option<Box<PartitionTable>>,
     ) -> Self {
-        if request.metadata.epoch == FetchMetadata::FINAL_EPOCH {
-            return Self::sessionless(request, names, seed, closed_table);
-        }
         let table = PartitionTable::of_request(request, names, seed, closed_table);
         let &FetchRequest { fetcher, profile, principal, .. } = request;
         Self::uncached(

@@ -171,8 +171,8 @@ impl PartitionTable {
     }
 
     /// Builds the table of a full request. A duplicate partition keeps its first position and its
-    /// last parameters. `closed_table` is the table of the session that the request closed:
-    /// its memory is reused.
+    /// last parameters. `closed_table` is a table that is no longer needed, such as that of the
+    /// session that the request closed: its memory is reused.
     pub(super) fn of_request(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,

@@ -138,6 +138,20 @@ fn the_allocation_counter_detects_allocations() {
 }
 
 #[test]
+fn a_fetch_without_a_session_reuses_the_memory_of_the_last_one_up_to_16_kib() {
+    let partitions = ten_partitions();
+    for (topic_count, is_reused) in [(1, true), (20, true), (30, false)] {
+        let topics: Vec<_> = (0..topic_count).map(|index| topic(index, &partitions)).collect();
+        let mut host = Host::new(CacheConfig::default());
+        let count = allocations_after(1, |_| {
+            host.serve_idle(&request(0, FetchMetadata::FINAL_EPOCH, &topics));
+            assert_eq!(host.reads.iter().filter(|it| it.is_included()).count(), 10 * topic_count);
+        });
+        assert_eq!(count == 0, is_reused, "{count} allocations for {topic_count} topics");
+    }
+}
+
+#[test]
 fn an_idle_fetch_allocates_nothing() {
     for tracking in TRACKING_MODES {
         for partitions in [10, 10_000] {

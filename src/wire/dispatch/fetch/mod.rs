@@ -12,6 +12,7 @@ pub use sizes::AvailableBytes;
 
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::mem;
 use kafka_protocol::messages::FetchRequest;
 
 use super::{Context, Operation, Resource};
@@ -254,8 +255,8 @@ impl FetchExchange {
             first_pass: 0,
             first_rejected: 0,
             pass: 0,
-            partitions: Vec::new(),
-            reads: Vec::new(),
+            partitions: mem::take(&mut sessions.spare_partitions),
+            reads: mem::take(&mut sessions.spare_reads),
             buffers: Vec::new(),
             record_bytes: 0,
             next_index: 0,

@@ -101,6 +101,7 @@ impl FetchExchange {
                 response.endpoint(leader_id, host, port.into(), rack);
             }
         }
+        sessions.keep_lists(self.partitions, self.reads);
         FetchOutcome {
             request: self.request,
             kind: if top_level.error == ErrorCode::None { kind } else { ContextKind::Error },

@@ -7,12 +7,15 @@ use super::FetchExchange;
 use super::read::PartitionState;
 #[cfg(feature = "cluster")]
 use crate::broker::PartitionChange;
-use crate::fetch::{Change, FetchCache};
+use crate::fetch::{Change, FetchCache, PartitionRead};
 use crate::request_id::RequestId;
 use crate::topic::{TopicId, TopicName, TopicPartition};
 
 const FIRST_REQUEST: RequestId = RequestId(0);
 const LAST_REQUEST: RequestId = RequestId(u64::MAX);
+/// For how many partitions the lists of a finished fetch may have room, to be used again. Any fetch may
+/// get them, and keeps them while it waits.
+const MAX_SPARE_PARTITIONS: usize = 16;
 
 /// What the fetches of a broker share: the [`FetchCache`], and the fetches that wait for records
 /// (Kafka's fetch purgatory). A host has one instance, behind one lock.
@@ -40,6 +43,9 @@ pub struct FetchSessions {
     woken: BTreeSet<RequestId>,
     /// The number of passes that have begun.
     passes: u64,
+    /// Empty. The next fetch takes their capacity.
+    pub(super) spare_partitions: Vec<PartitionState>,
+    pub(super) spare_reads: Vec<PartitionRead>,
 }
 
 /// The keys of a waiting fetch. The cache reports the changes of a session with change tracking,
@@ -141,6 +147,20 @@ impl FetchSessions {
     /// would.
     pub(super) fn wake_session(&mut self, session_id: i32) {
         self.woken.extend(waiting_in(&self.by_session, session_id));
+    }
+
+    /// Keeps the lists of a finished fetch for the next one, unless they are large.
+    pub(super) fn keep_lists(
+        &mut self,
+        mut partitions: Vec<PartitionState>,
+        mut reads: Vec<PartitionRead>,
+    ) {
+        if partitions.capacity() <= MAX_SPARE_PARTITIONS {
+            partitions.clear();
+            reads.clear();
+            self.spare_partitions = partitions;
+            self.spare_reads = reads;
+        }
     }
 
     /// Returns an id that no other pass has.
