@@ -37,6 +37,8 @@ pub(crate) use record_batch::{
     MAGIC_POSITION, MIN_BATCH_LENGTH_V0, MIN_BATCH_LENGTH_V2, split_first_batch,
 };
 pub use record_batch::{Record, RecordBatch, RecordBatchError, Records};
+#[cfg(feature = "wire")]
+pub(crate) use writer::extend_with_uvarint;
 pub(crate) use writer::{
     FixedWriter, MAX_STRING_LEN, check_string_len, put_bytes, put_compact_bytes, put_compact_count,
     put_compact_string, put_count, put_string, put_tagged_field, put_tagged_field_with,

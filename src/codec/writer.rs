@@ -21,18 +21,19 @@ fn saturated_length(length: usize) -> u32 {
 pub(crate) fn put_uvarint(value: u32, out: &mut Vec<u8>) {
     // Fast path: nearly every varint is one byte.
     let [low_byte, ..] = value.to_le_bytes();
-    if value < 0x80 { out.push(low_byte) } else { put_multibyte_uvarint(value, out) }
+    if value < 0x80 { out.push(low_byte) } else { extend_with_uvarint(value, out) }
 }
 
-fn put_multibyte_uvarint(mut value: u32, out: &mut Vec<u8>) {
+/// Like [`put_uvarint`], for any buffer.
+pub(crate) fn extend_with_uvarint(mut value: u32, out: &mut impl Extend<u8>) {
     loop {
         let [low_byte, ..] = value.to_le_bytes();
         value >>= 7;
         if value == 0 {
-            out.push(low_byte & 0x7f);
+            out.extend([low_byte & 0x7f]);
             return;
         }
-        out.push(low_byte | 0x80);
+        out.extend([low_byte | 0x80]);
     }
 }
 

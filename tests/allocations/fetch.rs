@@ -2,6 +2,7 @@
 //! its response.
 
 use crate::allocations;
+use allocation_counter::measure;
 use bytes::Bytes;
 use core::sync::atomic::{AtomicU64, Ordering};
 use kafka_coordination::broker::PartitionLog;
@@ -142,28 +143,36 @@ fn an_idle_fetch_costs_the_same_for_10_and_for_10_000_partitions() {
 }
 
 #[test]
-fn a_fetch_allocates_no_more_than_in_a_broker_with_its_own_read_pass() {
-    // Whether there is a session, the listed partitions, their offset, and what the example broker
-    // allocated at versions 12 and 18 when it called `FetchCache` and `wire::fetch` itself.
+fn a_fetch_allocates_a_few_times_and_not_for_each_partition() {
+    // Whether there is a session, the listed partitions, their offset, and the allocations at versions
+    // 12 and 18.
     let cases = [
-        (false, 1, 0, [25, 24]),
-        (false, 10, 0, [71, 69]),
-        (false, 10, 1, [38, 36]),
-        (true, 0, 1, [6, 6]),
-        (true, 1, 0, [20, 20]),
-        (true, 10, 0, [66, 65]),
+        (false, 1, 0, [11, 9]),
+        (false, 10, 0, [16, 14]),
+        (false, 10, 1, [13, 11]),
+        (true, 0, 1, [3, 3]),
+        (true, 1, 0, [10, 9]),
+        (true, 10, 0, [15, 14]),
     ];
-    for (has_session, listed, offset, limits) in cases {
-        for (version, limit) in [12, 18].into_iter().zip(limits) {
+    let counted = cases.map(|(has_session, listed, offset, _)| {
+        let allocations = [12, 18].map(|version| {
             let mut broker = Broker::new(version, 10);
             if has_session {
                 broker.open_session();
             }
             let cost = broker.steady_fetch(listed, offset, 0);
             assert_eq!(cost.reads, listed as u64);
-            // That broker allocates once for the frame, and once for each read of its storage.
-            let of_host = 1 + if offset == 0 { cost.reads } else { 0 };
-            assert!(cost.allocations + of_host <= limit, "{cost:?}, {limit} at version {version}");
-        }
-    }
+            cost.allocations
+        });
+        (has_session, listed, offset, allocations)
+    });
+    assert_eq!(counted, cases);
+}
+
+#[test]
+fn a_large_fetch_without_a_session_leaves_no_memory_behind() {
+    let mut broker = Broker::new(18, 1_000);
+    // The first clone of a buffer allocates.
+    drop(broker.batch.clone());
+    assert_eq!(measure(|| _ = broker.fetch(1_000, 0, 0)).bytes_current, 0);
 }

@@ -146,14 +146,14 @@ fn a_produce_takes_a_fixed_number_of_allocations() {
     let cost = Clients::new().steady_produce(1, RECORDS);
     // The write and the response.
     assert_eq!((cost.outputs, cost.authorizations), (2, 1));
-    assert_within(cost, 28, 5_200);
+    assert_within(cost, 26, 5_100);
 }
 
 #[test]
 fn pipelined_produces_share_the_allocations_of_their_write() {
     let cost = Clients::new().steady_produce(5, RECORDS);
     assert_eq!(cost.outputs, 1 + 5);
-    assert_within(cost, 85, 18_500);
+    assert_within(cost, 75, 18_400);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_fetch_takes_a_fixed_number_of_allocations() {
     let cost = Clients::new().steady_fetch(RECORDS);
     // The read and the response.
     assert_eq!(cost.outputs, 2);
-    assert_within(cost, 26, 4_500);
+    assert_within(cost, 21, 3_100);
 }
 
 #[test]

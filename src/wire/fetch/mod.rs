@@ -107,8 +107,6 @@ pub use response::{
     ResponseBuilder, answered_topics, error_response, partition_result, response_head,
 };
 pub(super) use vectored::encode_response_vectored;
-#[cfg(feature = "share")]
-pub(super) use vectored::splice_records;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FetchSender`")]

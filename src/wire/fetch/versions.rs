@@ -1,5 +1,6 @@
 //! The first `Fetch` version with each feature that the conversions depend on.
 
+pub(super) const LOG_START_OFFSET_VERSION: i16 = 5;
 pub(super) const SESSIONS_VERSION: i16 = 7;
 pub(super) const PREFERRED_REPLICA_VERSION: i16 = 11;
 /// Tagged fields, and `last_fetched_epoch`.

@@ -22,6 +22,7 @@ use self::messages::{REQUESTS, RESPONSES};
 use self::schema::{Layout, Message};
 use super::WireError;
 use super::encode::malformed;
+#[cfg(feature = "share")]
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt::Display;
@@ -152,6 +153,7 @@ fn check_whole_response(
 }
 
 /// The range of each byte string in the body of an encoded response, with its length prefix.
+#[cfg(feature = "share")]
 pub(super) fn byte_fields_of_response(
     bytes: &[u8],
     api_key: i16,

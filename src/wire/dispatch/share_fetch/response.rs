@@ -11,13 +11,14 @@ use kafka_protocol::messages::{
     ApiKey, ResponseKind, ShareAcknowledgeResponse, ShareFetchResponse,
 };
 
+use crate::codec::put_compact_count;
 use crate::error_code::ErrorCode;
 use crate::share_partition::{PartitionResult, Response};
 use crate::topic::{TopicId, TopicIdPartition};
 use crate::wire::dispatch::Context;
-use crate::wire::fetch::splice_records;
+use crate::wire::encode::malformed;
 use crate::wire::fields::LockTimeoutField as _;
-use crate::wire::{Preamble, WireError, encode_response, str_bytes};
+use crate::wire::{Preamble, WireError, encode_response, str_bytes, validation};
 
 /// The size of the fixed fields of a response, or of a partition with its topic, at most.
 const FIXED_FIELDS_BYTES: usize = 50;
@@ -102,8 +103,7 @@ impl ShareOutcome {
         let response = self.response(context, throttle_time_ms, |_| Bytes::new());
         encode_response(request, &response, &mut encoded)?;
         let with_records = self.0.partitions.values().filter(|_| self.0.is_fetch);
-        let records: Vec<_> = with_records.map(|it| it.records.as_slice()).collect();
-        splice_records(request, encoded, true, records.into_iter())
+        splice_records(request, encoded, with_records.map(|it| it.records.as_slice()))
     }
 
     /// Returns the response with its records, for a host that encodes all responses in one way.
@@ -200,4 +200,32 @@ impl ShareOutcome {
             .with_node_endpoints(endpoints!(leaders, share_acknowledge_response::NodeEndpoint))
             .with_responses(topics.collect())
     }
+}
+
+/// Puts `records` into an encoded response. They have an entry for each of its byte strings.
+fn splice_records<'a>(
+    Preamble { api_key, api_version: version, .. }: Preamble,
+    encoded: BytesMut,
+    records: impl Iterator<Item = &'a [Bytes]>,
+) -> Result<Vec<Bytes>, WireError> {
+    let fields = validation::byte_fields_of_response(&encoded, api_key, version)?;
+    let encoded = encoded.freeze();
+    let (mut buffers, mut position) = (Vec::new(), 0);
+    let mut length = Vec::new();
+    for (field, records) in fields.into_iter().zip(records) {
+        let size: usize = records.iter().map(Bytes::len).sum();
+        if size == 0 {
+            continue;
+        }
+        if size >= i32::MAX as usize {
+            return Err(malformed(api_key, version)("the records of a partition are too long"));
+        }
+        length.clear();
+        put_compact_count(Some(size), &mut length);
+        buffers.push([&encoded.slice(position..field.start)[..], &length].concat().into());
+        buffers.extend_from_slice(records);
+        position = field.end;
+    }
+    buffers.push(encoded.slice(position..));
+    Ok(buffers)
 }

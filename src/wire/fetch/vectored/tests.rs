@@ -2,17 +2,16 @@
 
 use super::encode_response_vectored;
 use crate::wire::{Preamble, WireError, decode_fetch_response};
-use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
-    PartitionData, SnapshotId,
+    PartitionData,
 };
 use kafka_protocol::messages::{FetchResponse, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, StrBytes};
-use proptest::collection::{btree_map, vec};
+use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -41,34 +40,22 @@ fn string() -> impl Strategy<Value = StrBytes> {
     prop_oneof![0_usize..4, 124_usize..130].prop_map(|length| "s".repeat(length).into())
 }
 
-fn tags(version: i16) -> impl Strategy<Value = BTreeMap<i32, Bytes>> {
-    field(version >= 12, btree_map(3..300, bytes(), 1..3))
-}
-
 fn partition(version: i16) -> impl Strategy<Value = PartitionData> {
-    let with_tags = || (any::<i32>(), any::<i64>(), tags(version));
-    let aborted = (any::<[i64; 2]>(), tags(version)).prop_map(|([id, offset], tags)| {
-        let aborted = AbortedTransaction::default().with_producer_id(id.into());
-        aborted.with_first_offset(offset).with_unknown_tagged_fields(tags)
+    let aborted = any::<[i64; 2]>().prop_map(|[id, offset]| {
+        AbortedTransaction::default().with_producer_id(id.into()).with_first_offset(offset)
     });
-    let diverging = with_tags().prop_map(|(epoch, offset, tags)| {
-        let diverging = EpochEndOffset::default().with_epoch(epoch);
-        diverging.with_end_offset(offset).with_unknown_tagged_fields(tags)
+    // -1 is the default of these fields.
+    let number = || prop_oneof![Just(-1), any::<i32>()];
+    let diverging = (number(), number()).prop_map(|(epoch, offset)| {
+        EpochEndOffset::default().with_epoch(epoch).with_end_offset(offset.into())
     });
-    let leader = (any::<[i32; 2]>(), tags(version)).prop_map(|([id, epoch], tags)| {
-        let leader = LeaderIdAndEpoch::default().with_leader_id(id.into());
-        leader.with_leader_epoch(epoch).with_unknown_tagged_fields(tags)
+    let leader = (number(), number()).prop_map(|(id, epoch)| {
+        LeaderIdAndEpoch::default().with_leader_id(id.into()).with_leader_epoch(epoch)
     });
-    let snapshot = with_tags().prop_map(|(epoch, offset, tags)| {
-        let snapshot = SnapshotId::default().with_epoch(epoch);
-        snapshot.with_end_offset(offset).with_unknown_tagged_fields(tags)
-    });
-    let is_flexible = version >= 12;
-    let tagged =
-        (field(is_flexible, diverging), field(is_flexible, leader), field(is_flexible, snapshot));
+    let tagged = (field(version >= 12, diverging), field(version >= 12, leader));
     let numbers = (any::<[i32; 2]>(), any::<i16>(), any::<[i64; 3]>());
-    (numbers, option::of(vec(aborted, 0..3)), option::of(bytes()), tagged, tags(version)).prop_map(
-        move |(([index, replica], error, offsets), aborted, records, tagged, tags)| {
+    (numbers, option::of(vec(aborted, 0..3)), tagged).prop_map(
+        move |(([index, replica], error, offsets), aborted, tagged)| {
             PartitionData::default()
                 .with_partition_index(index)
                 .with_error_code(error)
@@ -77,43 +64,36 @@ fn partition(version: i16) -> impl Strategy<Value = PartitionData> {
                 .with_log_start_offset(if version >= 5 { offsets[2] } else { -1 })
                 .with_aborted_transactions(aborted)
                 .with_preferred_read_replica(if version >= 11 { replica } else { -1 }.into())
-                .with_records(records)
                 .with_diverging_epoch(tagged.0)
                 .with_current_leader(tagged.1)
-                .with_snapshot_id(tagged.2)
-                .with_unknown_tagged_fields(tags)
         },
     )
 }
 
+/// Draws all fields that a `FetchExchange` sets. It has no snapshot ids and no unknown tagged fields.
 fn response(version: i16) -> impl Strategy<Value = FetchResponse> {
     let (name, id) = (field(version <= 12, string()), field(version >= 13, any::<u128>()));
-    let topic = (name, id, vec(partition(version), 0..4), tags(version)).prop_map(
-        |(name, id, partitions, tags)| {
-            FetchableTopicResponse::default()
-                .with_topic(name.into())
-                .with_topic_id(Uuid::from_u128(id))
-                .with_partitions(partitions)
-                .with_unknown_tagged_fields(tags)
-        },
-    );
-    let endpoint = (any::<[i32; 2]>(), string(), option::of(string()), tags(version)).prop_map(
-        |([id, port], host, rack, tags)| {
+    let topic = (name, id, vec(partition(version), 0..4)).prop_map(|(name, id, partitions)| {
+        FetchableTopicResponse::default()
+            .with_topic(name.into())
+            .with_topic_id(Uuid::from_u128(id))
+            .with_partitions(partitions)
+    });
+    let endpoint =
+        (any::<[i32; 2]>(), string(), option::of(string())).prop_map(|([id, port], host, rack)| {
             let endpoint = NodeEndpoint::default().with_node_id(id.into()).with_host(host);
-            endpoint.with_port(port).with_rack(rack).with_unknown_tagged_fields(tags)
-        },
-    );
+            endpoint.with_port(port).with_rack(rack)
+        });
     let (session, endpoints) =
         (field(version >= 7, any::<(i16, i32)>()), field(version >= 16, vec(endpoint, 1..3)));
-    (any::<i32>(), session, vec(topic, 0..4), endpoints, tags(version)).prop_map(
-        |(throttle_time_ms, (error, session_id), topics, endpoints, tags)| {
+    (any::<i32>(), session, vec(topic, 0..4), endpoints).prop_map(
+        |(throttle_time_ms, (error, session_id), topics, endpoints)| {
             FetchResponse::default()
                 .with_throttle_time_ms(throttle_time_ms)
                 .with_error_code(error)
                 .with_session_id(session_id)
                 .with_responses(topics)
                 .with_node_endpoints(endpoints)
-                .with_unknown_tagged_fields(tags)
         },
     )
 }
@@ -141,9 +121,7 @@ proptest! {
         }
         let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
         for (partition, records) in partitions.zip(&records) {
-            if records.iter().any(|it| !it.is_empty()) {
-                partition.records = Some(records.concat().into());
-            }
+            partition.records = Some(records.concat().into());
         }
         let mut expected = BytesMut::new();
         let header = ResponseHeader::default().with_correlation_id(5);
