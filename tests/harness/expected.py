@@ -338,6 +338,9 @@ PROVOKED_BY_CLIENTS = {
     ],
     "refusals-diskless": [*FAILED_PUTS, r'a limit of the broker is reached limit="queued_bytes_max"'],
     "host-exactly-once-restart-kafka-clients": LOST_CONNECTIONS,
+    "test-broker-faults": LOST_CONNECTIONS,
+    # The wrong password.
+    "test-broker-login": [r"\n\S+\.SaslAuthenticationException: Authentication failed: Invalid username or password"],
 }
 
 # The scenarios that run on both `examples/exactly_once.rs` and `examples/diskless`.

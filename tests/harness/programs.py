@@ -43,6 +43,8 @@ def build(example, features="wire"):
     # As a package, it does without the dependencies of the other examples.
     option, name = ("--package", f"kafka-coordination-{example}") if example == "diskless" else ("--example", example)
     command = ["cargo", "build", "--locked", "--release", option, name, "--features", features, "--message-format=json"]
+    if example == "test_broker":
+        command += ["--package", "kafka-coordination-test-broker"]
     built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if built.returncode != 0:
         sys.exit(f"the example {example} cannot be built")

@@ -17,6 +17,7 @@ import exactly_once
 import expected
 import groups
 import hosts
+import in_process
 import killed
 import large_batches
 import operator_tools
@@ -174,6 +175,10 @@ def in_memory(run_scenario, commands, record, program):
     if is_example:
         for example in standalone.EXAMPLES:
             on_standalone(run_scenario, commands, example)
+    if is_example and JAVA in kinds:
+        run_scenario("test-broker-faults", in_process.faults, start=in_process.TestBroker)
+        login = in_process.USER, in_process.PASSWORD
+        run_scenario("test-broker-login", in_process.login, flags=login, start=in_process.TestBroker)
 
 
 def on_standalone(run_scenario: Callable[..., None], kinds: Collection[Kind], example: str) -> None:

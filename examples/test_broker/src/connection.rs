@@ -1,0 +1,160 @@
+//! The sockets: a thread for each listener, and one for each connection.
+
+use crate::fault::Action;
+use crate::host::Server;
+use crate::login::Login;
+use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::standalone::{Broker, CallError, ConnectionId, Output};
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// Kafka's `socket.request.max.bytes`.
+const MAX_REQUEST_BYTES: u32 = 100 << 20;
+/// The pause after an error of `accept` or `connect`, such as a lack of file descriptors.
+const BACKOFF: Duration = Duration::from_millis(10);
+
+/// Dropping any clone closes the connection, and wakes the thread that reads or writes it.
+#[derive(Clone)]
+pub(crate) struct Socket(Arc<TcpStream>);
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        // This fails if it is closed already.
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+pub(crate) struct Listener {
+    pub(crate) address: SocketAddr,
+    /// Keeps the port until [`join`](Self::join) has connected, even if the thread ends before.
+    socket: Arc<TcpListener>,
+    thread: JoinHandle<()>,
+}
+
+impl Listener {
+    pub(crate) fn start(
+        server: &Arc<Server>,
+        socket: TcpListener,
+        advertised: (String, u16),
+    ) -> Self {
+        let address = socket.local_addr().expect("the test broker has no address");
+        let socket = Arc::new(socket);
+        let (server, accepting) = (Arc::clone(server), Arc::clone(&socket));
+        let thread = thread::spawn(move || accept(&server, &accepting, &advertised));
+        Self { address, socket, thread }
+    }
+
+    /// Waits for its threads, once the server is shut down.
+    pub(crate) fn join(self) -> thread::Result<()> {
+        let ip: IpAddr = match self.address.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        };
+        // Only a connection wakes a thread in `accept`.
+        while !self.thread.is_finished() && TcpStream::connect((ip, self.address.port())).is_err() {
+            thread::sleep(BACKOFF);
+        }
+        drop(self.socket);
+        self.thread.join()
+    }
+}
+
+fn accept(server: &Server, listener: &TcpListener, advertised: &(String, u16)) {
+    thread::scope(|scope| {
+        let mut threads: Vec<thread::ScopedJoinHandle<'_, _>> = Vec::new();
+        while !server.lock().is_shut_down {
+            let Ok((socket, peer)) = listener.accept() else {
+                thread::sleep(BACKOFF);
+                continue;
+            };
+            threads.retain(|thread| !thread.is_finished());
+            let socket = Socket(Arc::new(socket));
+            threads.push(scope.spawn(move || serve(server, socket, peer.ip(), advertised)));
+        }
+        // The scope waits only for the threads' functions, and not for their exit.
+        for thread in threads {
+            thread.join().expect("a connection's thread has panicked");
+        }
+    });
+}
+
+fn serve(server: &Server, socket: Socket, peer: IpAddr, (name, port): &(String, u16)) {
+    let opened = server.call(|host| {
+        socket.0.set_nodelay(true).ok()?;
+        let id = host.with_broker(|broker| broker.connect(peer))?;
+        host.with_broker(|broker| broker.set_advertised_address(id, name, *port))?;
+        Some((id, host.add_client(id, Some(socket.clone()))))
+    });
+    let Some((id, outputs)) = opened else { return };
+    let mut connection = Connection { server, id, socket, outputs, login: Login::Handshake };
+    while connection.exchange().is_some() && connection.login != Login::Failed {}
+    server.call(|host| host.disconnect(id));
+}
+
+/// It reads a request only after the response to the one before, so no fault can change their order.
+/// Its methods return `None` if the connection has to end.
+struct Connection<'a> {
+    server: &'a Server,
+    id: ConnectionId,
+    socket: Socket,
+    outputs: mpsc::Receiver<Output>,
+    login: Login,
+}
+
+impl Connection<'_> {
+    fn exchange(&mut self) -> Option<()> {
+        let id = self.id;
+        let frame = self.read_frame()?;
+        let action = self.server.lock().fault_for(id, &frame);
+        if let Some(Action::Delay(duration)) = action {
+            self.server.delay(id, duration);
+        }
+        match action {
+            Some(Action::LoseRequest) => return None,
+            Some(Action::Fail(error)) => self.call(|broker| broker.refuse(id, frame, error))?,
+            _ => self.call(|broker| broker.receive(id, frame))?,
+        }
+        let response = self.await_response()?;
+        if action == Some(Action::LoseResponse) {
+            return None;
+        }
+        (&*self.socket.0).write_all(&response.concat()).ok()?;
+        self.call(|broker| broker.sent(id))
+    }
+
+    fn read_frame(&self) -> Option<Bytes> {
+        let mut socket = &*self.socket.0;
+        let mut length = [0; 4];
+        socket.read_exact(&mut length).ok()?;
+        let length = Some(u32::from_be_bytes(length)).filter(|it| *it <= MAX_REQUEST_BYTES)?;
+        // Memory is taken only for the bytes that have come.
+        let mut frame = Vec::new();
+        socket.take(length.into()).read_to_end(&mut frame).ok()?;
+        (frame.len() == length as usize).then(|| frame.into())
+    }
+
+    fn await_response(&mut self) -> Option<Vec<Bytes>> {
+        let id = self.id;
+        loop {
+            match self.outputs.recv().ok()? {
+                Output::Send { response, .. } => return Some(response),
+                Output::Request { frame, .. } => {
+                    let response = self.login.respond(frame, &self.server.users)?;
+                    if self.login == Login::Complete {
+                        self.call(|broker| broker.set_authorizer(id, |_, _| true))?;
+                    }
+                    self.call(|broker| broker.respond(id, response))?;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn call(&self, call: impl FnOnce(&mut Broker) -> Result<(), CallError>) -> Option<()> {
+        self.server.call(|host| host.with_broker(call))
+    }
+}
