@@ -114,11 +114,11 @@
 //! `DeleteRecords`, `DescribeConfigs`, `IncrementalAlterConfigs`, `AlterConfigs`, `DescribeProducers` and
 //! `DescribeLogDirs`. Without the feature `codecs`, a compressed batch gets `UNSUPPORTED_COMPRESSION_TYPE`.
 //!
-//! Any other request closes its connection, with a warning. The broker lacks `DescribeCluster`,
-//! `DescribeTopicPartitions`, `ListConfigResources` and `AlterReplicaLogDirs`. It also lacks the APIs of SASL,
-//! ACLs, SCRAM, delegation tokens, quotas, client metrics, reassignments, elections, features, the quorum,
-//! streams groups and share groups. The coordinators' logs are no topics, so no client can read
-//! `__consumer_offsets`.
+//! Any other request closes its connection, with a warning, unless the host serves it. The broker lacks
+//! `DescribeCluster`, `DescribeTopicPartitions`, `ListConfigResources` and `AlterReplicaLogDirs`. It also
+//! lacks the APIs of SASL, ACLs, SCRAM, delegation tokens, quotas, client metrics, reassignments, elections,
+//! features, the quorum, streams groups and share groups. The coordinators' logs are no topics, so no client
+//! can read `__consumer_offsets`.
 //!
 //! Only the configs of topics can be altered. They are validated, stored and described. These are applied:
 //! `retention.ms`, `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator).
