@@ -30,7 +30,8 @@
 //! use kafka_coordination::producer::{BatchHeader, ProducerConfig, encode_records};
 //! use kafka_coordination::{Timestamp, TopicPartition};
 //!
-//! let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
+//! let partition = TopicPartition::new("orders", 0);
+//! let mut log = PartitionLog::new(partition, ProducerConfig::recommended());
 //! log.set_leader_epoch(Some(0));
 //! let mut stored = Vec::new();
 //!

@@ -35,15 +35,16 @@
 //!     let mut reads = Vec::new();
 //!     for partition in cache.visit(&context) {
 //!         // The log returns all records from the fetch offset on. Each has 100 bytes.
-//!         let records = u32::try_from(high_watermark - partition.params.fetch_offset).unwrap_or(0);
+//!         let records = high_watermark - partition.params.fetch_offset;
 //!         let read = PartitionRead::new(partition.slot, high_watermark, 0);
-//!         reads.push(read.with_records(records * 100));
+//!         reads.push(read.with_records(u32::try_from(records * 100).unwrap_or(0)));
 //!     }
 //!     let response = cache.finish(context, &mut reads, &mut random, now);
 //!     let included = reads.iter().filter(|read| read.is_included());
 //!     (response.session_id, included.map(|read| read.records_size()).collect::<Vec<_>>())
 //! };
-//! let at = |offset| [PartitionRequest { partition: 0, params: FetchParams::new(offset, 1 << 20) }];
+//! let params = |offset| FetchParams::new(offset, 1 << 20);
+//! let at = |offset| [PartitionRequest { partition: 0, params: params(offset) }];
 //!
 //! // A consumer starts a session with one partition, and gets five records.
 //! let topics = [RequestTopic { id: orders, name: "", partitions: &at(0) }];

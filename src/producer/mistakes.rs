@@ -53,6 +53,8 @@ impl Mistakes {
     pub(super) fn expect_replay(&mut self) {
         self.is_restored = false;
         self.has_first_push = Flag::default();
+        // Another marker may take that offset.
+        self.unconfirmed_since = None;
     }
 }
 

@@ -27,7 +27,7 @@
 //!         return Ok(original.first_offset());
 //!     }
 //!     if let Err(code) = written {
-//!         // If the result is `TooManyRefusals`, a host closes the connection in place of a response.
+//!         // For `TooManyRefusals`, a host closes the connection in place of a response.
 //!         return Err(states.refuse(&batch, code, now).code());
 //!     }
 //!     append.commit(now);

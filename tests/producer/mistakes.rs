@@ -205,6 +205,18 @@ fn each_transaction_has_its_own_minute_to_be_confirmed() {
 }
 
 #[test]
+fn a_marker_at_the_offset_of_a_truncated_one_has_its_own_minute_too() {
+    let mut log = log_with_marker();
+    log.complete_transactions();
+    assert!(log.states.truncate_fully(0).is_empty());
+    log.now = 60_000;
+    without_host_mistakes(|| {
+        log.append_from_client(&transactional(data_batch(1, 0, 0, 0, 0)));
+        log.append_marker(TransactionVersion::V0, &marker(1, 0, MarkerKind::Commit, 0, 1));
+    });
+}
+
+#[test]
 fn a_high_watermark_that_is_never_reported_is_named_when_it_passes_a_marker() {
     let mut log = log_with_marker();
     log.complete_transactions();

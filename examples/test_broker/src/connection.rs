@@ -109,10 +109,7 @@ impl Connection<'_> {
     fn exchange(&mut self) -> Option<()> {
         let id = self.id;
         let frame = self.read_frame()?;
-        let action = self.server.lock().fault_for(id, &frame);
-        if let Some(Action::Delay(duration)) = action {
-            self.server.delay(id, duration);
-        }
+        let action = self.server.begin_request(id, &frame);
         match action {
             Some(Action::LoseRequest) => return None,
             Some(Action::Fail(error)) => self.call(|broker| broker.refuse(id, frame, error))?,

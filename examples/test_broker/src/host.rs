@@ -73,13 +73,18 @@ impl Server {
         response.concat()
     }
 
-    /// Waits on the broker's clock, unless the connection ends first.
-    pub(crate) fn delay(&self, connection: ConnectionId, duration: Duration) {
+    /// Returns the fault of a request. A delay waits on the broker's clock, unless the connection ends first.
+    pub(crate) fn begin_request(&self, connection: ConnectionId, frame: &Bytes) -> Option<Action> {
         let mut host = self.lock();
-        let deadline = host.clock.monotonic().saturating_add(millis(duration));
-        while host.clock.monotonic() <= deadline && host.clients.contains_key(&connection) {
-            host = self.wait(host, deadline);
+        let action = host.fault_for(connection, frame);
+        // The delay starts under the same lock, or a test that has seen the request could move the clock first.
+        if let Some(Action::Delay(duration)) = action {
+            let deadline = host.clock.monotonic().saturating_add(millis(duration));
+            while host.clock.monotonic() <= deadline && host.clients.contains_key(&connection) {
+                host = self.wait(host, deadline);
+            }
         }
+        action
     }
 
     pub(crate) fn run_timer(&self) {
@@ -181,7 +186,7 @@ impl Host {
     }
 
     /// Counts a request that has arrived, and returns its fault.
-    pub(crate) fn fault_for(&mut self, connection: ConnectionId, frame: &Bytes) -> Option<Action> {
+    fn fault_for(&mut self, connection: ConnectionId, frame: &Bytes) -> Option<Action> {
         // A request that was on its way during a restart must not use up a fault.
         self.clients.get(&connection)?;
         let api_key = i16::from_be_bytes(*frame.first_chunk()?);

@@ -22,6 +22,7 @@ pub use kafka_coordination::wire::standalone::BrokerConfig;
 
 use connection::Listener;
 use host::Server;
+use kafka_coordination::fetch::ChangeTracking;
 use kafka_coordination::wire::bytes::{Buf as _, Bytes, BytesMut};
 use kafka_coordination::wire::encode_request;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -86,7 +87,8 @@ impl Builder {
 /// A Kafka broker of one node, which keeps its data in memory.
 ///
 /// Dropping it closes its connections and joins its threads. The drop panics if a [`Fault`] has not
-/// fired, or if one of the threads has panicked, unless the test is panicking already.
+/// fired, if the [storage fails](Self::fail_storage) and has failed no request, or if one of the threads
+/// has panicked. It does not if the test is panicking already.
 #[must_use = "the broker stops when it is dropped"]
 pub struct TestBroker {
     server: Arc<Server>,
@@ -108,7 +110,7 @@ impl TestBroker {
     ///   heartbeat every 100 ms, and the broker assigns partitions at once.
     /// - Retention is applied every 100 ms.
     /// - Any replication factor is accepted, and idle connections stay open.
-    /// - Regular expressions are served.
+    /// - Regular expressions are served, and each fetch reads all partitions of its session.
     ///
     /// # Panics
     /// If no port is free.
@@ -123,6 +125,8 @@ impl TestBroker {
             .with_consumer_assignment_interval_ms(0, (0, 15_000));
         config.retention_check_interval_ms = 100;
         config.ignores_replication_factor = true;
+        // Else a fault for a fetch would miss the partitions that have not changed.
+        config.fetch_sessions = config.fetch_sessions.with_change_tracking(ChangeTracking::Off);
         // Else a moved clock would close all connections.
         config.connection_idle_ms = i64::MAX;
         Builder { socket, config, users: Users::new() }
@@ -225,7 +229,7 @@ impl TestBroker {
     /// transactions, retention and [delays](Fault::delay).
     ///
     /// A step that is longer than a group's session timeout removes its live members too, which then
-    /// join again.
+    /// join again. After a step of over five seconds, the broker's log warns of a late poll.
     ///
     /// The clocks of the clients do not move, so the records that they send afterwards look old, and
     /// retention may delete them at once. To avoid that, give the topic the config

@@ -41,9 +41,6 @@ class Turns:
     def values(self, topic: str) -> list[int]:
         return sorted(value for _, _, value in self.load.read(topic))
 
-    def last_values(self) -> list[int]:
-        return sorted({key: value for _, key, value in self.load.read("compacted")}.values())
-
     def write(self) -> None:
         self.number += 1
         load, new = self.load, f"of-turn-{self.number}"

@@ -2,7 +2,9 @@
 
 use crate::client::{Client, all_topics, creation, wait_until};
 use kafka_coordination_test_broker::kafka_protocol::messages::{
-    CreateTopicsRequest, FindCoordinatorRequest, MetadataRequest, RequestKind,
+    CreateTopicsRequest, FetchRequest, FindCoordinatorRequest, MetadataRequest, RequestKind,
+    TopicName,
+    fetch_request::{FetchPartition, FetchTopic},
 };
 use kafka_coordination_test_broker::{ApiKey, ErrorCode, Fault, TestBroker};
 use std::time::{Duration, Instant};
@@ -61,6 +63,26 @@ fn a_delayed_request_holds_up_only_its_connection_until_the_clock_moves() {
     broker.advance_clock(DAY);
     assert_eq!(client.receive::<CreateTopicsRequest>(4).unwrap().topics[0].error_code, 0);
     assert_eq!(client.receive::<MetadataRequest>(4).unwrap().topics.len(), 1);
+}
+
+#[test]
+fn a_fetch_fails_also_if_its_session_has_no_changed_partition() {
+    let broker = TestBroker::start();
+    broker.create_topic("orders", 1);
+    let mut client = Client::new(broker.address());
+    let topic = FetchTopic::default().with_topic(TopicName("orders".into()));
+    let topics = vec![topic.with_partitions(vec![FetchPartition::default()])];
+    let full = FetchRequest::default().with_session_epoch(0).with_topics(topics);
+    let session_id = client.call(12, &full).unwrap().session_id;
+    let incremental =
+        |epoch| FetchRequest::default().with_session_id(session_id).with_session_epoch(epoch);
+    assert_eq!(client.call(12, &incremental(1)).unwrap().responses, []);
+
+    broker.inject(Fault::fail(ApiKey::Fetch, ErrorCode::NotLeaderOrFollower));
+    let response = client.call(12, &incremental(2)).unwrap();
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let codes: Vec<_> = partitions.map(|partition| partition.error_code).collect();
+    assert_eq!(codes, [ErrorCode::NotLeaderOrFollower.code()]);
 }
 
 #[test]
