@@ -177,7 +177,8 @@ fn a_client_is_served_after_its_login_with_the_rights_of_that_login() {
 
 #[test]
 fn a_request_before_the_login_closes_the_connection_though_the_login_ends_before_the_poll() {
-    let early_requests: [fn(&mut Host, ConnectionId) -> Result<(), CallError>; 4] = [
+    type Request = fn(&mut Host, ConnectionId) -> Result<(), CallError>;
+    let early_requests: [Request; 4] = [
         |host, it| host.broker.receive(it, frame(PRODUCE, 9, produce("orders", 0, batch(&["a"])))),
         |host, it| host.broker.receive(it, frame(12, 9, metadata("new"))),
         |host, it| host.broker.receive(it, Bytes::from_static(b"\0\x12")),

@@ -40,7 +40,7 @@ fn a_request_that_the_storage_never_completes_is_reported_with_its_name() {
     let client = writing.connect();
     writing.send(client, PRODUCE, produce("orders", 0, batch(&["a"])).with_acks(1));
 
-    for (mut host, name) in [(loading, "checkpoints/"), (writing, "journal/")] {
+    for (host, name) in [(&mut loading, "checkpoints/"), (&mut writing, "journal/")] {
         assert_eq!(warnings(|| host.advance(29_999)), [""; 0]);
         assert_one(&warnings(|| host.advance(1)), &[name, "Broker::complete", "age_ms=30000"]);
         assert_eq!(warnings(|| host.advance(60_000)).len(), 6);
