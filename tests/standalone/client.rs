@@ -98,11 +98,11 @@ pub(crate) fn fetched(response: &FetchResponse) -> Result<Vec<String>, ErrorCode
     }
 }
 
-/// The offsets and values that a consumer with `read_committed` returns.
-pub(crate) fn committed_records(partition: &PartitionData) -> Vec<(i64, String)> {
+/// The batches whose records a consumer with `read_committed` returns.
+pub(crate) fn committed_batches(partition: &PartitionData) -> Vec<RecordBatch<'_>> {
     let mut aborted = partition.aborted_transactions.clone().unwrap_or_default();
     let mut aborting = BTreeSet::new();
-    let mut records = Vec::new();
+    let mut committed = Vec::new();
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
         let header = batch.header();
         let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
@@ -110,10 +110,16 @@ pub(crate) fn committed_records(partition: &PartitionData) -> Vec<(i64, String)>
         if header.is_control {
             aborting.remove(&header.producer_id);
         } else if !(header.is_transactional && aborting.contains(&header.producer_id)) {
-            records.extend((header.base_offset..).zip(values(&batch)));
+            committed.push(batch);
         }
     }
-    records
+    committed
+}
+
+/// The offsets and values that a consumer with `read_committed` returns.
+pub(crate) fn committed_records(partition: &PartitionData) -> Vec<(i64, String)> {
+    let batches = committed_batches(partition).into_iter();
+    batches.flat_map(|batch| (batch.header().base_offset..).zip(values(&batch))).collect()
 }
 
 /// The offset after the batches of a partition, if it has any.

@@ -1,88 +1,253 @@
-//! Clients, and results of the storage in any order, with disconnects, crashes and takeovers.
+//! Clients, and results of the storage in any order, with disconnects, kills, pauses and takeovers.
 //!
-//! Two idempotent producers write to `input`. A transactional processor copies that to `output`, which
-//! a consumer reads. An admin creates, changes and deletes a third topic. The test judges what they report.
+//! The [`ledger`] judges each response. At random requests to the storage, and at the end, the [`audit`]
+//! compares it with a second broker on a copy of the store.
 //!
-//! `STORAGE_SEED` repeats one run, and `STORAGE_SEEDS` sets their number.
+//! `STORAGE_SEED` repeats one run and prints its events, and `STORAGE_SEEDS` sets the number of runs.
 
-mod clients;
+mod audit;
+mod client;
+mod ledger;
 mod link;
+mod pipeline;
+mod producers;
+mod store;
+mod traffic;
 mod world;
 
+use crate::client::error;
 use crate::dice::Dice;
-use crate::host::{Host, config};
-use crate::idempotent_producer::{IdempotentProducer, Library};
+use crate::events::events;
+use crate::host::{Host, START_MS, Store, config};
 use crate::seed::storage_seeds;
-use clients::{PARTITIONS, RECORDS};
+use client::Client;
 use kafka_coordination::wire::standalone::BrokerConfig;
+use ledger::{Ledger, Policy};
 use link::Link;
+use producers::{DeliveryTimeout, PARTITIONS, Pipelined};
 use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Waker};
-use world::World;
+use store::FaultyStore;
+use world::{Faults, World};
 
-const FAULTY_TICKS: usize = 1_500;
-/// Without faults, the clients need a few thousand.
-const MAX_TICKS: usize = 100_000;
+/// For how long a run has faults.
+const FAULTY_MS: i64 = 15_000;
+/// Without faults, the clients need less than a minute.
+const MAX_MS: i64 = 1_000_000;
 
-/// Each limit is small enough to be reached.
-fn small_config(dice: &Dice, clients: usize) -> BrokerConfig {
+type Task<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+/// The rare steps and states that a run has had.
+type Reached = BTreeSet<String>;
+
+/// The config of one start. Each limit is small enough to be reached.
+fn small_config(dice: &Dice) -> BrokerConfig {
     let mut config = config();
-    config.connections_max = clients;
     config.connection_idle_ms = 3_000;
     config.pipelined_requests_max = dice.pick(&[1, 3, 16]);
     config.response_bytes_max = dice.pick(&[300, 2_000, 100_000]);
-    config.queued_bytes_max = dice.pick(&[1, 300, 100_000]);
-    config.write_bytes_max = dice.pick(&[1, 300, 100_000]);
+    config.queued_bytes_max = dice.pick(&[1, 300, 100_000, 100_000]);
+    config.write_bytes_max = dice.pick(&[1, 300, 100_000, 100_000]);
     config.writes_in_flight_max = dice.pick(&[1, 3, 16]);
     config.write_interval_ms = dice.pick(&[0, 25]);
+    config.fence_check_interval_ms = dice.pick(&[None, None, Some(500)]);
     config.checkpoint_writes = dice.pick(&[1, 2, 10]);
-    config.retention_check_interval_ms = 200;
+    config.retention_check_interval_ms = dice.pick(&[100, 200, 700]);
     config
 }
 
-fn run(seed: u64) {
-    let dice = &Dice::new(seed);
-    let links = <[Link; 5]>::default();
-    let producers = [Library::Librdkafka, Library::Java]
-        .map(|library| RefCell::new(IdempotentProducer::new(library, PARTITIONS)));
-    let consumed = RefCell::default();
-    let mut clients: Vec<Pin<Box<dyn Future<Output = ()>>>> = vec![
-        Box::pin(clients::produce(&links[0], dice, 0, &producers[0])),
-        Box::pin(clients::produce(&links[1], dice, 1, &producers[1])),
-        Box::pin(clients::process(&links[2], dice)),
-        Box::pin(clients::consume(&links[3], dice, &consumed)),
-        Box::pin(clients::administer(&links[4], dice)),
-    ];
-    let mut world = World::new(small_config(dice, links.len()), dice, &links);
+/// Polls the clients once in each tick, until all have ended.
+fn run_clients(world: &mut World<'_>, mut tasks: Vec<Task<'_>>) {
     let context = &mut Context::from_waker(Waker::noop());
-    for tick in 0..MAX_TICKS {
-        clients.retain_mut(|client| client.as_mut().poll(context).is_pending());
-        if clients.is_empty() {
-            break;
+    loop {
+        tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
+        if tasks.is_empty() {
+            return;
         }
-        world.tick(tick < FAULTY_TICKS);
+        assert!(world.now_ms() < MAX_MS, "{} clients make no progress", tasks.len());
+        world.tick();
     }
-    assert_eq!(clients.len(), 0, "some clients make no progress");
+}
 
-    let mut host = Host::open(config(), world.finish()).unwrap();
+/// All clients, through all faults.
+fn run_workload(seed: u64) -> (Reached, FaultyStore) {
+    let dice = &Dice::new(seed);
+    let mut ledger = Ledger::new(START_MS);
+    let is_upgrade = dice.one_in(5);
+    let is_wide = dice.one_in(12);
+    let objects = if is_upgrade { audit::adopt_released_store(&mut ledger) } else { Store::new() };
+    let topics = [
+        ledger.add_topic("input", 2, Policy::Keep),
+        ledger.add_topic("busy", 2, Policy::RetentionMs(dice.pick(&[300, 1_500]))),
+        ledger.add_topic("trickle", 2, Policy::Keep),
+        ledger.add_topic("table", 2, Policy::Compact),
+        ledger.add_topic("output", 2, Policy::Keep),
+    ];
+    let ledger = &RefCell::new(ledger);
+    let links = <[Link; 13]>::default();
+    let mut clients = links.iter().map(|link| Client { link, dice, ledger });
+    let mut client = || clients.next().unwrap();
+
+    let mut producers = [0, 1].map(|number| Pipelined::new(number, dice.pick(&[1, -1])));
+    let mut consumed = <[Vec<String>; PARTITIONS]>::default();
+    let admin = client();
+    let mut tasks: Vec<Task<'_>> = vec![
+        Box::pin(async move {
+            for topic in topics {
+                admin.send_create(topic).await;
+            }
+            traffic::administer(admin).await;
+        }),
+        Box::pin(pipeline::process(client())),
+        Box::pin(pipeline::consume(client(), &mut consumed)),
+        Box::pin(traffic::write_busy(client(), 0)),
+        Box::pin(traffic::write_busy(client(), 1)),
+        Box::pin(traffic::write_trickle(client())),
+        Box::pin(traffic::write_table(client())),
+        Box::pin(traffic::transact(client())),
+        Box::pin(traffic::write_scratch(client())),
+        Box::pin(traffic::sample(client())),
+    ];
+    for producer in &mut producers {
+        let timeout = DeliveryTimeout::Seconds(MAX_MS / 1_000);
+        tasks.push(Box::pin(producer.write(
+            client(),
+            topics[0],
+            (pipeline::BATCHES, 100),
+            timeout,
+        )));
+    }
+    if is_wide {
+        tasks.push(Box::pin(traffic::write_wide(client())));
+    }
+    let mut world = World::new(small_config, Faults::All, dice, &links, ledger, objects);
+    run_clients(&mut world, tasks);
+    let (mut reached, store) = world.finish();
+
+    let mut host = Host::open(config(), store.objects.clone()).unwrap();
     for (partition, index) in (0..).zip(0..PARTITIONS) {
         let input = host.read_committed("input", partition);
-        for (number, producer) in producers.iter().enumerate() {
-            let own = input.iter().filter_map(|it| it.strip_prefix(&format!("{number}: ")));
-            let stored: Vec<_> = own.map(|it| it.parse().unwrap()).collect();
-            producer.borrow().check(index, &stored).unwrap();
+        for producer in &producers {
+            producer.check(index, &input);
         }
         assert_eq!(host.read_committed("output", partition), input);
-        assert_eq!(consumed.borrow()[index], input);
-        assert_eq!(host.stored_offset("processor", "input", partition), RECORDS);
+        assert_eq!(consumed[index], input);
+        let position = host.stored_offset("processor", "input", partition);
+        assert_eq!(position.try_into(), Ok(pipeline::RECORDS));
     }
-    assert_eq!(host.broker.stats().partitions, 2 * PARTITIONS);
+    audit::check_shrinking(&store, &ledger.borrow());
+    reached.extend(is_upgrade.then(|| "upgrade".into()));
+    reached.extend(ledger.borrow().outcomes.iter().map(|it| format!("{it:?}")));
+    (reached, store)
+}
+
+/// Six producers fill the small queue of one broker, from before their topic exists. Some give batches
+/// up. The broker keeps what it remembers of them, also while its store fails.
+fn run_overload(seed: u64) -> Reached {
+    let dice = &Dice::new(seed);
+    let mut ledger = Ledger::new(START_MS);
+    let topic = ledger.add_topic("input", 2, Policy::Keep);
+    let ledger = &RefCell::new(ledger);
+    let links = <[Link; 7]>::default();
+    let mut clients = links.iter().map(|link| Client { link, dice, ledger });
+    let mut producers: Vec<_> = (0..6).map(|number| Pipelined::new(number, -1)).collect();
+    let admin = clients.next().unwrap();
+    let mut tasks: Vec<Task<'_>> = vec![Box::pin(async move {
+        admin.link.sleep(1_000).await;
+        admin.send_create(topic).await;
+    })];
+    for (producer, client) in producers.iter_mut().zip(clients) {
+        tasks.push(Box::pin(async move {
+            let patient = DeliveryTimeout::Seconds(MAX_MS / 1_000);
+            let timeout = if dice.one_in(5) { DeliveryTimeout::Short } else { patient };
+            producer.write(client, topic, (8, 5), timeout).await;
+            client.link.sleep(FAULTY_MS - client.link.now_ms.get()).await;
+            // Java's default, which is the shorter one.
+            producer.write(client, topic, (2, 5), DeliveryTimeout::Seconds(120)).await;
+        }));
+    }
+    let config = |dice: &Dice| {
+        let mut config = small_config(dice);
+        config.queued_bytes_max = dice.pick(&[200, 600]);
+        config.pipelined_requests_max = 16;
+        config
+    };
+    let mut world = World::new(config, Faults::SpareBroker, dice, &links, ledger, Store::new());
+    run_clients(&mut world, tasks);
+
+    let mut host = Host::open(crate::host::config(), world.finish().1.objects).unwrap();
+    for (partition, index) in (0..).zip(0..PARTITIONS) {
+        let values = host.read_committed("input", partition);
+        for producer in &producers {
+            producer.check(index, &values);
+        }
+    }
+    let errors = producers.iter().flat_map(|it| &it.errors);
+    let mut reached: Reached = errors.map(|it| format!("{:?}", error(*it))).collect();
+    // A full queue makes a producer wait, and a write is repeated until it is stored. So both show as a
+    // timeout at most.
+    assert!(!reached.contains("NotEnoughReplicas"));
+    reached.extend(producers.iter().any(|it| it.model.new_epochs() > 0).then(|| "NewEpoch".into()));
+    reached
+}
+
+/// Runs `count` seeds by default. None may make the crate log an error, or a mistake of its host.
+fn run_seeds(count: u64, run: impl Fn(u64) -> Reached, expected: &[&str]) {
+    let seeds = storage_seeds(count);
+    let is_replay = seeds.end - seeds.start == 1;
+    let mut reached = BTreeMap::<_, u64>::new();
+    for seed in seeds.clone() {
+        let mut result = None;
+        let events = events(|| result = catch_unwind(AssertUnwindSafe(|| run(seed))).ok());
+        if is_replay {
+            println!("{}", events.join("\n"));
+        }
+        let Some(states) = result else { panic!("STORAGE_SEED={seed}") };
+        let mistake =
+            events.iter().find(|it| it.starts_with("ERROR") || it.contains(" host_must="));
+        assert_eq!(mistake, None, "STORAGE_SEED={seed}");
+        for state in states {
+            *reached.entry(state).or_default() += 1;
+        }
+    }
+    println!("the seeds that have reached each state: {reached:?}");
+    // A few fresh seeds may miss one.
+    if seeds == (0..count) || seeds.count() >= 200 {
+        let missed: Vec<_> = expected.iter().filter(|it| !reached.contains_key(**it)).collect();
+        assert!(missed.is_empty(), "no seed has reached {missed:?}");
+    }
 }
 
 #[test]
 fn what_clients_report_is_what_is_stored() {
-    for seed in storage_seeds(10) {
-        assert!(std::panic::catch_unwind(|| run(seed)).is_ok(), "STORAGE_SEED={seed}");
-    }
+    let expected = [
+        "Aborted",
+        "Committed",
+        "audit",
+        "audit with damage",
+        "task in steps",
+        "clock set ahead",
+        "clock set back",
+        "damage",
+        "kill at a request",
+        "outage",
+        "paused owner",
+        "paused starter",
+        "upgrade",
+    ];
+    run_seeds(30, |seed| run_workload(seed).0, &expected);
+}
+
+#[test]
+fn a_record_that_a_producer_under_load_reports_as_delivered_is_stored_once_and_in_order() {
+    let expected = ["NetworkException", "NewEpoch", "RequestTimedOut", "UnknownTopicOrPartition"];
+    run_seeds(10, run_overload, &expected);
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let seed = storage_seeds(1).start;
+    assert!(run_workload(seed) == run_workload(seed), "STORAGE_SEED={seed}");
 }

@@ -3,23 +3,40 @@
 //! A client connects only to the newest broker that has been ready, as under a lease. It stays with a
 //! fenced broker until that connection ends.
 
+use super::audit::{REDUNDANT_FOLDERS, audit, audit_damaged};
+use super::ledger::Ledger;
 use super::link::Link;
+use super::store::{FaultyStore, damage};
+use super::{FAULTY_MS, Reached};
 use crate::dice::Dice;
-use crate::host::{MAX_IDLE_STEPS, START_MS, Store, execute};
+use crate::host::{MAX_IDLE_STEPS, START_MS, Store};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::standalone::{
     Broker, BrokerConfig, BrokerError, CallError, ConnectionId, Output, StorageId, StorageRequest,
     StorageResponse,
 };
 use kafka_coordination::{Clock, ManualClock, SeededRandom, Timestamp};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
 const TICK_MS: i64 = 10;
 /// The longest delay of the storage, before and again after a request takes effect.
 const STALL_MS: u32 = 1_500;
+/// The longest pause of a broker. Another can meanwhile take several checkpoints.
+const PAUSE_MS: u32 = 5_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Faults {
+    /// Those of the connections and the storage. One broker runs throughout.
+    SpareBroker,
+    All,
+}
 
 struct Node {
     broker: Broker,
+    pipelined_requests_max: usize,
+    /// It is not polled before this time.
+    resumes_ms: i64,
     is_ready: bool,
     /// Whether it has had a call since its last poll.
     needs_poll: bool,
@@ -43,10 +60,15 @@ struct Operation {
 }
 
 pub(super) struct World<'a> {
-    config: BrokerConfig,
+    /// Returns the config of a start.
+    config: fn(&Dice) -> BrokerConfig,
+    faults: Faults,
     dice: &'a Dice,
+    ledger: &'a RefCell<Ledger>,
+    reached: Reached,
     clock: ManualClock,
-    has_faults: bool,
+    /// At one in how many requests to the storage something happens to its broker.
+    interruptions: u32,
     /// By the order of their starts.
     nodes: BTreeMap<usize, Node>,
     started: usize,
@@ -55,31 +77,44 @@ pub(super) struct World<'a> {
     links: &'a [Link],
     /// That of each link.
     connections: Vec<Option<Connection>>,
-    store: Store,
+    store: FaultyStore,
     operations: Vec<Operation>,
+    /// All requests to the storage fail before this time.
+    outage_end_ms: i64,
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(config: BrokerConfig, dice: &'a Dice, links: &'a [Link]) -> Self {
+    pub(super) fn new(
+        config: fn(&Dice) -> BrokerConfig,
+        faults: Faults,
+        dice: &'a Dice,
+        links: &'a [Link],
+        ledger: &'a RefCell<Ledger>,
+        objects: Store,
+    ) -> Self {
         Self {
             config,
+            faults,
             dice,
+            ledger,
+            reached: Reached::new(),
             clock: ManualClock::new(Timestamp::from_millis(START_MS)),
-            has_faults: true,
+            interruptions: dice.pick(&[150, 400, 2_000]),
             nodes: BTreeMap::new(),
             started: 0,
             newest: (0, 0),
             links,
             connections: links.iter().map(|_| None).collect(),
-            store: Store::new(),
+            store: FaultyStore::new(objects),
             operations: Vec::new(),
+            outage_end_ms: 0,
         }
     }
 
-    pub(super) fn tick(&mut self, has_faults: bool) {
-        self.has_faults = has_faults;
-        self.clock.advance(TICK_MS);
+    pub(super) fn tick(&mut self) {
+        self.advance_clock();
         self.start_and_stop_brokers();
+        self.harm_store();
         self.run_storage();
         for index in 0..self.links.len() {
             self.links[index].now_ms.set(self.now_ms());
@@ -96,8 +131,9 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Ends the connections, checks that the broker then holds nothing, and returns the store.
-    pub(super) fn finish(mut self) -> Store {
+    /// Ends the connections, checks that the broker then holds nothing, and audits the store.
+    pub(super) fn finish(mut self) -> (Reached, FaultyStore) {
+        assert!(!self.has_faults(), "the clients run for as long as the faults");
         for index in 0..self.links.len() {
             self.disconnect(index);
         }
@@ -107,37 +143,142 @@ impl<'a> World<'a> {
                 && (stats.connections, stats.response_bytes, stats.queued_bytes) == (0, 0, 0)
         };
         for _ in 0..10_000 {
-            self.tick(false);
+            self.tick();
             if self.operations.is_empty() && self.nodes.values().all(is_idle) {
-                return self.store;
+                audit(self.store.objects.clone(), &self.ledger.borrow(), self.dice);
+                return (self.reached, self.store);
             }
         }
         panic!("{:?}", self.nodes.values().map(|it| it.broker.stats()).collect::<Vec<_>>());
     }
 
-    fn now_ms(&self) -> i64 {
+    pub(super) fn now_ms(&self) -> i64 {
         self.clock.monotonic().as_millis()
     }
 
+    fn has_faults(&self) -> bool {
+        self.now_ms() < FAULTY_MS
+    }
+
     fn has_fault(&self, one_in: u32) -> bool {
-        self.has_faults && self.dice.one_in(one_in)
+        self.has_faults() && self.dice.one_in(one_in)
+    }
+
+    fn has_broker_fault(&self, one_in: u32) -> bool {
+        self.faults == Faults::All && self.has_fault(one_in)
+    }
+
+    fn reach(&mut self, step: &str) {
+        self.reached.insert(step.into());
+    }
+
+    fn advance_clock(&mut self) {
+        self.clock.advance(TICK_MS);
+        if self.has_broker_fault(1_000) {
+            let jump_ms = self.dice.pick(&[-20_000, -1_000, 1_000, 20_000]);
+            self.clock.set_timestamp(self.clock.timestamp().saturating_add(jump_ms));
+            self.reach(if jump_ms < 0 { "clock set back" } else { "clock set ahead" });
+        }
+        self.ledger.borrow_mut().set_time(self.clock.timestamp().as_millis());
     }
 
     fn start_and_stop_brokers(&mut self) {
         let is_fenced = |number: usize, node: &Node| node.is_ready && number != self.newest.1;
         let mut nodes = self.nodes.iter();
         let stopped = nodes.find(|(number, node)| {
-            self.has_fault(600) || !self.has_faults && is_fenced(**number, node)
+            self.has_broker_fault(1_500) || !self.has_faults() && is_fenced(**number, node)
         });
         if let Some((&number, _)) = stopped {
             self.stop(number);
         }
         let is_served = self.nodes.iter().any(|(it, node)| !node.is_ready || *it == self.newest.1);
-        if !is_served || self.has_fault(400) {
-            self.started += 1;
-            let random = SeededRandom::new(self.started as u64);
-            let broker = Broker::new(self.config.clone(), random).unwrap();
-            self.nodes.insert(self.started, Node { broker, is_ready: false, needs_poll: true });
+        if !is_served || self.has_broker_fault(600) {
+            self.start();
+        }
+    }
+
+    fn start(&mut self) {
+        self.started += 1;
+        let mut config = (self.config)(self.dice);
+        config.connections_max = self.links.len();
+        let node = Node {
+            pipelined_requests_max: config.pipelined_requests_max,
+            broker: Broker::new(config, SeededRandom::new(self.started as u64)).unwrap(),
+            resumes_ms: 0,
+            is_ready: false,
+            needs_poll: true,
+        };
+        self.nodes.insert(self.started, node);
+    }
+
+    /// May kill, pause or replace a broker that has just made a request. Returns for how long a pause holds
+    /// that request up.
+    fn interrupt(&mut self, number: usize, request: &StorageRequest) -> i64 {
+        let is_ready = self.nodes[&number].is_ready;
+        let one_in = match request {
+            // These are rare, and decide what a later load reads.
+            StorageRequest::Create { .. } if !is_ready => 6,
+            StorageRequest::Create { name, .. } if !name.starts_with("journal/") => {
+                self.interruptions / 10
+            }
+            _ => self.interruptions,
+        };
+        if !self.has_broker_fault(one_in) {
+            return 0;
+        }
+        if self.dice.one_in(2) {
+            self.start();
+        }
+        if self.dice.one_in(3) {
+            self.reach("kill at a request");
+            self.stop(number);
+            return 0;
+        }
+        self.reach(if is_ready { "paused owner" } else { "paused starter" });
+        let pause_ms = self.dice.below(PAUSE_MS).into();
+        self.pause(number, pause_ms);
+        self.dice.pick(&[0, pause_ms])
+    }
+
+    fn pause(&mut self, number: usize, ms: i64) {
+        let resumes_ms = self.now_ms() + ms;
+        let node = self.nodes.get_mut(&number).unwrap();
+        node.resumes_ms = resumes_ms;
+        node.needs_poll = true;
+    }
+
+    fn harm_store(&mut self) {
+        if self.has_fault(2_000) {
+            self.reach("outage");
+            self.outage_end_ms = self.now_ms() + i64::from(self.dice.below(4_000));
+        }
+        // No start is promised with two damaged objects.
+        if self.store.damaged.is_none() && self.has_broker_fault(2_000) {
+            let folder = self.dice.pick(&REDUNDANT_FOLDERS);
+            self.store.damaged = damage(&mut self.store.objects, folder, self.dice);
+            if self.store.damaged.is_some() {
+                self.reach("damage");
+                self.start();
+            }
+        }
+    }
+
+    /// Audits a copy of the store, in which it may damage any object.
+    fn audit(&mut self) {
+        let mut objects = self.store.objects.clone();
+        let mut damaged = None;
+        if !self.store.has_damage() && self.dice.one_in(2) {
+            let folders = objects.keys().map(|name| &name[..=name.find('/').unwrap()]);
+            let mut folders: Vec<_> = folders.collect();
+            folders.dedup();
+            let folder = self.dice.pick(&folders).to_owned();
+            damaged = damage(&mut objects, &folder, self.dice);
+        }
+        self.reach(if damaged.is_some() { "audit with damage" } else { "audit" });
+        let ledger = &self.ledger.borrow();
+        match damaged {
+            Some(name) => audit_damaged(objects, &name, ledger, self.dice),
+            None => audit(objects, ledger, self.dice),
         }
     }
 
@@ -158,8 +299,10 @@ impl<'a> World<'a> {
         Some(&mut node.broker)
     }
 
-    fn storage_deadline(&self) -> i64 {
-        self.now_ms() + i64::from(self.dice.below(if self.has_fault(60) { STALL_MS } else { 25 }))
+    fn storage_deadline(&self, request: &StorageRequest) -> i64 {
+        let is_list = matches!(request, StorageRequest::List { .. });
+        let stalls = self.has_fault(if is_list { 30 } else { 100 });
+        self.now_ms() + i64::from(self.dice.below(if stalls { STALL_MS } else { 25 }))
     }
 
     fn run_storage(&mut self) {
@@ -167,17 +310,22 @@ impl<'a> World<'a> {
         let mut due: Vec<_> = self.operations.extract_if(.., |it| it.due_ms <= now_ms).collect();
         while !due.is_empty() {
             let mut operation = due.swap_remove(self.dice.index(due.len()));
-            if self.has_fault(25) {
+            if self.has_fault(25) || self.has_faults() && now_ms < self.outage_end_ms {
                 self.respond(operation.caller.take(), StorageResponse::Failed);
                 if operation.response.is_none() && self.dice.one_in(2) {
                     operation.due_ms = now_ms + i64::from(self.dice.below(STALL_MS));
                     self.operations.push(operation);
                 }
             } else if let Some(response) = operation.response {
+                let response = self.store.end_list(&operation.request, response, self.dice);
                 self.respond(operation.caller, response);
             } else {
-                operation.response = Some(execute(&mut self.store, &operation.request));
-                operation.due_ms = self.storage_deadline();
+                let response = self.store.execute(&operation.request);
+                if response == StorageResponse::Done && self.has_broker_fault(100) {
+                    self.audit();
+                }
+                operation.response = Some(response);
+                operation.due_ms = self.storage_deadline(&operation.request);
                 self.operations.push(operation);
             }
         }
@@ -224,7 +372,7 @@ impl<'a> World<'a> {
             node.broker.sent(connection.id).unwrap();
             node.needs_poll = true;
         }
-        while connection.outstanding < self.config.pipelined_requests_max {
+        while connection.outstanding < node.pipelined_requests_max {
             let Some(frame) = link.requests.borrow_mut().pop_front() else { return };
             connection.outstanding += 1;
             node.needs_poll = true;
@@ -240,21 +388,28 @@ impl<'a> World<'a> {
     fn poll(&mut self, number: usize) {
         let now = self.clock.monotonic();
         let is_due = |node: &Node| node.broker.next_deadline().is_some_and(|it| it <= now);
-        let node = self.nodes.get_mut(&number).unwrap();
+        let is_awake = |node: &&mut Node| node.resumes_ms <= now.as_millis();
+        let Some(node) = self.nodes.get_mut(&number).filter(is_awake) else { return };
         let is_expected = std::mem::take(&mut node.needs_poll) || is_due(node);
         // A poll that nothing has asked for would hide a missing deadline of work without an output.
         if !is_expected && !self.dice.one_in(20) {
             return;
         }
         let mut idle_steps = 0;
-        loop {
-            let node = self.nodes.get_mut(&number).unwrap();
+        while let Some(node) = self.nodes.get_mut(&number).filter(is_awake) {
             match node.broker.poll(&self.clock) {
                 Ok(Some(output)) => {
                     assert!(is_expected, "no deadline has announced {output:?}");
                     self.handle(number, output);
                 }
-                Ok(None) if is_due(node) => idle_steps += 1,
+                Ok(None) if is_due(node) => {
+                    idle_steps += 1;
+                    // Writes are stored between the steps of a long task.
+                    if self.has_broker_fault(2) {
+                        self.reach("task in steps");
+                        self.pause(number, self.dice.below(60).into());
+                    }
+                }
                 Ok(None) => return,
                 Err(BrokerError::Fenced) if self.started > 1 => return self.stop(number),
                 Err(BrokerError::StorageFailed) if !node.is_ready => return self.stop(number),
@@ -292,7 +447,12 @@ impl<'a> World<'a> {
                 }
             }
             Output::Storage { id, request, .. } => {
-                let due_ms = self.storage_deadline();
+                if let StorageRequest::Create { name, .. } = &request
+                    && !self.nodes[&number].is_ready
+                {
+                    self.store.fences.insert(name.clone());
+                }
+                let due_ms = self.storage_deadline(&request) + self.interrupt(number, &request);
                 let caller = Some((number, id));
                 self.operations.push(Operation { caller, request, response: None, due_ms });
             }

@@ -1,0 +1,381 @@
+//! The oracle. It knows what clients have sent, the responses that they have received, and the wall clock.
+//!
+//! A fenced broker responds from its old state, so a response only ever raises a lower bound. The
+//! [audit](super::audit) checks those bounds.
+
+use crate::client::{batches, committed_batches};
+use kafka_coordination::producer::RecordBatch;
+use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::rc::Rc;
+use uuid::Uuid;
+
+/// That of the compacted topics.
+pub(super) const DELETE_RETENTION_MS: i64 = 1_000;
+
+/// No two records of a log are equal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Record {
+    pub(super) key: Rc<str>,
+    /// Negative if it has none.
+    pub(super) timestamp: i64,
+    /// `None` in a tombstone.
+    pub(super) value: Option<Rc<str>>,
+}
+
+/// The records of a batch with their offsets, between which compaction may have left gaps.
+pub(super) fn records(batch: &RecordBatch<'_>) -> impl Iterator<Item = (i64, Record)> {
+    let text = |bytes| Rc::from(String::from_utf8_lossy(bytes));
+    let base_offset = batch.header().base_offset;
+    batch.records().unwrap().map(Result::unwrap).map(move |it| {
+        let record = Record {
+            key: text(it.key.unwrap()),
+            timestamp: it.timestamp.as_millis(),
+            value: it.value.map(text),
+        };
+        (base_offset + i64::from(it.offset_delta), record)
+    })
+}
+
+/// What a topic may remove by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Policy {
+    Keep,
+    RetentionMs(i64),
+    RetentionBytes(usize),
+    Compact,
+}
+
+/// `Creating` and `Deleting` mean that the request is sent, and has no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TopicState {
+    Creating,
+    Live,
+    Deleting,
+    Deleted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// Its client has not asked for a commit.
+    Open,
+    /// It may or may not commit.
+    Committing,
+    Committed,
+    Aborted,
+}
+
+/// An index into [`Ledger::topics`]. A topic that is created again has another.
+pub(super) type TopicIndex = usize;
+/// A topic and a partition.
+pub(super) type LogId = (TopicIndex, i32);
+
+/// Records and offsets that count together, or not at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Transaction(usize);
+
+/// The transaction of all records that need no commit.
+pub(super) const NO_TRANSACTION: Transaction = Transaction(0);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    /// `None` until a client has received it.
+    pub(super) id: Option<Uuid>,
+    pub(super) policy: Policy,
+    pub(super) state: TopicState,
+    /// The count that is confirmed, or that the topic is being created with.
+    pub(super) partitions: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sent {
+    transaction: Transaction,
+    /// The wall time of the first attempt, and how often the clock had been set back by then.
+    time: (i64, usize),
+    offset: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Log {
+    sent: BTreeMap<Record, Sent>,
+    /// The records whose offsets are in a response.
+    pub(super) known: BTreeMap<i64, Record>,
+    /// The highest log start offset and the highest high watermark of all responses.
+    pub(super) start_offset: i64,
+    pub(super) end_offset: i64,
+    /// The highest offset in a `DeleteRecords` request.
+    pub(super) deletable_offset: i64,
+    /// Whether a producer gives batches up, after which it may repeat others in a new epoch.
+    pub(super) may_repeat: bool,
+    /// The offsets that each group has tried to commit, in order.
+    pub(super) commits: BTreeMap<&'static str, Vec<(i64, Transaction)>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Ledger {
+    pub(super) topics: Vec<Topic>,
+    pub(super) logs: BTreeMap<LogId, Log>,
+    pub(super) outcomes: Vec<Outcome>,
+    pub(super) transactional_ids: BTreeSet<&'static str>,
+    producers: BTreeSet<(i64, i16)>,
+    cluster_id: Option<String>,
+    last_number: i64,
+    pub(super) time: i64,
+    /// The wall times before and after each jump back.
+    setbacks: Vec<(i64, i64)>,
+}
+
+impl Ledger {
+    pub(super) fn new(time: i64) -> Self {
+        Self {
+            topics: Vec::new(),
+            logs: BTreeMap::new(),
+            outcomes: vec![Outcome::Committed],
+            transactional_ids: BTreeSet::new(),
+            producers: BTreeSet::new(),
+            cluster_id: None,
+            last_number: 0,
+            time,
+            setbacks: Vec::new(),
+        }
+    }
+
+    pub(super) fn set_time(&mut self, time: i64) {
+        if time < self.time {
+            self.setbacks.push((self.time, time));
+        }
+        self.time = time;
+    }
+
+    /// Returns a number for a record, to make it unique.
+    pub(super) const fn next_number(&mut self) -> i64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(super) fn add_topic(
+        &mut self,
+        name: &'static str,
+        partitions: i32,
+        policy: Policy,
+    ) -> TopicIndex {
+        self.topics.push(Topic { name, id: None, policy, state: TopicState::Creating, partitions });
+        self.topics.len() - 1
+    }
+
+    /// The newest topic of this name.
+    pub(super) fn topic(&self, name: &str) -> Option<TopicIndex> {
+        self.topics.iter().rposition(|it| it.name == name)
+    }
+
+    pub(super) fn log(&mut self, id: LogId) -> &mut Log {
+        self.logs.entry(id).or_default()
+    }
+
+    pub(super) fn topic_described(&mut self, topic: TopicIndex, id: Uuid, cluster_id: &str) {
+        assert!(self.topics.iter().all(|it| it.id != Some(id)), "a deleted topic has returned");
+        self.topics[topic].id = Some(id);
+        self.cluster_described(cluster_id);
+    }
+
+    pub(super) fn cluster_described(&mut self, id: &str) {
+        assert_eq!(self.cluster_id.get_or_insert_with(|| id.into()), id);
+    }
+
+    pub(super) fn producer_issued(&mut self, id: i64, epoch: i16) {
+        assert!(self.producers.insert((id, epoch)), "producer {id} gets the epoch {epoch} twice");
+    }
+
+    pub(super) fn begin(&mut self) -> Transaction {
+        self.outcomes.push(Outcome::Open);
+        Transaction(self.outcomes.len() - 1)
+    }
+
+    pub(super) fn commit_requested(&mut self, Transaction(index): Transaction) {
+        if self.outcomes[index] == Outcome::Open {
+            self.outcomes[index] = Outcome::Committing;
+        }
+    }
+
+    /// A response has shown whether the transaction has committed.
+    pub(super) fn ended(&mut self, Transaction(index): Transaction, is_committed: bool) {
+        self.outcomes[index] = match (self.outcomes[index], is_committed) {
+            (Outcome::Committing | Outcome::Committed, true) => Outcome::Committed,
+            (Outcome::Open | Outcome::Committing | Outcome::Aborted, false) => Outcome::Aborted,
+            (outcome, _) => panic!("transaction {index} is {outcome:?}; committed: {is_committed}"),
+        };
+    }
+
+    fn may_be_committed(&self, Transaction(index): Transaction) -> bool {
+        matches!(self.outcomes[index], Outcome::Committing | Outcome::Committed)
+    }
+
+    fn is_committed(&self, Transaction(index): Transaction) -> bool {
+        self.outcomes[index] == Outcome::Committed
+    }
+
+    /// A retry changes nothing.
+    pub(super) fn sent(&mut self, id: LogId, record: Record, transaction: Transaction) {
+        let sent = Sent { transaction, time: (self.time, self.setbacks.len()), offset: None };
+        self.log(id).sent.entry(record).or_insert(sent);
+    }
+
+    /// A response has the record at this offset. Returns its transaction.
+    pub(super) fn located(&mut self, id: LogId, offset: i64, record: &Record) -> Transaction {
+        let name = self.topics[id.0].name;
+        let log = self.log(id);
+        let Some(sent) = log.sent.get_mut(record) else {
+            panic!("{name} {id:?} has a record at {offset} that was not sent to it: {record:?}");
+        };
+        let first_offset = *sent.offset.get_or_insert(offset);
+        assert!(first_offset == offset || log.may_repeat, "{name} {id:?} repeats {record:?}");
+        let known = log.known.entry(offset).or_insert_with(|| record.clone());
+        assert_eq!(known, record, "{name} {id:?} has two records at {offset}");
+        log.end_offset = log.end_offset.max(offset + 1);
+        sent.transaction
+    }
+
+    /// The earliest and the latest wall time at which a broker can have had the record.
+    fn times(&self, sent: &Sent) -> (i64, i64) {
+        let (time, setbacks) = sent.time;
+        self.setbacks[setbacks..].iter().fold((time, self.time), |(earliest, latest), jump| {
+            (earliest.min(jump.1), latest.max(jump.0))
+        })
+    }
+
+    /// Whether retention by time may have deleted the record. It holds both for a broker that judges by the
+    /// timestamp alone, and for one that also waits until the write is old enough.
+    fn may_have_expired(&self, record: &Record, sent: &Sent, retention_ms: i64) -> bool {
+        let (earliest, latest) = self.times(sent);
+        let since = if record.timestamp < 0 { earliest } else { earliest.min(record.timestamp) };
+        latest - since > retention_ms
+    }
+
+    /// A response has this log start offset. Only an audit can judge retention by size.
+    pub(super) fn start_offset_reported(&mut self, id: LogId, offset: i64) {
+        let Topic { name, policy, .. } = self.topics[id.0];
+        let log = self.log(id);
+        let explained = log.start_offset.max(log.deletable_offset);
+        log.start_offset = log.start_offset.max(offset);
+        if offset <= explained {
+            return;
+        }
+        match policy {
+            Policy::Keep | Policy::Compact => panic!("{name} {id:?} starts at {offset}"),
+            Policy::RetentionBytes(_) => {}
+            Policy::RetentionMs(retention_ms) => {
+                let log = &self.logs[&id];
+                for (at, record) in log.known.range(explained..offset) {
+                    let is_old = self.may_have_expired(record, &log.sent[record], retention_ms);
+                    assert!(is_old, "{name} {id:?}: {at} has expired at {}: {record:?}", self.time);
+                }
+            }
+        }
+    }
+
+    /// A fetch with `read_committed` from `offset` has succeeded. Returns the offset of the next.
+    pub(super) fn fetched(&mut self, id: LogId, offset: i64, data: &PartitionData) -> i64 {
+        let Topic { name, policy, .. } = self.topics[id.0];
+        self.start_offset_reported(id, data.log_start_offset);
+        let log = self.log(id);
+        log.end_offset = log.end_offset.max(data.high_watermark);
+        let mut next = offset;
+        for batch in batches(data.records.as_deref().unwrap_or_default()) {
+            let header = batch.header();
+            let is_next = header.base_offset == next || next == offset && header.base_offset < next;
+            let follows_gap = header.base_offset > next && policy == Policy::Compact;
+            assert!(
+                (is_next || follows_gap) && header.last_offset() >= next,
+                "{name} {id:?} has {header:?} in place of the offset {next}"
+            );
+            next = header.last_offset() + 1;
+        }
+        let committed = committed_batches(data);
+        let visible = committed.iter().flat_map(records).filter(|(at, _)| *at >= offset).collect();
+        self.read(id, offset..next, &visible);
+        next
+    }
+
+    /// A consumer with `read_committed` has got exactly these records of a range.
+    pub(super) fn read(&mut self, id: LogId, range: Range<i64>, visible: &BTreeMap<i64, Record>) {
+        for (offset, record) in visible {
+            let transaction = self.located(id, *offset, record);
+            assert!(self.may_be_committed(transaction), "{id:?} exposes {record:?} at {offset}");
+            self.ended(transaction, true);
+        }
+        let Topic { name, policy, .. } = self.topics[id.0];
+        let log = &self.logs[&id];
+        let mut aborted = Vec::new();
+        for (offset, record) in log.known.range(range).filter(|it| !visible.contains_key(it.0)) {
+            if policy != Policy::Compact || !self.may_be_compacted(log, *offset, record) {
+                let transaction = log.sent[record].transaction;
+                assert!(
+                    !self.is_committed(transaction),
+                    "{name} {id:?} lacks {offset}: {record:?}"
+                );
+                aborted.push(transaction);
+            }
+        }
+        for transaction in aborted {
+            self.ended(transaction, false);
+        }
+    }
+
+    /// The records of this key that may be committed, and may be at `offset` or later.
+    fn versions<'a>(
+        &'a self,
+        log: &'a Log,
+        key: &'a str,
+        offset: i64,
+    ) -> impl Iterator<Item = (&'a Record, &'a Sent)> {
+        log.sent.iter().filter(move |(record, sent)| {
+            *record.key == *key
+                && sent.offset.is_none_or(|it| it >= offset)
+                && self.may_be_committed(sent.transaction)
+        })
+    }
+
+    fn is_old_tombstone(&self, record: &Record, sent: &Sent) -> bool {
+        let (earliest, latest) = self.times(sent);
+        record.value.is_none() && latest - earliest >= DELETE_RETENTION_MS
+    }
+
+    fn may_be_compacted(&self, log: &Log, offset: i64, record: &Record) -> bool {
+        self.is_old_tombstone(record, &log.sent[record])
+            || self.versions(log, &record.key, offset + 1).next().is_some()
+    }
+
+    /// `visible` is a whole compacted log. A consumer that restores a table from it gets each key's last value.
+    pub(super) fn check_table(&self, id: LogId, visible: &BTreeMap<i64, Record>) {
+        let log = &self.logs[&id];
+        let committed =
+            log.known.iter().filter(|(_, it)| self.is_committed(log.sent[it].transaction));
+        let expected: BTreeMap<_, _> = committed.map(|(offset, it)| (&it.key, *offset)).collect();
+        let restored: BTreeMap<_, _> =
+            visible.iter().map(|(offset, it)| (&it.key, *offset)).collect();
+        for (key, offset) in expected {
+            if let Some(found) = restored.get(key) {
+                assert_eq!(*found, offset, "{id:?} ends with an old record of {key}");
+            } else {
+                let mut later = self.versions(log, key, offset);
+                let is_deleted = later.any(|(record, sent)| self.is_old_tombstone(record, sent));
+                assert!(is_deleted, "{id:?} has lost {key}, which is at {offset}");
+            }
+        }
+    }
+
+    /// `found` is the offset that a group has now, or -1.
+    pub(super) fn check_committed_offset(&self, id: LogId, group: &str, found: i64) {
+        let commits = &self.logs[&id].commits[group];
+        let last = commits.iter().rposition(|it| self.is_committed(it.1));
+        let mut possible = commits[last.unwrap_or(0)..].iter();
+        assert!(
+            possible.any(|(offset, it)| *offset == found && self.may_be_committed(*it))
+                || last.is_none() && found == -1,
+            "{group} has the offset {found} for {} {id:?}, after {commits:?}",
+            self.topics[id.0].name
+        );
+    }
+}

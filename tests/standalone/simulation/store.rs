@@ -1,0 +1,76 @@
+//! The objects of a run, and what the simulation does to them.
+
+use crate::dice::Dice;
+use crate::host::{Store, execute};
+use kafka_coordination::wire::standalone::{StorageRequest, StorageResponse};
+use std::collections::BTreeSet;
+
+/// Where the format version of an object ends. A higher version is no damage: the load is refused.
+const VERSION_END: usize = 6;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct FaultyStore {
+    pub(super) objects: Store,
+    /// The names that a broker has created before it was ready.
+    pub(super) fences: BTreeSet<String>,
+    deleted: BTreeSet<String>,
+    /// The objects whose `Create` has arrived after their `Delete`. No broker knows of them.
+    pub(super) revived: BTreeSet<String>,
+    /// The one object that has been damaged.
+    pub(super) damaged: Option<String>,
+}
+
+impl FaultyStore {
+    pub(super) fn new(objects: Store) -> Self {
+        Self { objects, ..Self::default() }
+    }
+
+    pub(super) fn execute(&mut self, request: &StorageRequest) -> StorageResponse {
+        let response = execute(&mut self.objects, request);
+        match request {
+            StorageRequest::Create { name, .. }
+                if response == StorageResponse::Done && self.deleted.contains(name) =>
+            {
+                self.revived.insert(name.clone());
+            }
+            StorageRequest::Delete { name, .. } => _ = self.deleted.insert(name.clone()),
+            _ => {}
+        }
+        response
+    }
+
+    /// Ends a list that has begun with the response `first`. It may or may not have an object that was created
+    /// or deleted meanwhile.
+    pub(super) fn end_list(
+        &mut self,
+        request: &StorageRequest,
+        first: StorageResponse,
+        dice: &Dice,
+    ) -> StorageResponse {
+        let StorageResponse::Names(mut names) = first else { return first };
+        let StorageResponse::Names(mut last) = self.execute(request) else { panic!() };
+        // A scan in any order can miss them all.
+        let misses_all = dice.one_in(2);
+        let created: Vec<_> = last.extract_if(.., |it| !names.contains(it)).collect();
+        names.retain(|it| last.contains(it) || !misses_all && dice.one_in(2));
+        names.extend(created.into_iter().filter(|_| !misses_all && dice.one_in(2)));
+        StorageResponse::Names(names)
+    }
+
+    /// Whether the damaged object still exists.
+    pub(super) fn has_damage(&self) -> bool {
+        self.damaged.as_ref().is_some_and(|it| self.objects.contains_key(it))
+    }
+}
+
+/// Flips a bit in an object of a folder, often in the newest. Returns its name, if the folder has one.
+pub(super) fn damage(objects: &mut Store, folder: &str, dice: &Dice) -> Option<String> {
+    let names: Vec<_> = objects.keys().filter(|it| it.starts_with(folder)).collect();
+    let newest = *names.last()?;
+    let name = if dice.one_in(2) { newest } else { dice.pick(&names) }.clone();
+    let mut bytes = objects[&name].to_vec();
+    let at = VERSION_END + dice.index(bytes.len() - VERSION_END);
+    bytes[at] ^= 1 << dice.below(8);
+    objects.insert(name.clone(), bytes.into());
+    Some(name)
+}
