@@ -1,4 +1,4 @@
-"""Bugs in the storage of the two programs and of `diskless`. Edits with the same name are one bug."""
+"""Bugs in the storage of the two programs and of `wire::standalone`. Edits with the same name are one bug."""
 
 from typing import NamedTuple
 
@@ -15,7 +15,7 @@ class Bug(NamedTuple):
     @property
     def program(self) -> str:
         prefix = self.name.partition(":")[0]
-        return prefix if prefix in ("controller", "diskless") else "broker"
+        return prefix if prefix in ("controller", "standalone") else "broker"
 
 
 def skip(name: str, file: str, statement: str, after: str = "") -> Bug:
@@ -176,31 +176,31 @@ BUGS = [
         "if PLANTED { snapshots.delete_partial_files()?; } let has_snapshot",
     ),
     swap(
-        "diskless: a deletion spares only the newest checkpoint",
+        "standalone: a deletion spares only the newest checkpoint",
         STANDALONE + "objects.rs",
         "self.older_checkpoint",
         "self.newest_checkpoint",
         "least_checkpoint <=",
     ),
     swap(
-        "diskless: a write is deleted with its first batch",
+        "standalone: a write is deleted with its first batch",
         STANDALONE + "objects.rs",
         "!decrement(&mut self.live_writes, write)",
         "decrement(&mut self.live_writes, write); false",
     ),
     skip(
-        "diskless: a start forgets the obsolete writes",
+        "standalone: a start forgets the obsolete writes",
         STANDALONE + "checkpoint.rs",
         "logs.objects.add_obsolete_records(write);",
     ),
     swap(
-        "diskless: retention by size goes one batch too far",
+        "standalone: retention by size goes one batch too far",
         STANDALONE + "index.rs",
         "total_bytes - end",
         "total_bytes - end + u64::from(batch.size)",
     ),
     swap(
-        "diskless: retention by time goes one batch too far",
+        "standalone: retention by time goes one batch too far",
         STANDALONE + "index.rs",
         "batch.end_offset()",
         "self.batches_from(batch.end_offset()).next().filter(|_| config.retention_ms.is_some())"
@@ -208,19 +208,19 @@ BUGS = [
         "offset = Some(",
     ),
     swap(
-        "diskless: an upgrade does not store the old index again",
+        "standalone: an upgrade does not store the old index again",
         STANDALONE + "load.rs",
         "self.logs.index(row)",
         "if row.1.max_timestamp == i64::MAX { self.logs.index_stored(row).map(drop) } else { self.logs.index(row) }",
     ),
     Bug(
-        "diskless: a fence is deleted",
+        "standalone: a fence is deleted",
         STANDALONE + "logs.rs",
         "self.next_write = next_write;",
         "if PLANTED { self.objects.end_write(self.next_write); } self.next_write = next_write;",
     ),
     swap(
-        "diskless: a start does not notice deletions under its load",
+        "standalone: a start does not notice deletions under its load",
         STANDALONE + "load.rs",
         "!is_complete(load.loaded, &checkpoints)",
         "false",

@@ -17,7 +17,7 @@ from pathlib import Path
 from bugs import BUGS, Bug
 
 ROOT = Path(__file__).resolve().parents[2]
-TESTS = {"broker": "through_random_faults", "controller": "through_faults", "diskless": "nothing_acknowledged_is_lost"}
+TESTS = {"broker": "through_random_faults", "controller": "through_faults", "standalone": "what_clients_report"}
 SEEDS_AT_A_TIME = 10
 
 
@@ -47,8 +47,8 @@ def plant(copy: Path, bugs: list[Bug]) -> None:
 def build(copy: Path, program: str) -> str:
     """Returns the path of a program's tests."""
     command = ["cargo", "test", "--no-run", "--message-format=json-render-diagnostics"]
-    if program == "diskless":
-        command += ["--all-features", "--example=diskless"]
+    if program == "standalone":
+        command += ["--package=kafka-coordination", "--features=wire", "--test=standalone"]
     else:
         command += ["--package=kafka-coordination-broker", "--package=kafka-coordination-controller"]
         command += [f"--bin=kafka-coordination-{program}"]
@@ -59,10 +59,7 @@ def build(copy: Path, program: str) -> str:
 def find(tests: str, program: str, name: str, seeds: int) -> str | None:
     """Describes the first failure with the bug of this name."""
     for base in range(seeds // SEEDS_AT_A_TIME):
-        # The seeds of `diskless` count up from this one.
-        seed = base * SEEDS_AT_A_TIME if program == "diskless" else base
-        env = os.environ | {"PLANTED_BUG": name, "PROPTEST_RNG_SEED": str(seed)}
-        env["STORAGE_SEEDS"] = env["DISKLESS_SEEDS"] = str(SEEDS_AT_A_TIME)
+        env = os.environ | {"PLANTED_BUG": name, "PROPTEST_RNG_SEED": str(base), "STORAGE_SEEDS": str(SEEDS_AT_A_TIME)}
         command = [tests, TESTS[program]]
         run = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
         if run.returncode != 0:

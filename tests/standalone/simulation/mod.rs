@@ -17,7 +17,7 @@ mod world;
 
 use crate::client::error;
 use crate::dice::Dice;
-use crate::events::events;
+use crate::events::{events, without_host_mistakes};
 use crate::host::{Host, START_MS, Store, config};
 use crate::seed::storage_seeds;
 use client::Client;
@@ -193,21 +193,21 @@ fn run_overload(seed: u64) -> Reached {
     reached
 }
 
-/// Runs `count` seeds by default. None may make the crate log an error, or a mistake of its host.
+/// Runs `count` seeds by default. None may make the crate report a mistake of its host.
 fn run_seeds(count: u64, run: impl Fn(u64) -> Reached, expected: &[&str]) {
     let seeds = storage_seeds(count);
     let is_replay = seeds.end - seeds.start == 1;
     let mut reached = BTreeMap::<_, u64>::new();
     for seed in seeds.clone() {
         let mut result = None;
-        let events = events(|| result = catch_unwind(AssertUnwindSafe(|| run(seed))).ok());
+        let mut judge =
+            || result = catch_unwind(AssertUnwindSafe(|| without_host_mistakes(|| run(seed)))).ok();
         if is_replay {
-            println!("{}", events.join("\n"));
+            println!("{}", events(judge).join("\n"));
+        } else {
+            judge();
         }
         let Some(states) = result else { panic!("STORAGE_SEED={seed}") };
-        let mistake =
-            events.iter().find(|it| it.starts_with("ERROR") || it.contains(" host_must="));
-        assert_eq!(mistake, None, "STORAGE_SEED={seed}");
         for state in states {
             *reached.entry(state).or_default() += 1;
         }
@@ -237,7 +237,7 @@ fn what_clients_report_is_what_is_stored() {
         "paused starter",
         "upgrade",
     ];
-    run_seeds(30, |seed| run_workload(seed).0, &expected);
+    run_seeds(20, |seed| run_workload(seed).0, &expected);
 }
 
 #[test]

@@ -321,6 +321,13 @@ impl<'a> World<'a> {
                 self.respond(operation.caller, response);
             } else {
                 let response = self.store.execute(&operation.request);
+                // A successor need not care for the reads of its predecessor.
+                if let StorageRequest::ReadRange { name, .. } = &operation.request
+                    && operation.caller.is_some_and(|(node, _)| node == self.newest.1)
+                    && self.nodes.contains_key(&self.newest.1)
+                {
+                    assert_ne!(response, StorageResponse::NotFound, "the owner reads {name}");
+                }
                 if response == StorageResponse::Done && self.has_broker_fault(100) {
                     self.audit();
                 }

@@ -5,15 +5,14 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages;
 use messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use messages::delete_topics_request::DeleteTopicState;
 use messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use messages::metadata_request::MetadataRequestTopic;
 use messages::metadata_response::MetadataResponseTopic;
 use messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use messages::offset_fetch_request::OffsetFetchRequestTopic;
 use messages::{
-    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, ListOffsetsRequest,
-    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, ListOffsetsRequest, MetadataRequest,
+    OffsetCommitRequest, OffsetFetchRequest,
 };
 
 const EARLIEST: i64 = -2;
@@ -53,15 +52,6 @@ impl Client {
     pub(super) async fn describe_cluster(&mut self) -> (String, Vec<MetadataResponseTopic>) {
         let response = self.call(12, &MetadataRequest::default().with_topics(None), Some).await;
         (response.cluster_id.unwrap().to_string(), response.topics)
-    }
-
-    /// By its id, so that an attempt that arrives late spares the next topic of that name.
-    pub(super) async fn delete_topic(&mut self, topic: &MetadataResponseTopic) {
-        let topic = DeleteTopicState::default().with_name(None).with_topic_id(topic.topic_id);
-        let request =
-            DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
-        let code = self.call(6, &request, |it| Some(it.responses[0].error_code)).await;
-        assert!(code == 0 || code == ErrorCode::UnknownTopicId.code(), "{code}");
     }
 
     /// Returns the new log start offset.

@@ -22,7 +22,7 @@ pub(super) const TOPIC: &str = "orders";
 /// The last version of Produce and Fetch with topic names.
 pub(super) const BY_NAME: i16 = 12;
 /// The key of all records.
-pub(super) const KEY: &[u8] = b"key";
+const KEY: &[u8] = b"key";
 /// A producer id and epoch.
 pub(super) type Producer = (i64, i16);
 /// The offsets and values of records.
@@ -131,7 +131,6 @@ pub(super) fn succeeded(code: i16) -> bool {
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) records: Records,
-    pub(super) high_watermark: i64,
     /// Whether it has reached the last stable offset.
     pub(super) is_at_end: bool,
 }
@@ -302,7 +301,7 @@ impl Client {
             }
         }
         let is_at_end = *offset >= data.last_stable_offset;
-        Ok(Fetched { records, high_watermark: data.high_watermark, is_at_end })
+        Ok(Fetched { records, is_at_end })
     }
 
     /// The committed records of a partition that has lost none.

@@ -51,8 +51,6 @@ pub(super) struct Behaviour {
     pub(super) checkpoints: usize,
     /// The names that deletes have arrived for.
     pub(super) deleted: BTreeSet<String>,
-    /// The objects that were stored after the delete of their name.
-    pub(super) late_puts: BTreeSet<String>,
     newest_fence: u64,
 }
 
@@ -92,7 +90,6 @@ impl FaultyStore {
             written_bytes: 0,
             checkpoints: 0,
             deleted: BTreeSet::new(),
-            late_puts: BTreeSet::new(),
             newest_fence: 0,
         };
         let behaviour = Arc::new(Mutex::new(behaviour));
@@ -159,8 +156,10 @@ impl FaultyStore {
     fn note_stored(&self, name: &str, object: &[u8]) {
         let mut behaviour = self.behaviour();
         if behaviour.deleted.contains(name) {
-            behaviour.late_puts.insert(name.to_owned());
-        } else if name.starts_with("checkpoints/") {
+            // The put has arrived after the delete of its name.
+            return;
+        }
+        if name.starts_with("checkpoints/") {
             behaviour.checkpoints += 1;
         } else if name.starts_with("journal/") && is_fence(object) {
             behaviour.newest_fence = behaviour.newest_fence.max(number(name));

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::FutureExt;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -21,15 +21,6 @@ const REQUEST_TIMEOUT_MS: i64 = 30_000;
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// When a batch is given up.
-#[derive(Clone, Copy)]
-pub(super) enum DeliveryTimeout {
-    /// After 300 ms, which faults exceed.
-    Short,
-    /// After this many seconds, which must not happen.
-    Seconds(i64),
-}
-
 /// What a producer has seen.
 #[derive(Debug, PartialEq)]
 pub(super) struct Reports {
@@ -37,8 +28,6 @@ pub(super) struct Reports {
     pub(super) model: IdempotentProducer,
     /// The partition, the base offset and the first value of each batch whose response was a success.
     offsets: Vec<(usize, i64, String)>,
-    /// The errors that had later requests behind them.
-    pub(super) errors: BTreeSet<i16>,
 }
 
 impl Reports {
@@ -97,22 +86,23 @@ impl Producer {
     pub(super) async fn new(world: &Rc<World>, library: Library, acks: i16) -> Self {
         let (id, _) = Client::new(world).init_producer(None).await;
         let model = IdempotentProducer::new(library, PARTITIONS);
-        let reports = Reports { id, model, offsets: Vec::new(), errors: BTreeSet::new() };
+        let reports = Reports { id, model, offsets: Vec::new() };
         Self { world: Rc::clone(world), acks, connection: None, reports }
     }
 
-    /// Writes batches to random partitions, and waits until each has its report.
-    pub(super) async fn write(&mut self, mut batches: usize, timeout: DeliveryTimeout) {
+    /// Writes batches to random partitions, and waits until each has its report. None may expire.
+    pub(super) async fn write(&mut self, mut batches: usize, timeout_seconds: i64) {
         let world = Rc::clone(&self.world);
-        let (timeout_ms, may_expire) = match timeout {
-            DeliveryTimeout::Short => (300, true),
-            DeliveryTimeout::Seconds(seconds) => (1_000 * seconds, false),
-        };
         let mut wait = FIRST_WAIT;
         while batches > 0 || !self.reports.model.is_flushed() {
             for _ in 0..world.below(3).min(batches) {
                 let (partition, count) = (world.below(PARTITIONS), 1 + world.below(3));
-                self.reports.model.send(partition, count, world.now_ms() + timeout_ms, may_expire);
+                self.reports.model.send(
+                    partition,
+                    count,
+                    world.now_ms() + 1_000 * timeout_seconds,
+                    false,
+                );
                 batches -= 1;
             }
             if !self.send().await && batches == 0 {
@@ -181,8 +171,6 @@ impl Producer {
                 if data.error_code == 0 {
                     let value = self.reports.value(records.start);
                     self.reports.offsets.push((partition, data.base_offset, value));
-                } else if !connection.deadlines.is_empty() {
-                    self.reports.errors.insert(data.error_code);
                 }
             }
         }
@@ -192,9 +180,7 @@ impl Producer {
     }
 
     fn disconnect(&mut self) {
-        if self.connection.take().is_some_and(|it| it.deadlines.len() > 1) {
-            self.reports.errors.insert(ErrorCode::NetworkException.code());
-        }
+        self.connection = None;
         self.reports.model.handle_disconnect(BROKER, self.world.now_ms());
     }
 }

@@ -16,9 +16,9 @@ use tokio::time::sleep;
 const STORE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/directories/diskless");
 /// That broker gave it to every store.
-pub(super) const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
-pub(super) fn objects() -> Objects {
+fn objects() -> Objects {
     let mut objects = Objects::new();
     for folder in ["checkpoints", "journal", "owners"] {
         for file in fs::read_dir(Path::new(STORE).join(folder)).unwrap().map(Result::unwrap) {
@@ -30,13 +30,13 @@ pub(super) fn objects() -> Objects {
 }
 
 /// Those of partition 0, once `left-open` is committed. Until then only the first two are stable.
-pub(super) fn records() -> Records {
+fn records() -> Records {
     [(0, "plain 0"), (1, "committed 0"), (5, "left-open"), (6, "plain 1"), (7, "committed 1")]
         .map(|(offset, value)| (offset, value.to_owned()))
         .into()
 }
 
-pub(super) async fn commit_open_transaction(client: &mut Client) {
+async fn commit_open_transaction(client: &mut Client) {
     let commit = EndTxnRequest::default()
         .with_transactional_id(name("left-open"))
         .with_producer_id(3.into())
@@ -45,7 +45,7 @@ pub(super) async fn commit_open_transaction(client: &mut Client) {
 }
 
 /// Checks the producers, commits the open transaction, and checks the offsets.
-pub(super) async fn check_state(client: &mut Client) {
+async fn check_state(client: &mut Client) {
     for (sequence, offset) in [(0, 0), (1, 6)] {
         let retry = produce_request(((1, 0), sequence), None, [0], "retry");
         let response = client.try_call(BY_NAME, &retry).await.unwrap();

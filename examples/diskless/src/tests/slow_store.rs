@@ -5,7 +5,7 @@ use super::client::{
 };
 use super::idempotent_producer::Library;
 use super::objects::number;
-use super::producer::{DeliveryTimeout, Producer};
+use super::producer::Producer;
 use super::takeovers::with_records;
 use super::world::run;
 use kafka_coordination::wire::kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -33,8 +33,7 @@ fn a_store_that_fails_for_a_minute_only_delays_the_clients() {
                 world.store.behaviour().puts - before
             };
             // Java's default, which is the shorter one.
-            let ((), puts) =
-                tokio::join!(producer.write(20, DeliveryTimeout::Seconds(120)), outage);
+            let ((), puts) = tokio::join!(producer.write(20, 120), outage);
             println!("{library:?}: all delivered after {:?}; {puts} failed puts", start.elapsed());
             assert!(start.elapsed() < Duration::from_secs(70));
             assert!((1..60).contains(&puts), "the broker does not back off");

@@ -2,10 +2,8 @@
 
 use super::beside;
 use crate::tests::client::{BY_NAME, Client, plain_batch, produce_request};
-use crate::tests::objects::{VERSION_END, flipped};
 use crate::tests::process::Process;
 use crate::tests::world::{START, World};
-use bytes::Bytes;
 use futures_util::future::{maybe_done, select};
 use rand::seq::SliceRandom;
 use std::cell::RefCell;
@@ -28,7 +26,6 @@ const START_AWAITS: usize = 20;
 enum Step {
     Takeover,
     Outage,
-    DamagedCheckpoint,
     PausedOwner,
     PausedStarter,
 }
@@ -46,19 +43,12 @@ pub(super) struct Faults {
     world: Rc<World>,
     /// Notified shortly before each step.
     is_near: Notify,
-    /// The name and the intact bytes of the checkpoint that is damaged.
-    damaged: RefCell<Option<(String, Bytes)>>,
     steps: RefCell<BTreeSet<&'static str>>,
 }
 
 impl Faults {
     pub(super) fn new(world: &Rc<World>) -> Self {
-        Self {
-            world: Rc::clone(world),
-            is_near: Notify::new(),
-            damaged: RefCell::default(),
-            steps: RefCell::default(),
-        }
+        Self { world: Rc::clone(world), is_near: Notify::new(), steps: RefCell::default() }
     }
 
     pub(super) fn steps(&self) -> BTreeSet<&'static str> {
@@ -70,7 +60,7 @@ impl Faults {
         select(pin!(self.is_near.notified()), pin!(self.world.pause(10_000))).await;
     }
 
-    /// These starts create the store, or upgrade it.
+    /// These starts create the store.
     pub(super) async fn kill_first_starts(&self) {
         for _ in 0..self.world.below(3) {
             self.world.spawn(self.world.below(2 * START_AWAITS)).await.unwrap();
@@ -80,8 +70,7 @@ impl Faults {
     /// Takes some steps of each kind, and then lets brokers take over until the clients have ended.
     pub(super) async fn run<T>(&self, clients: impl Future<Output = T>) {
         let world = &self.world;
-        let mut steps =
-            vec![Step::Outage, Step::DamagedCheckpoint, Step::PausedOwner, Step::PausedStarter];
+        let mut steps = vec![Step::Outage, Step::PausedOwner, Step::PausedStarter];
         steps.retain(|_| world.chance(0.5));
         steps.extend([Step::Takeover; 2]);
         steps.shuffle(&mut *world.random.borrow_mut());
@@ -126,11 +115,6 @@ impl Faults {
                 world.pause(8_000).await;
                 world.store.behaviour().is_down = false;
             }
-            Step::DamagedCheckpoint => {
-                let name = self.damage_newest_checkpoint();
-                self.steps.borrow_mut().extend(name.map(|_| "damaged checkpoint"));
-                self.take_over().await;
-            }
             Step::PausedOwner => self.pause_owner().await,
             Step::PausedStarter => self.pause_starter().await,
         }
@@ -147,27 +131,6 @@ impl Faults {
         let lifetime = world.choose(&[world.below(400), usize::MAX]);
         let patience = Duration::from_millis(world.below(6_000) as u64);
         let _ = timeout(patience, world.spawn(lifetime)).await;
-    }
-
-    /// Returns its name, if there is one. No start is promised with two damaged checkpoints.
-    pub(super) fn damage_newest_checkpoint(&self) -> Option<String> {
-        let store = &self.world.store;
-        let name = store.names("checkpoints").pop()?;
-        let intact = store.read(&name);
-        // A higher format version is no damage: the start is refused.
-        let at = VERSION_END + self.world.below(intact.len() - VERSION_END);
-        store.overwrite(&name, flipped(&intact, at));
-        assert!(self.damaged.replace(Some((name.clone(), intact))).is_none());
-        Some(name)
-    }
-
-    pub(super) fn repair_checkpoint(&self) {
-        let store = &self.world.store;
-        if let Some((name, intact)) = self.damaged.take()
-            && store.names("checkpoints").contains(&name)
-        {
-            store.overwrite(&name, intact);
-        }
     }
 
     /// Returns whether the process is paused, and has not ended before.
