@@ -226,7 +226,13 @@ BUGS = [
         "false",
     ),
     swap(
-        "diskless: a write counts before the earlier ones",
+        "standalone: a start does not notice deletions under its load",
+        STANDALONE + "load.rs",
+        "writes.iter().all(|it| *it <= self.logs.next_write)",
+        "true",
+    ),
+    swap(
+        "standalone: a write counts before the earlier ones",
         STANDALONE + "journal.rs",
         "self.journal.in_flight.front().is_some_and(|it| it.is_stored)",
         "self.journal.in_flight.iter().any(|it| it.is_stored)",

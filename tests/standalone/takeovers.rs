@@ -223,3 +223,46 @@ fn a_storage_that_overwrites_or_lists_nothing_is_refused() {
         assert!(matches!(host.try_poll(), Err(BrokerError::StorageUnfit { .. })));
     }
 }
+
+/// A list need not have an object that is created or deleted while it runs. Here the running broker
+/// replaces all checkpoints during the lists that follow the fence.
+#[test]
+fn a_load_starts_again_though_slow_lists_miss_the_newer_checkpoints() {
+    for (has_checkpoint, slow_lists) in [(true, 1), (false, 1), (true, 5), (false, 5)] {
+        let mut config = config();
+        config.checkpoint_writes = if has_checkpoint { 1 } else { 5 };
+        let mut old = Host::with_orders(config.clone());
+        assert_eq!(old.store.keys().any(|it| it.starts_with("checkpoints/")), has_checkpoint);
+        let mut new = Host::unloaded(config, old.store.clone());
+        new.hold_writes();
+        new.poll();
+        let mut offset = 0;
+        let mut go_on = |old: &mut Host| {
+            for _ in 0..50 {
+                offset += 1;
+                old.store_offset("g", "orders", offset);
+            }
+        };
+        go_on(&mut old);
+        assert!(!old.store.contains_key(new.created("journal/")[0]));
+
+        new.holds = |_| true;
+        let mut lists = 0;
+        while lists < slow_lists && !new.is_ready {
+            let (id, request) = new.held.pop_front().unwrap();
+            let mut response = execute(&mut old.store, &request);
+            if let StorageResponse::Names(names) = &mut response
+                && matches!(&request, StorageRequest::List { prefix, .. } if prefix == "checkpoints/")
+            {
+                go_on(&mut old);
+                names.retain(|name| old.store.contains_key(name));
+                lists += 1;
+            }
+            new.broker.complete(id, response).unwrap();
+            new.poll();
+        }
+        new.store = old.store;
+        new.release();
+        assert_eq!(new.stored_offset("g", "orders", 0), offset, "{has_checkpoint} {slow_lists}");
+    }
+}

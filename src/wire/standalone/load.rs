@@ -19,6 +19,8 @@ use crate::events::{info, warn};
 use crate::topic::TopicId;
 
 const CONCURRENT_READS: usize = 16;
+/// How often a load doubts that there is no checkpoint, before it reports damage. A slow list can miss all.
+const MAX_EMPTY_LISTS: u8 = 4;
 const MISSING: &str = "it is missing";
 
 /// What the load waits for, in the order of a load.
@@ -51,6 +53,8 @@ enum Step {
     /// only at a later takeover.
     ProbeCreate,
     ProbeList,
+    /// Lists the checkpoints for a new load, since the journal goes on after the fence.
+    Restart,
     /// Lists the checkpoints after this error, which such a deletion can explain.
     Explain(BrokerError),
 }
@@ -79,6 +83,7 @@ pub(super) struct Load {
     skipped: Option<(BrokerError, u64)>,
     unlisted_parts: Vec<u64>,
     pub(super) restarts: u32,
+    empty_lists: u8,
     /// The number and the bytes of the fence.
     fence: (u64, Bytes),
 }
@@ -95,6 +100,7 @@ impl Load {
             skipped: None,
             unlisted_parts: Vec::new(),
             restarts: 0,
+            empty_lists: 0,
             fence: (0, Bytes::new()),
         };
         load.request(Step::ListCheckpoints, StorageRequest::list(Kind::Checkpoint, 0), storage);
@@ -161,7 +167,7 @@ impl Broker {
                 Some((_, StorageResponse::Failed)) => Err(BrokerError::StorageFailed),
                 Some((_, StorageResponse::Names(names)))
                     if matches!(load.step, Step::ProbeList)
-                        && Kind::Write.numbers(&names).contains(&load.fence.0) =>
+                        && self.ends_with_fence(&load, &Kind::Write.numbers(&names)) =>
                 {
                     return self.open(&load);
                 }
@@ -197,7 +203,9 @@ impl Broker {
         };
         let write = Object(Kind::Write, number);
         match load.step.clone() {
-            Step::ListCheckpoints => self.load_checkpoint(load, Kind::Checkpoint.numbers(&names)),
+            Step::ListCheckpoints | Step::Restart => {
+                self.load_checkpoint(load, Kind::Checkpoint.numbers(&names));
+            }
             Step::ReadCheckpoint => self.restore_checkpoint(load, bytes)?,
             Step::ReadIndex => {
                 let object = Object(Kind::Index, number);
@@ -251,15 +259,24 @@ impl Broker {
                 let request = StorageRequest::list(Kind::Write, load.fence.0 - 1);
                 load.request(Step::ProbeList, request, &mut self.storage);
             }
+            Step::ProbeList if Kind::Write.numbers(&names).contains(&load.fence.0) => {
+                let request = StorageRequest::list(Kind::Checkpoint, 0);
+                load.request(Step::Restart, request, &mut self.storage);
+            }
             Step::ProbeList => {
                 return Err(BrokerError::StorageUnfit { reason: "its list lacks an object" });
             }
             Step::Explain(error) => {
                 let checkpoints = Kind::Checkpoint.numbers(&names);
-                if checkpoints.last() == load.checkpoints.last() {
+                if checkpoints != load.checkpoints {
+                    self.load_checkpoint(load, checkpoints);
+                } else if checkpoints.is_empty() && load.empty_lists < MAX_EMPTY_LISTS {
+                    load.empty_lists += 1;
+                    let request = StorageRequest::list(Kind::Checkpoint, 0);
+                    load.request(Step::Explain(error), request, &mut self.storage);
+                } else {
                     return Err(error);
                 }
-                self.load_checkpoint(load, checkpoints);
             }
         }
         Ok(())
@@ -294,6 +311,12 @@ impl Broker {
             load.request(Step::ProbeCreate, load.fence_request(), &mut self.storage);
         }
         Ok(())
+    }
+
+    /// A later write shows that the fence has stopped no broker, even if the lists of the checkpoints have
+    /// missed that. The next name may have the fence of a concurrent load, which this broker meets later.
+    fn ends_with_fence(&self, load: &Load, writes: &[u64]) -> bool {
+        writes.contains(&load.fence.0) && writes.iter().all(|it| *it <= self.logs.next_write)
     }
 
     fn list_journal(&mut self, load: &mut Load) {
@@ -464,8 +487,12 @@ impl Broker {
 
 /// Whether no write from the checkpoint `loaded` on can have been deleted. Otherwise the fence may have
 /// taken the name of a deleted write, and the load lacks all that followed.
+///
+/// A slow list can miss all newer checkpoints, while a running broker replaces them. That broker deletes the
+/// loaded checkpoint together with the writes that follow it, so the list must still have that one.
 fn is_complete(loaded: u64, checkpoints: &[u64]) -> bool {
-    checkpoints.iter().filter(|it| **it > loaded).count() < 2
+    let has_loaded = loaded == 0 || checkpoints.contains(&loaded);
+    has_loaded && checkpoints.iter().filter(|it| **it > loaded).count() < 2
 }
 
 fn first_unstored(object: Object, bytes: &[u8]) -> Result<u64, Damage> {

@@ -63,7 +63,8 @@ pub enum StorageRequest {
         /// The bytes.
         range: Range<usize>,
     },
-    /// List objects, with all pages. The response is `Names`. Only a load does this.
+    /// List objects, with all pages. The response is `Names`. Only a load does this. The response may
+    /// leave out an object that is created or deleted while the list runs.
     #[non_exhaustive]
     List {
         /// How the names begin: a folder and a slash.
