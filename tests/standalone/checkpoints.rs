@@ -206,3 +206,80 @@ fn the_objects_of_a_large_index_take_a_step_each() {
     host.reload();
     assert_eq!(host.fetch("orders", PARTITIONS - 1, 0).unwrap().len(), WRITES);
 }
+
+/// A broker whose checkpoints have this many offsets with 4,000 bytes of metadata. It has just taken one.
+fn with_large_state(offsets: usize) -> Host {
+    let mut host = with_checkpoint_writes(offsets as u64 + 1);
+    for group in 0..offsets {
+        let mut request = offset_commit(&group.to_string(), "orders", 0, 7);
+        request.topics[0].partitions[0].committed_metadata = Some(text(&"m".repeat(4_000)));
+        host.request(OFFSET_COMMIT, request);
+    }
+    assert_eq!(host.created("checkpoints/").len(), 1);
+    host.requests.clear();
+    host
+}
+
+/// Loads a copy of the store. Returns for how many round trips it has waited, and the most reads in flight.
+fn count_round_trips(host: &Host) -> (usize, usize) {
+    let mut next = Host::unloaded(config(), host.store.clone());
+    next.holds = |_| true;
+    next.poll();
+    let mut in_flight = Vec::new();
+    while !next.is_ready {
+        in_flight.push(next.held.len());
+        for _ in 0..next.held.len() {
+            next.release_one(0);
+        }
+    }
+    (in_flight.len(), in_flight.into_iter().max().unwrap())
+}
+
+#[test]
+fn a_quiet_broker_with_a_large_state_loads_in_a_few_dozen_round_trips() {
+    let mut host = with_large_state(200);
+    // By their size alone, 20,000 such writes would be needed for a checkpoint.
+    for writes in [4_000, 2_000] {
+        for _ in 0..writes {
+            host.produce("orders", 0, batch(&["a"])).unwrap();
+        }
+        let (round_trips, _) = count_round_trips(&host);
+        assert!(round_trips <= 48, "{round_trips}");
+    }
+    assert_eq!(host.created("checkpoints/").len(), 1);
+}
+
+#[test]
+fn a_load_reads_few_large_writes_at_a_time() {
+    let mut host = with_checkpoint_writes(2);
+    host.produce("orders", 0, batch(&["a"])).unwrap();
+    host.config.checkpoint_writes = 200;
+    host.reload();
+    host.produce("orders", 0, batch(&["a"])).unwrap();
+    let large = batch(&[&"a".repeat(1_000_000)]);
+    for _ in 0..40 {
+        host.produce("orders", 0, large.clone()).unwrap();
+    }
+    assert_eq!(count_round_trips(&host).1, 16);
+}
+
+#[test]
+fn a_trickle_of_deletions_causes_few_checkpoints_of_a_large_state() {
+    let mut host = with_large_state(40);
+    host.config.retention_check_interval_ms = 10_000;
+    host.config.checkpoint_writes = 200;
+    host.reload();
+    let has_secret = |host: &Host| host.store.values().any(|it| it.ends_with(b"secret\0"));
+    for offset in 1..=120 {
+        host.produce("orders", 0, batch(&["secret"])).unwrap();
+        host.remove_records("orders", 0, offset);
+        assert!(has_secret(&host));
+        host.advance(if offset == 1 { 60_000 } else { 30_000 });
+        // One deletion does not wait.
+        assert!(offset > 1 || !has_secret(&host));
+    }
+    let count = host.created("checkpoints/").len();
+    assert!(count <= 10, "{count} in an hour");
+    host.advance(40 * 60_000);
+    assert!(!has_secret(&host));
+}

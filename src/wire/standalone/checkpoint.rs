@@ -18,7 +18,8 @@ use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerError};
 use crate::broker::{LogError, PartitionLog, StepwiseCheckpoint};
 use crate::codec::{Reader, put_compact_bytes, put_compact_count, put_compact_string, put_varlong};
-use crate::events::info;
+use crate::events::{error, info};
+use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicIdPartition};
 
 /// How many partitions one step of a checkpoint or of retention visits.
@@ -29,6 +30,16 @@ const STEP_BYTES: usize = 256 << 10;
 const GROWTH_FACTOR: u64 = 3;
 /// The growth that is enough, however few writes it took.
 const ENOUGH_BYTES: u64 = 64 << 20;
+/// A load waits for each write, however small. From this many on, each counts as `WRITE_COST_BYTES`.
+const MANY_WRITES: u64 = 4_096;
+const WRITE_COST_BYTES: u64 = 12 << 10;
+/// How many checkpoints one deletion can need.
+const DELETION_BURST: i64 = 4;
+/// The time between further checkpoints for deletions: for each byte of one, and at most.
+const DELETION_MS_PER_BYTE: i64 = 4;
+const MAX_DELETION_INTERVAL_MS: i64 = 600_000;
+/// The longest length that the format has for a log, and so for a whole checkpoint.
+const MAX_BYTES: u64 = i32::MAX as u64;
 /// How many rows make an object of the index, for each write between two checkpoints.
 const PART_ROWS_PER_WRITE: usize = 8;
 
@@ -40,6 +51,8 @@ pub(super) struct Checkpoints {
     pub(super) last_size: u64,
     /// Whether the next is due however little the journal has grown.
     pub(super) is_requested: bool,
+    /// When the intervals of all checkpoints for deletions end, one after the other.
+    deletions_paid_until: Option<Monotonic>,
     part_count: u32,
     current: Option<Current>,
 }
@@ -76,7 +89,22 @@ impl Checkpoints {
 
     const fn is_due(&self, writes: u64) -> bool {
         let has_grown = self.writes >= writes || self.bytes >= ENOUGH_BYTES;
-        self.is_requested || has_grown && self.bytes >= GROWTH_FACTOR * self.last_size
+        let least_bytes = GROWTH_FACTOR * self.last_size;
+        let is_slow = self.writes >= MANY_WRITES && self.writes * WRITE_COST_BYTES >= least_bytes;
+        self.is_requested || has_grown && (self.bytes >= least_bytes || is_slow)
+    }
+
+    /// Asks for a checkpoint that only lets deleted records go. One deletion gets its checkpoints at once.
+    /// A trickle of them would write the whole state again and again, so it waits in proportion to that.
+    pub(super) fn request_for_deletions(&mut self, now: Monotonic) {
+        let bytes = i64::try_from(self.last_size).unwrap_or(i64::MAX);
+        let interval_ms = bytes.saturating_mul(DELETION_MS_PER_BYTE).min(MAX_DELETION_INTERVAL_MS);
+        let paid_until = self.deletions_paid_until.map_or(now, |it| it.max(now));
+        let has_credit = paid_until.millis_since(now) <= (DELETION_BURST - 1) * interval_ms;
+        if has_credit && !self.is_requested {
+            self.is_requested = true;
+            self.deletions_paid_until = Some(paid_until.saturating_add(interval_ms));
+        }
     }
 }
 
@@ -109,7 +137,16 @@ impl Broker {
             && self.journal.is_committed(position)
             && current.unstored == 0
         {
-            current.stage = Stage::Sealing(current.encoder.finish(&self.logs));
+            match current.encoder.finish(&self.logs) {
+                Ok(sealer) => current.stage = Stage::Sealing(sealer),
+                // No load could read it, and it would let the writes before it be deleted.
+                Err(TooLarge(bytes)) => {
+                    error!(%object, bytes, "a checkpoint is too large to store, so the journal grows");
+                    self.checkpoints.last_size = bytes;
+                    self.checkpoints.current = None;
+                    return Ok(());
+                }
+            }
         }
         if let Stage::Sealing(sealer) = &mut current.stage
             && let Some(buffers) = sealer.step(STEP_BYTES)
@@ -320,7 +357,7 @@ impl Encoder {
     }
 
     /// Ends the header. All that the logs had at the last step must be committed.
-    pub(super) fn finish(&mut self, logs: &Logs) -> Sealer {
+    pub(super) fn finish(&mut self, logs: &Logs) -> Result<Sealer, TooLarge> {
         let mut start = Vec::new();
         put_varlong(logs.epoch.into(), &mut start);
         put_compact_string(Some(&logs.cluster_id), &mut start);
@@ -338,9 +375,17 @@ impl Encoder {
         self.topics.move_to(&mut header);
         self.logs.move_to(&mut header);
         header.push(core::mem::take(end).into());
-        Sealer::new(Object(Kind::Checkpoint, self.number), header)
+        let bytes = header.iter().map(|it| it.len() as u64).sum();
+        if bytes > MAX_BYTES {
+            return Err(TooLarge(bytes));
+        }
+        Ok(Sealer::new(Object(Kind::Checkpoint, self.number), header))
     }
 }
+
+/// The size of a checkpoint that its format cannot hold.
+#[derive(Debug)]
+pub(super) struct TooLarge(u64);
 
 /// What is left to load after a checkpoint.
 #[derive(Debug, Default)]
@@ -375,4 +420,34 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
     })?;
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{BrokerConfig, Output, StorageResponse};
+    use super::*;
+    use crate::{ManualClock, SeededRandom, Timestamp};
+    use alloc::vec;
+
+    /// No test can build so large a state, so this adds shared buffers to a checkpoint in progress.
+    #[test]
+    fn a_checkpoint_that_is_too_large_for_its_format_is_not_stored() {
+        let config = BrokerConfig::new("localhost", 9092);
+        let mut broker = Broker::new(config, SeededRandom::new(0)).unwrap();
+        let clock = ManualClock::new(Timestamp::from_millis(0));
+        broker.load = None;
+        broker.storage = <_>::default();
+        broker.begin_checkpoint();
+        let current = broker.checkpoints.current.as_mut().unwrap();
+        current.encoder.logs.buffers = vec![Bytes::from(vec![0; 1 << 20]); 2 << 10];
+        let mut created = 0;
+        while broker.checkpoints.current.is_some() {
+            broker.advance_checkpoint().unwrap();
+            while let Some(Output::Storage { id, .. }) = broker.poll(&clock).unwrap() {
+                created += 1;
+                broker.complete(id, StorageResponse::Done).unwrap();
+            }
+        }
+        assert_eq!((created, broker.logs.objects.newest_checkpoint), (0, 0));
+    }
 }

@@ -101,7 +101,7 @@ pub struct BrokerConfig {
     /// The least time between the starts of two writes, unless the second is full. 0 by default.
     pub write_interval_ms: i64,
     /// After how many writes a checkpoint is taken, or after 64 MiB of them, but not before they have three
-    /// times the size of the last checkpoint. 200 by default.
+    /// times the size of the last checkpoint, unless they are [thousands](super#objects). 200 by default.
     pub checkpoint_writes: u64,
     /// How often retention is applied: `log.retention.check.interval.ms`. Five minutes by default.
     pub retention_check_interval_ms: i64,

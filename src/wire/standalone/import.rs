@@ -143,7 +143,7 @@ impl Import {
     /// Returns the objects with their names. The last is the checkpoint: store it after the others.
     ///
     /// # Errors
-    /// The first error of the other calls.
+    /// The first error of the other calls, or [`BrokerError::Damaged`] if the checkpoint exceeds 2 GiB.
     pub fn finish(mut self) -> Result<Vec<(String, Bytes)>, BrokerError> {
         self.error.take().map_or(Ok(()), Err)?;
         for log in [&mut self.logs.groups, &mut self.logs.transactions] {
@@ -158,7 +158,8 @@ impl Import {
         self.objects.extend(parts.iter().map(|part| (part.object, part.encode())));
         let mut encoder = Encoder::new(&self.logs);
         while !encoder.step(&mut self.logs).map_err(|error| Damage::from(error).of(&object))? {}
-        let buffers = encoder.finish(&self.logs).step(usize::MAX);
+        let too_large = |_| Damage::from("it is larger than 2 GiB").of(&object);
+        let buffers = encoder.finish(&self.logs).map_err(too_large)?.step(usize::MAX);
         self.objects.extend(buffers.map(|it| (object, it.concat().into())));
         Ok(self.objects.into_iter().map(|(object, bytes)| (object.to_string(), bytes)).collect())
     }

@@ -21,6 +21,9 @@ use crate::topic::TopicId;
 const CONCURRENT_READS: usize = 16;
 /// How often a load doubts that there is no checkpoint, before it reports damage. A slow list can miss all.
 const MAX_EMPTY_LISTS: u8 = 4;
+/// Small writes are read this many at a time, as far as the largest so far fits into `READ_AHEAD_BYTES`.
+const MAX_CONCURRENT_READS: usize = 128;
+const READ_AHEAD_BYTES: usize = 8 << 20;
 const MISSING: &str = "it is missing";
 
 /// What the load waits for, in the order of a load.
@@ -74,6 +77,9 @@ pub(super) struct Load {
     requests: VecDeque<Request>,
     /// The objects that this step has yet to ask for.
     unread: VecDeque<u64>,
+    /// How many writes the replay has read, and the size of the largest.
+    read_writes: usize,
+    largest_write: usize,
     /// The checkpoints at the start.
     checkpoints: Vec<u64>,
     /// The checkpoint that the load starts from, or 0.
@@ -94,6 +100,8 @@ impl Load {
             step: Step::ListCheckpoints,
             requests: VecDeque::new(),
             unread: VecDeque::new(),
+            read_writes: 0,
+            largest_write: 0,
             checkpoints: Vec::new(),
             loaded: 0,
             restored: Restored::default(),
@@ -130,7 +138,10 @@ impl Load {
             Step::ReadIndex => Kind::Index,
             _ => Kind::Write,
         };
-        while self.requests.len() < CONCURRENT_READS
+        // The first writes, such as a fence, say little about the size of the others.
+        let fitting = (READ_AHEAD_BYTES / self.largest_write.max(1)).min(self.read_writes);
+        let wanted = if kind == Kind::Write { fitting } else { 0 };
+        while self.requests.len() < wanted.clamp(CONCURRENT_READS, MAX_CONCURRENT_READS)
             && let Some(number) = self.unread.pop_front()
         {
             if kind != Kind::Write || number >= next_write {
@@ -224,6 +235,8 @@ impl Broker {
             Step::ReadJournal if number < self.logs.next_write => {}
             Step::ReadJournal => {
                 let bytes = bytes.ok_or_else(|| Damage::from(MISSING).of(&write))?;
+                load.read_writes += 1;
+                load.largest_write = load.largest_write.max(bytes.len());
                 if number == self.logs.next_write {
                     self.replay(&bytes).map_err(|damage| damage.of(&write))?;
                 } else if first_unstored(write, &bytes).map_err(|it| it.of(&write))?

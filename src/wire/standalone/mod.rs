@@ -137,10 +137,18 @@
 //! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: retention
 //! by time and lookups by time read them first. [`Import`] converts logs in Kafka's format.
 //!
-//! No response depends on a write that is not stored, whatever `acks` is. A checkpoint is taken once the
-//! journal has grown by three times its size, so it adds at most a third to what is written. One live
+//! No response depends on a write that is not stored, whatever `acks` is. One live
 //! batch keeps its whole write, and a `Create` that arrives after its object's deletion leaves it behind.
 //! The index takes about 50 bytes of memory for each batch that retention keeps.
+//!
+//! A checkpoint is taken once the journal has grown by three times its size, so under load it adds a third
+//! to what is written. A quiet broker writes more: it takes one after 4,096 small writes, or one write for
+//! each 4 KiB of the checkpoint if that is more, to keep the next load short. It takes up to four to delete
+//! the objects of deleted records. If deletions go on, it waits 4 seconds for each KB of a checkpoint, and at
+//! most ten minutes.
+//!
+//! A checkpoint has each aborted transaction that retention keeps, in about 30 bytes. One of more than 2 GiB
+//! is not stored: the broker logs an error, and keeps the journal.
 //!
 //! Only the broker may change its objects. A load cannot notice that the last writes were removed, and a
 //! fetch checks only the checksum and the offsets of each batch.

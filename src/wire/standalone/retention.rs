@@ -73,7 +73,9 @@ impl Broker {
         // A broker with new records reaches its next checkpoints anyway.
         let is_idle =
             !core::mem::take(&mut self.sweep.has_new_records) && self.sweep.deadline.is_some();
-        self.checkpoints.is_requested |= is_idle && self.logs.objects.needs_checkpoint();
+        if is_idle && self.logs.objects.needs_checkpoint() {
+            self.checkpoints.request_for_deletions(self.now);
+        }
         self.sweep.expires_producers =
             self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
         if self.sweep.expires_producers {
