@@ -211,6 +211,17 @@ impl GroupCoordinator {
         }
     }
 
+    /// Removes the offsets of topics whose names the image lacks. Call it after the replay: a crash can
+    /// follow a topic's deletion before its tombstones are stored. The image must not lag behind the log.
+    #[cfg(feature = "wire")]
+    pub(crate) fn delete_missing_topics(&mut self, env: &mut GroupEnv<'_>) {
+        let store = &self.runtime.journal.store;
+        let missing = store.missing_topics(|name| env.image.topic_by_name(name).is_some());
+        let topics: Vec<_> =
+            missing.into_iter().map(|(name, id)| ChangedTopic { id, name: name.into() }).collect();
+        self.delete_topics(&topics, env);
+    }
+
     /// Writes the offset tombstones, and keeps the topics for a retry in case the log rejects the
     /// write. A retry skips offsets that have no topic id: they may belong to a recreated topic.
     fn delete_offsets_of_topics(

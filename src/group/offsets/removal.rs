@@ -213,6 +213,27 @@ impl OffsetStore {
         }
     }
 
+    /// Returns the name and the id in each offset whose topic name does not exist, without repetitions.
+    /// It leaves out the offsets without a topic id, which no deletion is known to have hit.
+    #[cfg(feature = "wire")]
+    pub(in crate::group) fn missing_topics(
+        &self,
+        exists: impl Fn(&str) -> bool,
+    ) -> alloc::collections::BTreeSet<(&str, TopicId)> {
+        let missing = self.topic_names().filter(|(_, name)| !exists(name));
+        let offsets = missing.flat_map(|(topic, name)| {
+            self.keys_of_topic(topic).flat_map(|key| self.topic_ids(key)).map(move |id| (name, id))
+        });
+        offsets.filter(|(_, id)| !id.is_zero()).collect()
+    }
+
+    /// The topic ids of a partition's committed and pending offsets.
+    fn topic_ids(&self, key: Key) -> impl Iterator<Item = TopicId> {
+        let pending = { self.pending_index.range((key, i64::MIN)..=(key, i64::MAX)) }
+            .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
+        self.committed(key).into_iter().chain(pending).map(|it| self.value(it).topic_id)
+    }
+
     /// Returns the keys of the offsets of deleted topics, in all groups. O(n log n) for n keys.
     /// With `match_zero_id`, offsets without a topic id match by topic name alone.
     ///
@@ -230,11 +251,7 @@ impl OffsetStore {
         sort_by_key(&mut keys, |&key| (key.group, Reverse(key)));
         keys.dedup();
         keys.retain(|key| {
-            let pending = { self.pending_index.range((*key, i64::MIN)..=(*key, i64::MAX)) }
-                .filter_map(|&(key, producer_id)| self.pending.get(&(producer_id, key)));
-            let mut topic_ids =
-                self.committed(*key).into_iter().chain(pending).map(|it| self.value(it).topic_id);
-            topic_ids.all(|id| {
+            self.topic_ids(*key).all(|id| {
                 match_zero_id && id.is_zero() || topics.binary_search(&(key.topic, id)).is_ok()
             })
         });

@@ -494,7 +494,9 @@ impl Broker {
         }
         self.journal.queue.open(&mut self.logs.groups, self.logs.epoch)?;
         self.journal.queue.open(&mut self.logs.transactions, self.logs.epoch)?;
-        Ok(self.coordinators.load_from(&self.logs)?)
+        self.coordinators.load_from(&self.logs)?;
+        self.with_groups(|shard, _, env, _| shard.coordinator().delete_missing_topics(env));
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::client::{batch, error, metadata, text};
 use crate::host::{Host, config};
+use crate::topic_client::{DELETE_TOPICS, delete_topics};
 use kafka_coordination::ErrorCode::{
     self, InvalidConfig, InvalidPartitions, InvalidReplicaAssignment, InvalidReplicationFactor,
     InvalidRequest, InvalidTopicException, OffsetOutOfRange, PolicyViolation, TopicAlreadyExists,
@@ -340,4 +341,24 @@ fn a_topic_that_is_only_compacted_keeps_its_records() {
         assert_eq!(low_watermark(&host.request(2, delete_records(name, 0, -1))), expected);
     }
     assert_eq!(host.fetch("compact", 0, 0).unwrap(), ["a"]);
+}
+
+#[test]
+fn a_load_deletes_the_offsets_of_a_topic_whose_deletion_was_the_last_write() {
+    let mut host = Host::with_orders(config());
+    host.add_topic("kept", 1, &[]);
+    for topic in ["orders", "kept"] {
+        host.store_offset("g", topic, 7);
+    }
+    host.hold_writes();
+    let client = host.connect();
+    let pending = host.send(client, DELETE_TOPICS, delete_topics("orders"));
+    host.release_one(0);
+    assert_eq!(host.response(pending).responses[0].error_code, 0);
+    assert_eq!(host.held.len(), 1, "the tombstones are in a later write");
+    host.reload();
+    assert_eq!(["orders", "kept"].map(|it| host.stored_offset("g", it, 0)), [-1, 7]);
+    host.requests.clear();
+    host.reload();
+    assert_eq!(host.created("journal/").len(), 2, "only the fence, and its probe");
 }

@@ -111,6 +111,19 @@ impl Audit<'_> {
                 self.ledger.check_committed_offset(id, group, found);
             }
         }
+        self.check_deleted_offsets(&topics);
+    }
+
+    /// No group has an offset for a name that no topic has.
+    fn check_deleted_offsets(&mut self, found: &BTreeMap<TopicIndex, i32>) {
+        for (id, log) in &self.ledger.logs {
+            let name = self.ledger.topics[id.0].name;
+            if self.ledger.topic(name) == Some(id.0) && !found.contains_key(&id.0) {
+                for group in log.commits.keys() {
+                    assert_eq!(self.host.stored_offset(group, name, id.1), -1, "{group}: {name}");
+                }
+            }
+        }
     }
 
     /// Returns the partition count of each topic that exists.

@@ -300,6 +300,13 @@ impl OffsetStore {
             .map(|&(key, _)| key)
     }
 
+    /// The topics that have offsets, unless a name is not UTF-8.
+    #[cfg(feature = "wire")]
+    pub(super) fn topic_names(&self) -> impl Iterator<Item = (TopicKey, &str)> {
+        let topics = self.topics.iter_with_keys();
+        topics.filter_map(|(key, topic)| Some((key, str::from_utf8(&topic.name).ok()?)))
+    }
+
     pub(super) fn find_topic(&self, name: Text<'_>) -> Option<TopicKey> {
         self.topics.find(name.as_bytes())
     }
