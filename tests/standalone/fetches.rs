@@ -217,7 +217,7 @@ fn a_fetch_of_many_writes_reads_some_and_the_next_goes_on() {
 }
 
 #[test]
-fn a_read_that_keeps_failing_fails_only_its_partition() {
+fn a_read_that_fails_leaves_out_only_its_partition() {
     let mut host = Host::with_orders(config());
     for partition in [0, 1] {
         host.produce("orders", partition, batch(&["a"])).unwrap();
@@ -232,7 +232,8 @@ fn a_read_that_keeps_failing_fails_only_its_partition() {
         host.advance(100);
     }
     let partitions = &host.response(pending).responses[0].partitions;
-    assert_eq!(error(partitions[0].error_code), ErrorCode::KafkaStorageError);
+    assert_eq!(error(partitions[0].error_code), ErrorCode::None);
+    assert_eq!(committed_records(&partitions[0]), []);
     assert_eq!(committed_records(&partitions[1]), [(0, "a".into())]);
     assert_eq!(host.broker.stats().response_bytes, 0);
 }

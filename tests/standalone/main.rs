@@ -23,6 +23,7 @@ mod dice;
 mod epochs;
 #[path = "../support/events.rs"]
 mod events;
+mod failing_reads;
 mod fairness;
 mod fetches;
 mod frames;

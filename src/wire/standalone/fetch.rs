@@ -9,16 +9,19 @@ use foldhash::fast::FixedState;
 use kafka_protocol::messages::{FetchRequest, RequestHeader};
 
 use super::Broker;
+use super::backoff::{Backoff, FetchPosition};
 use super::client::Client;
 use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
 use super::reads::Reads;
+use crate::broker::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
+use crate::topic::TopicIdPartition;
 use crate::wire::WireError;
 use crate::wire::dispatch::{BatchRead, FetchCall, FetchExchange};
 
@@ -34,6 +37,8 @@ pub(super) struct Fetch {
     pub(super) reads: Option<Reads>,
     /// Whether a partition may have changed since the pass began.
     pub(super) is_woken: bool,
+    /// When the first backoff of the partitions in this pass ends.
+    retry_at: Option<Monotonic>,
     /// The error of each partition, if the host has refused the request.
     refusal: Option<ErrorCode>,
 }
@@ -41,7 +46,18 @@ pub(super) struct Fetch {
 impl Fetch {
     /// A fetch that has records to read waits for these, however long.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
-        self.granted.is_empty().then(|| self.exchange.deadline())
+        let deadline = self.exchange.deadline();
+        self.granted.is_empty().then(|| self.retry_at.map_or(deadline, |at| at.min(deadline)))
+    }
+
+    /// Answers a call whose batches must not be read yet.
+    fn back_off(&mut self, call: &FetchCall, log: &PartitionLog, backoff: Backoff) {
+        if backoff.is_reported {
+            self.exchange.fail(call, ErrorCode::KafkaStorageError);
+        } else {
+            self.exchange.postpone(call, log);
+            self.retry_at = self.retry_at.into_iter().chain([backoff.retry_at]).min();
+        }
     }
 }
 
@@ -63,6 +79,7 @@ impl Broker {
             granted: Vec::new(),
             reads: None,
             is_woken: false,
+            retry_at: None,
             refusal,
         });
         self.find_sizes(&mut fetch);
@@ -70,17 +87,22 @@ impl Broker {
     }
 
     /// Makes the calls of a pass. It reads nothing: the index has the sizes.
-    fn find_sizes(&mut self, Fetch { exchange, refusal, .. }: &mut Fetch) {
-        exchange.set_max_bytes(self.response_memory_share().min(FetchExchange::DEFAULT_MAX_BYTES));
-        while let Some(call) = exchange.next_call() {
+    fn find_sizes(&mut self, fetch: &mut Fetch) {
+        let max_bytes = self.response_memory_share().min(FetchExchange::DEFAULT_MAX_BYTES);
+        fetch.exchange.set_max_bytes(max_bytes);
+        while let Some(call) = fetch.exchange.next_call() {
             let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            match refusal.map_or(partition, Err) {
+            match fetch.refusal.map_or(partition, Err) {
                 Ok(Partition { log, index }) => {
-                    if let Some(read) = exchange.start(&call, log) {
-                        exchange.available(&call, log, index.available(&read.offsets));
+                    let Some(read) = fetch.exchange.start(&call, log) else { continue };
+                    match self.read_queue.backoffs.pause(position(&call, &read), self.now) {
+                        Some(backoff) => fetch.back_off(&call, log, backoff),
+                        None => {
+                            fetch.exchange.available(&call, log, index.available(&read.offsets));
+                        }
                     }
                 }
-                Err(code) => exchange.fail(&call, code),
+                Err(code) => fetch.exchange.fail(&call, code),
             }
         }
     }
@@ -92,6 +114,7 @@ impl Broker {
         header: &RequestHeader,
         fetch: &mut Fetch,
     ) -> bool {
+        fetch.is_woken |= fetch.retry_at.take_if(|at| *at <= self.now).is_some();
         loop {
             if let Some(reads) = fetch.reads.take_if(|it| it.is_finished()) {
                 self.complete_reads(fetch, &reads);
@@ -129,22 +152,40 @@ impl Broker {
         for (call, read) in granted {
             let topic = self.logs.topics.0.get(&call.topic_id());
             if let Some(partition) = topic.and_then(|it| it.partition(call.partition().partition)) {
-                batches
-                    .extend(batches_of(&partition.index, read).take(MAX_BATCHES - batches.len()));
+                let objects = self.read_queue.backoffs.objects_max(position(call, read), self.now);
+                let allowed = in_first_objects(batches_of(&partition.index, read), objects);
+                batches.extend(allowed.take(MAX_BATCHES - batches.len()));
             }
         }
         batches
     }
 
     fn complete_reads(&mut self, fetch: &mut Fetch, reads: &Reads) {
-        for (call, read) in fetch.granted.drain(..) {
+        for (call, read) in core::mem::take(&mut fetch.granted) {
+            let found = self.logs.topics.get(call.topic_id(), call.partition().partition);
+            let Partition { log, index } = match found {
+                Ok(partition) => partition,
+                Err(code) => {
+                    fetch.exchange.fail(&call, code);
+                    continue;
+                }
+            };
             let unreadable = |it| self.limits.unreadable(it, self.now);
-            let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            let buffers = partition
-                .and_then(|it| Ok((buffers_of(&it.index, &read, reads, unreadable)?, &it.log)));
-            match buffers {
-                Ok((buffers, log)) => fetch.exchange.complete(&call, log, buffers),
-                Err(code) => fetch.exchange.fail(&call, code),
+            let Prefix { runs, end_offset, unreadable } =
+                prefix_of(index, &read, reads, unreadable);
+            let backoffs = &mut self.read_queue.backoffs;
+            let start = position(&call, &read);
+            if !runs.is_empty() {
+                backoffs.succeeded(start, end_offset, self.now);
+            }
+            let backoff = unreadable.map(|batch| {
+                backoffs.failed((start.0, end_offset), !reads.has_failed(&batch), self.now)
+            });
+            if let Some(backoff) = backoff.filter(|_| runs.is_empty()) {
+                fetch.back_off(&call, log, backoff);
+            } else {
+                let buffers = runs.into_iter().map(|(buffer, range)| buffer.slice(range));
+                fetch.exchange.complete(&call, log, buffers);
             }
         }
     }
@@ -165,6 +206,22 @@ impl Broker {
     }
 }
 
+fn position(call: &FetchCall, read: &BatchRead) -> FetchPosition {
+    (TopicIdPartition::new(call.topic_id(), call.partition().partition), read.offsets.start)
+}
+
+fn in_first_objects(
+    batches: impl Iterator<Item = StoredBatch>,
+    objects: usize,
+) -> impl Iterator<Item = StoredBatch> {
+    let mut last_write = None;
+    let mut count = 0;
+    batches.take_while(move |batch| {
+        count += usize::from(last_write.replace(batch.write) != Some(batch.write));
+        count <= objects
+    })
+}
+
 /// The batches of a read, within its limits.
 fn batches_of(index: &BatchIndex, read: &BatchRead) -> impl Iterator<Item = StoredBatch> {
     let mut bytes = 0_usize;
@@ -175,21 +232,30 @@ fn batches_of(index: &BatchIndex, read: &BatchRead) -> impl Iterator<Item = Stor
     })
 }
 
-/// The batches of a read, up to the first that was not read or is damaged. The next fetch starts there,
-/// and gets the error.
-fn buffers_of(
+/// The batches of a read, up to the first that was not read or cannot be used. The next fetch starts there.
+struct Prefix<'a> {
+    /// Each is a range of adjacent batches in a buffer.
+    runs: Vec<(&'a Bytes, Range<usize>)>,
+    end_offset: i64,
+    /// The next batch, if it is damaged or its read has failed.
+    unreadable: Option<StoredBatch>,
+}
+
+fn prefix_of<'a>(
     index: &BatchIndex,
     read: &BatchRead,
-    reads: &Reads,
+    reads: &'a Reads,
     mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
-) -> Result<impl Iterator<Item = Bytes>, ErrorCode> {
+) -> Prefix<'a> {
     let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
+    let mut end_offset = read.offsets.start;
     for batch in batches_of(index, read) {
         let (buffer, range) = match reads.get(&batch, &mut unreadable) {
             Some(Ok(found)) => found,
-            Some(Err(code)) if runs.is_empty() => return Err(code),
-            _ => break,
+            Some(Err(_)) => return Prefix { runs, end_offset, unreadable: Some(batch) },
+            None => break,
         };
+        end_offset = batch.end_offset();
         let is_before = |last: &&mut (&Bytes, Range<usize>)| {
             core::ptr::eq(last.0, buffer) && last.1.end == range.start
         };
@@ -198,5 +264,5 @@ fn buffers_of(
             None => runs.push((buffer, range)),
         }
     }
-    Ok(runs.into_iter().map(|(buffer, range)| buffer.slice(range)))
+    Prefix { runs, end_offset, unreadable: None }
 }

@@ -153,6 +153,10 @@
 //! Only the broker may change its objects. A load cannot notice that the last writes were removed, and a
 //! fetch checks only the checksum and the offsets of each batch.
 //!
+//! While the storage fails to read, a fetch gets no records of that partition. The broker reads one object
+//! after a pause that grows to five seconds, and returns `KAFKA_STORAGE_ERROR` after 30 seconds. A missing
+//! or damaged batch gets that error at once.
+//!
 //! # Takeovers
 //!
 //! A new broker reads the newest checkpoint, or the one before if that is damaged, and replays the
@@ -166,6 +170,7 @@
 //! adds a lease, as `examples/diskless` does.
 
 mod admin;
+mod backoff;
 mod checkpoint;
 mod client;
 mod codec;

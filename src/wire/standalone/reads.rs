@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
+use super::backoff::Backoffs;
 use super::connection::Connection;
 use super::format::{Damage, Kind, Object, ensure};
 use super::index::StoredBatch;
@@ -21,6 +22,7 @@ pub(super) const MAX_SPANS: usize = 256;
 const MAX_READS_IN_FLIGHT: usize = 256;
 /// How many bytes between two batches of an object are read, to save a request.
 const MAX_GAP_BYTES: usize = 1 << 20;
+const STORAGE_FAILED: &str = "the storage has failed";
 
 /// A range of a write that is read with one request.
 #[derive(Debug)]
@@ -55,6 +57,7 @@ pub(super) struct ReadQueue {
     /// For each request, those that the storage does not have yet.
     waiting: VecDeque<VecDeque<SpanRead>>,
     in_flight: usize,
+    pub(super) backoffs: Backoffs,
 }
 
 #[derive(Debug)]
@@ -107,13 +110,24 @@ impl Reads {
             span.bytes = Some(match response {
                 StorageResponse::Bytes(bytes) => Ok(bytes),
                 StorageResponse::NotFound => Err("it is missing"),
-                _ => Err("the storage has failed"),
+                _ => Err(STORAGE_FAILED),
             });
         }
     }
 
     pub(super) const fn is_finished(&self) -> bool {
         self.unfinished == 0
+    }
+
+    fn span_of(&self, batch: &StoredBatch) -> Option<&Span> {
+        let start = (batch.write, batch.bytes().start);
+        let after = self.spans.partition_point(|it| (it.write, it.range.start) <= start);
+        self.spans.get(after.checked_sub(1)?).filter(|it| it.has(batch))
+    }
+
+    /// Whether the storage has failed to read a batch, which may well be intact.
+    pub(super) fn has_failed(&self, batch: &StoredBatch) -> bool {
+        self.span_of(batch).is_some_and(|it| matches!(it.bytes, Some(Err(STORAGE_FAILED))))
     }
 
     /// The buffer that has a batch, and its place there. `None` if it was not read. O(bytes).
@@ -125,10 +139,7 @@ impl Reads {
         unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
     ) -> Option<Result<(&Bytes, Range<usize>), ErrorCode>> {
         let bytes = batch.bytes();
-        let after = self
-            .spans
-            .partition_point(|it| (it.write, it.range.start) <= (batch.write, bytes.start));
-        let span = self.spans.get(after.checked_sub(1)?).filter(|it| it.has(batch))?;
+        let span = self.span_of(batch)?;
         let range = bytes.start - span.range.start..bytes.end - span.range.start;
         let checked = span.bytes.as_ref()?.as_ref().map_err(|reason| Damage::from(*reason));
         let checked =
@@ -176,7 +187,7 @@ impl Broker {
 
     /// Passes reads to the storage, one of each request in turn.
     pub(super) fn submit_reads(&mut self) {
-        let ReadQueue { waiting, in_flight } = &mut self.read_queue;
+        let ReadQueue { waiting, in_flight, .. } = &mut self.read_queue;
         while *in_flight < MAX_READS_IN_FLIGHT
             && let Some(mut reads) = waiting.pop_front()
         {

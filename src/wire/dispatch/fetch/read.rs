@@ -349,6 +349,13 @@ impl FetchExchange {
         }
     }
 
+    /// Answers a started call without its records, which a later pass or request reads.
+    pub(in crate::wire) fn postpone(&mut self, call: &FetchCall, log: &PartitionLog) {
+        if let Some(reading) = self.current_reading(call, log) {
+            self.answer_without_records(call, log, &reading, false);
+        }
+    }
+
     /// Drops the records that this pass has read, so that a long wait does not keep them in memory.
     /// The next pass reads them again. A fetch [by sizes](Self::available) waits without records. O(partitions in the pass).
     pub fn release_records(&mut self) {

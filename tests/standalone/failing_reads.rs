@@ -1,0 +1,127 @@
+//! Reads that fail: how often they are repeated, and what consumers see of them.
+
+use crate::client::{FETCH, batch, committed_records, error, fetch, fetched};
+use crate::host::{Host, config};
+use kafka_coordination::wire::kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_coordination::wire::standalone::StorageRequest;
+use kafka_coordination::{Clock as _, ErrorCode};
+
+const OBJECTS: usize = 300;
+const STEP_MS: i64 = 10;
+
+const fn is_read(request: &StorageRequest) -> bool {
+    matches!(request, StorageRequest::ReadRange { .. })
+}
+
+/// Each record of partition 0 has an object of its own. Reads wait in `held`.
+fn cold_topic() -> Host {
+    let mut host = Host::with_orders(config());
+    for offset in 0..OBJECTS {
+        host.produce("orders", 0, batch(&[&offset.to_string()])).unwrap();
+    }
+    host.requests.clear();
+    host.holds = is_read;
+    host
+}
+
+fn read_count(host: &Host) -> usize {
+    host.requests.iter().filter(|it| is_read(it)).count()
+}
+
+fn now_ms(host: &Host) -> i64 {
+    host.clock.monotonic().as_millis()
+}
+
+/// All reads that are held before `failure_end_ms` fail. It takes at least one step.
+fn call(host: &mut Host, request: FetchRequest, failure_end_ms: i64) -> FetchResponse {
+    let client = host.connect();
+    let pending = host.send(client, FETCH, request);
+    loop {
+        if now_ms(host) < failure_end_ms {
+            host.fail_held().unwrap();
+        } else {
+            host.release();
+        }
+        host.advance(STEP_MS);
+        if host.has_response(client) {
+            let response = host.response(pending);
+            host.disconnect(client);
+            return response;
+        }
+    }
+}
+
+#[test]
+fn a_short_failure_reaches_no_consumer_and_causes_few_reads() {
+    const FAILURE_MS: i64 = 5_000;
+    for max_wait_ms in [0, 500, 60_000] {
+        let mut host = cold_topic();
+        let mut values = Vec::new();
+        while values.len() < OBJECTS {
+            let request = fetch("orders", &[(0, values.len().try_into().unwrap())]);
+            let response = call(&mut host, request.with_max_wait_ms(max_wait_ms), FAILURE_MS);
+            values.extend(fetched(&response).unwrap());
+            assert!(now_ms(&host) < 2 * FAILURE_MS, "the consumer does not go on");
+        }
+        assert_eq!(values, (0..OBJECTS).map(|it| it.to_string()).collect::<Vec<_>>());
+        // The first fetch tries each of its ranges three times.
+        assert!(read_count(&host) < 3 * 256 + 30 + OBJECTS, "{}", read_count(&host));
+        assert_eq!(host.broker.stats().response_bytes, 0);
+    }
+}
+
+#[test]
+fn a_failure_is_reported_once_it_has_lasted_for_half_a_minute() {
+    let mut host = cold_topic();
+    let request = fetch("orders", &[(0, 0)]).with_max_wait_ms(500);
+    while fetched(&call(&mut host, request.clone(), i64::MAX)) == Ok(Vec::new()) {
+        assert!(now_ms(&host) < 40_000);
+    }
+    assert!(now_ms(&host) >= 30_000);
+    let response = call(&mut host, request.clone(), i64::MAX);
+    assert_eq!(fetched(&response), Err(ErrorCode::KafkaStorageError));
+    // A much later failure counts anew.
+    host.advance(3_600_000);
+    assert_eq!(fetched(&call(&mut host, request, i64::MAX)), Ok(Vec::new()));
+}
+
+#[test]
+fn a_missing_object_is_reported_at_once_and_is_seldom_read_again() {
+    let mut host = cold_topic();
+    host.release();
+    let name = host.store.keys().filter(|it| it.starts_with("journal/")).nth_back(OBJECTS - 1);
+    let (name, object) = host.store.remove_entry(&name.unwrap().clone()).unwrap();
+    for _ in 0..500 {
+        assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::KafkaStorageError));
+        host.advance(STEP_MS);
+    }
+    assert!(read_count(&host) < 256 + 10, "{}", read_count(&host));
+    assert_eq!(host.fetch("orders", 0, 200).unwrap().len(), OBJECTS - 200);
+    host.store.insert(name, object);
+    host.advance(5_000);
+    assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["0"]);
+}
+
+#[test]
+fn a_failing_partition_holds_up_no_other_and_stays_in_its_session() {
+    let mut host = cold_topic();
+    host.produce("orders", 1, batch(&["other"])).unwrap();
+    let request = fetch("orders", &[(0, 0)]).with_session_epoch(0);
+    let session_id = call(&mut host, request, i64::MAX).session_id;
+    let next = |epoch, offsets: &[(i32, i64)]| {
+        let request = fetch("orders", offsets).with_max_wait_ms(60_000);
+        request.with_session_id(session_id).with_session_epoch(epoch)
+    };
+
+    let client = host.connect();
+    let pending = host.send(client, FETCH, next(1, &[(1, 0)]));
+    assert_eq!(host.held.len(), 1, "only the other partition is read");
+    host.release();
+    let partitions = &host.response(pending).responses[0].partitions;
+    assert!(partitions.iter().all(|it| error(it.error_code) == ErrorCode::None));
+    assert_eq!(committed_records(partitions.last().unwrap()), [(0, "other".into())]);
+
+    let response = call(&mut host, next(2, &[(1, 1)]), 0);
+    assert_eq!(fetched(&response).unwrap(), ["0"]);
+    assert!(now_ms(&host) < 1_000);
+}
