@@ -28,6 +28,8 @@ type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 const HOST: &str = "127.0.0.1";
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
+/// How the file `objects` begins. To 0.1.3 this is a name that is not UTF-8, so it refuses the file.
+const MAGIC: &[u8] = b"\0\0\0\x02\xff\xff\0\0\0\0";
 
 /// Stops the process after a failure of the storage, or a panic. The restart finds out what is stored.
 fn or_exit<T>(result: Result<T, impl std::fmt::Display>) -> T {
@@ -37,8 +39,8 @@ fn or_exit<T>(result: Result<T, impl std::fmt::Display>) -> T {
     })
 }
 
-/// The broker's objects. The file `objects` has each change of them: a name and its bytes, each after its
-/// length. No bytes mean a deletion.
+/// The broker's objects. The file `objects` has each change of them: the lengths of a name and of its
+/// bytes, a checksum of the name, one of those three fields, the name, and the bytes. No bytes mean a deletion.
 #[derive(Default)]
 struct Store {
     objects: BTreeMap<String, Bytes>,
@@ -54,8 +56,13 @@ impl Store {
         if !directory.join("objects").try_exists()? {
             store.objects.extend(import_partition_files(directory, clock)?);
         }
-        let mut rest = Bytes::from(read_file(&directory.join("objects"))?);
-        while let Some((name, bytes)) = take_change(&mut rest) {
+        let file = Bytes::from(read_file(&directory.join("objects"))?);
+        let is_current = file.starts_with(MAGIC);
+        let take = if is_current { take_change } else { take_old_change };
+        let mut rest = file.slice(if is_current { MAGIC.len() } else { 0 }..);
+        let damaged =
+            |rest: &Bytes| format!("`objects` is damaged at byte {}", file.len() - rest.len());
+        while let Some((name, bytes)) = take(&mut rest).map_err(|Damaged| damaged(&rest))? {
             store.put(String::from_utf8(name.into())?, Bytes::copy_from_slice(&bytes))?;
         }
         keep_torn(directory, "objects", &rest)?;
@@ -84,6 +91,7 @@ impl Store {
     /// Replaces the file with one that has no deleted object. A crash leaves either of the two.
     fn rewrite(&mut self, directory: &Path) -> Result<()> {
         let mut file = File::create(directory.join("new"))?;
+        file.write_all(MAGIC)?;
         for (name, bytes) in &self.objects {
             file.write_all(&encode_change(name, bytes)?)?;
         }
@@ -121,21 +129,54 @@ impl Store {
     }
 }
 
-fn encode_change(name: &str, bytes: &[u8]) -> Result<Vec<u8>> {
-    let length = |bytes: &[u8]| u32::try_from(bytes.len()).map(u32::to_be_bytes);
-    Ok([&length(name.as_bytes())?, name.as_bytes(), &length(bytes)?, bytes].concat())
+/// FNV-1a. The broker checks the bytes of its objects itself.
+fn checksum(bytes: &[u8]) -> u32 {
+    bytes.iter().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193))
 }
 
+fn encode_change(name: &str, bytes: &[u8]) -> Result<Vec<u8>> {
+    let fields = [name.len().try_into()?, bytes.len().try_into()?, checksum(name.as_bytes())];
+    let fields = fields.map(u32::to_be_bytes).concat();
+    Ok([&fields[..], &checksum(&fields).to_be_bytes(), name.as_bytes(), bytes].concat())
+}
+
+/// Taking this for a torn write would drop all later changes.
+struct Damaged;
+
 /// Splits off the first change, unless it is incomplete.
-fn take_change(bytes: &mut Bytes) -> Option<(Bytes, Bytes)> {
+fn take_change(bytes: &mut Bytes) -> Result<Option<(Bytes, Bytes)>, Damaged> {
+    let Some(fields) = bytes.first_chunk::<12>().filter(|_| bytes.len() >= 16) else {
+        return Ok(None);
+    };
+    let mut rest = bytes.clone();
+    let [name_len, len, name_checksum, fields_checksum] = [(); 4].map(|()| rest.get_u32());
+    if checksum(fields) != fields_checksum {
+        return Err(Damaged);
+    } else if rest.len() < name_len as usize + len as usize {
+        return Ok(None);
+    }
+    let change = (rest.split_to(name_len as usize), rest.split_to(len as usize));
+    if checksum(&change.0) != name_checksum {
+        return Err(Damaged);
+    }
+    *bytes = rest;
+    Ok(Some(change))
+}
+
+/// The same for a file of 0.1.3, in which the name and the bytes each follow their length.
+fn take_old_change(bytes: &mut Bytes) -> Result<Option<(Bytes, Bytes)>, Damaged> {
     let mut rest = bytes.clone();
     let mut field = || {
         let length = rest.try_get_u32().ok()? as usize;
         (length <= rest.len()).then(|| rest.split_to(length))
     };
-    let change = (field()?, field()?);
+    let Some(change) = field().and_then(|name| Some((name, field()?))) else {
+        // Each object begins with these bytes, and a crash tears only one.
+        let objects = bytes.windows(4).filter(|it| it == b"KCDL").count();
+        return if objects > 1 { Err(Damaged) } else { Ok(None) };
+    };
     *bytes = rest;
-    Some(change)
+    Ok(Some(change))
 }
 
 /// A missing file is empty.
@@ -143,7 +184,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>> {
     Ok(if path.try_exists()? { fs::read(path)? } else { Vec::new() })
 }
 
-/// Keeps the bytes of a write that a crash has torn, since a corrupt length looks the same.
+/// Keeps the bytes of a write that a crash has torn, since a corrupt length in an older file looks the same.
 fn keep_torn(directory: &Path, file: &str, bytes: &[u8]) -> Result<()> {
     if !bytes.is_empty() {
         eprintln!("{file}: {} bytes of a torn write are moved to `torn`", bytes.len());

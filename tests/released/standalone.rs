@@ -173,3 +173,49 @@ fn exactly_once_has_everything() {
     let option = format!("--data-dir={}", directory.path().display());
     check_before_and_after_a_restart(|| Program::with_arguments("exactly_once", &[&option, "0"]));
 }
+
+/// Starts `exactly_once` on these bytes as its file. Returns whether it listens.
+fn starts_with_file(directory: &Directory, file: &[u8]) -> bool {
+    std::fs::write(directory.path().join("objects"), file).unwrap();
+    let option = format!("--data-dir={}", directory.path().display());
+    let mut program = Program::with_arguments("exactly_once", &[&option, "0"]);
+    program.wait_for(|line| line.starts_with("listening on ").then_some(())).is_some()
+}
+
+/// A copy of the directory that today's `exactly_once` has opened.
+pub(crate) fn upgraded_directory() -> Directory {
+    let directory = Directory::copy("standalone/exactly_once");
+    assert!(starts_with_file(
+        &directory,
+        &std::fs::read(directory.path().join("objects")).unwrap()
+    ));
+    directory
+}
+
+#[test]
+fn exactly_once_takes_no_damaged_length_for_a_torn_write() {
+    let directories = [Directory::copy("standalone/exactly_once"), upgraded_directory()];
+    for (directory, is_upgraded) in directories.into_iter().zip([false, true]) {
+        let read = |name| std::fs::read(directory.path().join(name));
+        let intact = read("objects").unwrap();
+        let first_object = intact.windows(4).position(|it| it == b"KCDL").unwrap();
+        let last_name = intact.windows(8).rposition(|it| it == b"journal/").unwrap();
+        let places: Vec<_> = if is_upgraded {
+            (0..first_object).chain(last_name - 16..last_name + 28).collect()
+        } else {
+            // The high bytes of the first two lengths.
+            vec![0, first_object - 4]
+        };
+        for at in places {
+            let mut damaged = intact.clone();
+            damaged[at] ^= 1;
+            assert!(!starts_with_file(&directory, &damaged), "byte {at}");
+            assert!(read("objects").unwrap() == damaged && read("torn").is_err(), "byte {at}");
+        }
+        for len in [last_name - 2, last_name + 5] {
+            assert!(starts_with_file(&directory, &intact[..len]), "{len} bytes");
+            assert!(intact[..len].ends_with(&read("torn").unwrap()));
+            std::fs::remove_file(directory.path().join("torn")).unwrap();
+        }
+    }
+}

@@ -21,6 +21,8 @@ INPUTS = OPEN, ABORTED = "input-of-open", "input-of-aborted"
 # The broker keeps up to 400 writes for its two checkpoints, and its file has up to twice what it keeps.
 REWRITES, REWRITE_BYTES = 1200, 4000
 TORN_BYTES = 50
+# The bytes of the file `objects` before its first object.
+MAGIC_BYTES = 10
 
 
 class Pipeline:
@@ -172,5 +174,6 @@ def check_lock(report: Report, host: Host, directory: Path) -> None:
 def tear(file: Path) -> bytes:
     """Appends the start of an object, as a write does that the kill interrupts. Returns these bytes."""
     content = file.read_bytes()
-    file.write_bytes(content + content[:TORN_BYTES])
-    return content[:TORN_BYTES]
+    torn = content[MAGIC_BYTES:][:TORN_BYTES]
+    file.write_bytes(content + torn)
+    return torn

@@ -366,3 +366,12 @@ fn it_imports_a_directory_of_the_release_before() {
         assert_eq!(fetched.records.unwrap(), fs::read(directory.path().join("firsts-0")).unwrap());
     });
 }
+
+#[test]
+fn it_refuses_the_file_of_a_later_release_and_leaves_it_alone() {
+    let directory = crate::standalone::upgraded_directory();
+    let file = fs::read(directory.path().join("objects")).unwrap();
+    assert!(Store::open(directory.path()).is_err());
+    assert_eq!(fs::read(directory.path().join("objects")).unwrap(), file);
+    assert!(!directory.path().join("torn").exists());
+}
