@@ -31,6 +31,7 @@ class Suite:
     features: list[str] = field(default_factory=list)
     dependencies: list[str] = field(default_factory=list)
     cases: int | None = None
+    seeds: int | None = None
 
     @property
     def directory(self) -> Path:
@@ -48,6 +49,7 @@ class Suite:
     def environment(self) -> dict[str, str]:
         return {
             **({"PROPTEST_CASES": str(self.cases)} if self.cases else {}),
+            **({"STORAGE_SEEDS": str(self.seeds)} if self.seeds else {}),
             **os.environ,
             "CARGO_INCREMENTAL": "1",
             "CARGO_TARGET_DIR": str(self.directory / "target"),
