@@ -3,8 +3,8 @@
 use crate::client::{FETCH, batch, fetch, fetched};
 use crate::host::{Host, START_MS, config};
 use crate::lookups::timed_batch;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::standalone::StorageRequest;
+use kafka_coordination::{ErrorCode, Timestamp};
 
 const CHECK_INTERVAL_MS: i64 = 1_000;
 
@@ -56,16 +56,45 @@ fn batches_expire_by_time_and_the_offsets_go_on() {
 
 #[test]
 fn retention_stops_at_the_first_batch_that_stays() {
-    const OLD: i64 = START_MS - 60_000;
-    // A batch without a time is as old as the next that has one.
-    for (timestamps, start_offset) in
-        [(&[OLD, START_MS, OLD][..], 1), (&[-1, OLD, -1, START_MS], 2), (&[OLD, -1], 1), (&[-1], 0)]
-    {
-        let mut host = start(&[("retention.ms", "10000")]);
-        produce_at(&mut host, timestamps);
-        host.advance(CHECK_INTERVAL_MS);
-        assert_eq!(host.log_range("orders", 0).start, start_offset, "{timestamps:?}");
+    let mut host = start(&[("retention.ms", "10000")]);
+    produce_at(&mut host, &[START_MS, START_MS + 60_000, START_MS]);
+    host.advance(10_000 + CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 1..3);
+}
+
+/// A load finds the time of a write in the journal, in a checkpoint, or in an object of the index.
+#[test]
+fn a_batch_expires_once_its_timestamp_and_its_write_are_old_enough() {
+    for timestamp in [START_MS - 60_000, -1, -60_000] {
+        for (checkpoint_writes, batches) in [(1_000, 1), (1, 7), (1, 40)] {
+            let mut host = start(&[("retention.ms", "10000")]);
+            host.config.checkpoint_writes = checkpoint_writes;
+            host.reload();
+            produce_at(&mut host, &vec![timestamp; batches]);
+            host.advance(5_000);
+            produce_at(&mut host, &[timestamp]);
+            host.reload();
+            host.advance(5_000);
+            assert_eq!(host.log_range("orders", 0).start, 0, "{timestamp}");
+            host.advance(CHECK_INTERVAL_MS);
+            assert_eq!(host.log_range("orders", 0).count(), 1, "{timestamp}");
+            host.advance(5_000);
+            assert_eq!(host.log_range("orders", 0).count(), 0, "{timestamp}");
+        }
     }
+}
+
+#[test]
+fn a_write_time_in_the_future_counts_from_when_it_is_first_seen() {
+    let mut host = start(&[("retention.ms", "10000")]);
+    host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
+    produce_at(&mut host, &[-1, START_MS]);
+    host.clock.set_timestamp(Timestamp::from_millis(START_MS));
+    produce_at(&mut host, &[START_MS]);
+    host.advance(10_000 + CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 0..3);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 3..3);
 }
 
 #[test]
@@ -100,7 +129,7 @@ fn the_hosts_default_applies_to_existing_topics_without_a_value() {
     }
     host.config.topic_defaults.insert("retention.ms".into(), "1000".into());
     host.reload();
-    host.advance(CHECK_INTERVAL_MS);
+    host.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!(["orders", "kept"].map(|it| host.log_range(it, 0).start), [1, 0]);
 }
 

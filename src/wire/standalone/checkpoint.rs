@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::format::{
     self, Damage, Kind, LogKey, Object, Row, Sealer, TopicChange, array, ensure, number,
-    put_number, put_rows, seal,
+    put_details, put_number, put_rows, seal,
 };
 use super::journal::Position;
 use super::logs::Logs;
@@ -19,7 +19,7 @@ use super::{Broker, BrokerError};
 use crate::broker::{LogError, PartitionLog, StepwiseCheckpoint};
 use crate::codec::{Reader, put_compact_bytes, put_compact_count, put_compact_string, put_varlong};
 use crate::events::{error, info};
-use crate::time::Monotonic;
+use crate::time::{Monotonic, Timestamp};
 use crate::topic::{TopicId, TopicIdPartition};
 
 /// How many partitions one step of a checkpoint or of retention visits.
@@ -205,6 +205,7 @@ impl Part {
     pub(super) fn encode(&self) -> Bytes {
         let mut header = Vec::new();
         put_rows(&self.rows, &mut header);
+        put_details(&self.rows, &mut header);
         seal(self.object, &header, 0).into()
     }
 }
@@ -259,6 +260,8 @@ pub(super) struct Encoder {
     topics: Section,
     logs: Section,
     index: Vec<u8>,
+    /// What format version 3 has added to the index.
+    details: Vec<u8>,
     /// How many coordinators' logs are encoded, and the next one.
     encoded_coordinators: usize,
     coordinator: Option<StepwiseCheckpoint>,
@@ -275,6 +278,9 @@ impl Encoder {
             put_number(*end, &mut index);
         }
         put_rows(&logs.objects.tail, &mut index);
+        let mut details = Vec::new();
+        put_varlong(logs.upgrade_time.unwrap_or_default().as_millis(), &mut details);
+        put_details(&logs.objects.tail, &mut details);
         let topics = logs.image.topics().map(|topic| (topic.id(), topic.partition_count()));
         Self {
             number: logs.next_write,
@@ -283,6 +289,7 @@ impl Encoder {
             topics: Section::default(),
             logs: Section::default(),
             index,
+            details,
             encoded_coordinators: 0,
             coordinator: None,
             coordinator_offsets: [0; 2],
@@ -371,6 +378,7 @@ impl Encoder {
             put_number(write - previous, end);
             previous = write;
         }
+        end.append(&mut self.details);
         let mut header = Vec::from([start.into()]);
         self.topics.move_to(&mut header);
         self.logs.move_to(&mut header);
@@ -410,7 +418,7 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
         logs.objects.parts.insert(number(reader)?, part);
         Ok(())
     })?;
-    let restored = Restored { tail: format::rows(reader)?, least_next_write: number(reader)? };
+    let mut restored = Restored { tail: format::rows(reader)?, least_next_write: number(reader)? };
     let mut write = 0_u64;
     array(reader, |reader| {
         write = write.saturating_add(number(reader)?);
@@ -418,6 +426,10 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
         logs.objects.add_obsolete_records(write);
         Ok(())
     })?;
+    if reader.len() > 0 {
+        logs.upgrade_time = Some(Timestamp::from_millis(number(reader)?));
+        format::read_details(&mut restored.tail, reader)?;
+    }
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)
 }

@@ -7,24 +7,26 @@
 //! object:     "KCDL", version: uint16, CRC-32C of the next two: uint32, length: uint32,
 //!             header, body
 //! header:     kind: int8, number, and one of:
-//! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]
-//! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes
-//! index:      rows
+//! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]; time
+//! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time
+//! index:      rows; details
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
 //!             [index, write after its last], rows, least end of a replay,
-//!             [gap to an obsolete write]
+//!             [gap to an obsolete write]; time of the upgrade, details
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
 //!             | 4, topic id, [config, value]
 //! rows:       [new topic: int8, topic id if new, and partition, write, position, size,
 //!             base offset, offsets and time, each less that of the row before]
+//! details:    the write time of each of the rows, less that of the row before
 //! ```
 //!
 //! Only a write has a body: its record batches, as Kafka stores them. The header has what their own
 //! checksums do not cover.
 //!
-//! This is version 3. It only adds to version 2, which lacks the change 4, so the same code reads both.
+//! This is version 3. It only adds to version 2, which lacks the change 4 and all that follows a
+//! semicolon, so the same code reads both.
 //! [`version_1`](super::version_1) reads the format before these. A broker gives its own version to each
 //! object, also to its fence. A broker of an earlier release can therefore replay nothing beyond that fence.
 
@@ -36,7 +38,7 @@ use bytes::Bytes;
 use core::fmt::{self, Write as _};
 
 use super::BrokerError;
-use super::index::StoredBatch;
+use super::index::{NO_WRITE_TIME, StoredBatch};
 use crate::broker::{CheckpointError, LogError};
 use crate::codec::{
     Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
@@ -411,6 +413,8 @@ pub(super) struct WriteHeader {
     /// The first write that was not known to be stored when this one began. If an earlier one is
     /// missing, it was lost.
     pub(super) first_unstored: u64,
+    /// The wall time at which it began, or [`NO_WRITE_TIME`].
+    pub(super) time: i64,
     pub(super) content: WriteContent,
 }
 
@@ -459,6 +463,7 @@ impl WriteHeader {
                 out.extend(nonce.to_be_bytes());
             }
         }
+        put_varlong(self.time, out);
         seal(Object(Kind::Write, number), out, spare_bytes)
     }
 
@@ -480,7 +485,8 @@ impl WriteHeader {
             },
             _ => return Err("it is an unknown kind of write".into()),
         };
-        Ok(Self { epoch, first_unstored, content })
+        let time = if reader.len() == 0 { NO_WRITE_TIME } else { number(reader)? };
+        Ok(Self { epoch, first_unstored, time, content })
     }
 }
 
@@ -536,12 +542,30 @@ pub(super) fn rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, Damage> {
             base_offset,
             offset_count: convert(offset_count)?,
             max_timestamp,
+            write_time: NO_WRITE_TIME,
             write: convert(write)?,
             position: convert(position)?,
             size: convert(size)?,
         };
         Ok((TopicIdPartition::new(topic, convert(partition)?), batch))
     })
+}
+
+pub(super) fn put_details(rows: &[Row], out: &mut Vec<u8>) {
+    let mut last_time = 0;
+    for (_, batch) in rows {
+        put_varlong(batch.write_time.wrapping_sub(last_time), out);
+        last_time = batch.write_time;
+    }
+}
+
+pub(super) fn read_details(rows: &mut [Row], reader: &mut Reader<'_>) -> Result<(), Damage> {
+    let mut time = 0_i64;
+    for (_, batch) in rows {
+        time = time.wrapping_add(reader.varlong("write time")?);
+        batch.write_time = time;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

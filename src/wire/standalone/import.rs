@@ -49,10 +49,12 @@ pub struct Import {
 }
 
 impl Import {
-    /// Begins an import. No producer id from `next_producer_id` on may have been issued.
+    /// Begins an import. No producer id from `next_producer_id` on may have been issued. Retention by time
+    /// takes `now` for the time at which each batch was written.
     pub fn new(cluster_id: &str, next_producer_id: i64, now: Timestamp) -> Self {
         let mut logs = Logs::new(&BrokerConfig::new("", 0));
         logs.cluster_id = cluster_id.into();
+        logs.upgrade_time = Some(now);
         // The ids of the next epoch begin at this one times 2^32.
         logs.epoch = i32::try_from(next_producer_id >> 32).unwrap_or(0).max(0).saturating_add(1);
         Self { logs, objects: Vec::new(), now, error: None }
@@ -127,13 +129,14 @@ impl Import {
         let base_offset = batches.first().map_or(0, |batch| batch.header().base_offset);
         let runs = [Run { log, base_offset, batches: batches.len() }].into();
         let content = WriteContent::Batches { runs, changes: Vec::new() };
+        let time = self.now.as_millis();
         // No replay accepts the epoch 0: only the checkpoint has the topics and the coordinators.
         let mut object =
-            WriteHeader { epoch: 0, first_unstored: number, content }.encode(number, 0);
+            WriteHeader { epoch: 0, first_unstored: number, time, content }.encode(number, 0);
         for batch in batches {
             let position = object.len();
             object.extend_from_slice(batch.bytes());
-            self.logs.replay_batch(log, batch, position..object.len(), self.now)?;
+            self.logs.replay_batch(log, batch, position..object.len(), time, self.now)?;
         }
         self.objects.push((Object(Kind::Write, number), object.into()));
         self.logs.end_write();

@@ -10,6 +10,8 @@ use crate::wire::dispatch::{AvailableBytes, RecordSearch};
 
 /// The time of a batch that has to be read to find out. Each search has to consider it, and it is not old.
 pub(super) const UNKNOWN_TIME: i64 = i64::MAX;
+/// The write time of a batch that a broker with the format version 1 or 2 has stored.
+pub(super) const NO_WRITE_TIME: i64 = i64::MIN;
 /// For how many batches a search looks at one time.
 const BLOCK_LEN: usize = 1024;
 
@@ -22,6 +24,8 @@ pub(super) struct StoredBatch {
     pub(super) base_offset: i64,
     pub(super) offset_count: u32,
     pub(super) max_timestamp: i64,
+    /// The wall time at which the write that first had it began.
+    pub(super) write_time: i64,
     /// The number of its object in the journal.
     pub(super) write: u64,
     pub(super) position: u32,
@@ -30,11 +34,17 @@ pub(super) struct StoredBatch {
 
 impl StoredBatch {
     /// `bytes` are its place in the object, which is smaller than 4 GiB.
-    pub(super) fn new(header: &BatchHeader, write: u64, bytes: Range<usize>) -> Self {
+    pub(super) fn new(
+        header: &BatchHeader,
+        write: u64,
+        write_time: i64,
+        bytes: Range<usize>,
+    ) -> Self {
         Self {
             base_offset: header.base_offset,
             offset_count: header.last_offset_delta.unsigned_abs() + 1,
             max_timestamp: known_time(header.max_timestamp),
+            write_time,
             write,
             position: bytes.start.try_into().unwrap_or(u32::MAX),
             size: bytes.len().try_into().unwrap_or(u32::MAX),
@@ -43,6 +53,17 @@ impl StoredBatch {
 
     pub(super) fn end_offset(&self) -> i64 {
         self.base_offset.saturating_add(self.offset_count.into())
+    }
+
+    /// The time from which retention counts.
+    ///
+    /// Deviation: Kafka goes by the largest timestamp of a whole segment. A batch is much smaller, so by its
+    /// timestamp alone, a new record with an old timestamp would be deleted at once.
+    pub(super) fn retained_since(&self, upgrade_time: Timestamp) -> Timestamp {
+        if self.write_time == NO_WRITE_TIME && self.max_timestamp < 0 {
+            return upgrade_time;
+        }
+        Timestamp::from_millis(self.max_timestamp.max(self.write_time))
     }
 
     pub(super) const fn bytes(&self) -> Range<usize> {
@@ -59,6 +80,8 @@ pub(super) struct BatchIndex {
     block_times: VecDeque<i64>,
     /// How many batches the first block has lost.
     removed: usize,
+    /// No batch has a later write time.
+    latest_write_time: i64,
 }
 
 impl BatchIndex {
@@ -73,6 +96,7 @@ impl BatchIndex {
             Some(time) if !is_new_block => *time = batch.max_timestamp.max(*time),
             _ => self.block_times.push_back(batch.max_timestamp),
         }
+        self.latest_write_time = self.latest_write_time.max(batch.write_time);
         let before = self.batches.back().map_or(0, |(_, end)| *end);
         self.batches.push_back((batch, before + u64::from(batch.size)));
     }
@@ -148,21 +172,32 @@ impl BatchIndex {
         }
     }
 
-    /// The log start offset after retention, if a batch has expired. It stops at the first batch that
-    /// stays, as Kafka does at the first segment. O(expired batches, and those without a time after them).
-    pub(super) fn expired_offset(&self, config: &LogConfig, now: Timestamp) -> Option<i64> {
-        let total_bytes = self.batches.back()?.1;
-        let mut offset = None;
-        for (batch, end) in &self.batches {
-            // A batch without a time is as old as the next batch that has one.
-            let has_time = batch.max_timestamp >= 0;
-            let time = if has_time { Timestamp::from_millis(batch.max_timestamp) } else { now };
-            if config.is_beyond_retention(total_bytes - end, now.millis_since(time)) {
-                offset = Some(batch.end_offset());
-            } else if has_time || config.retention_ms.is_none() {
-                break;
-            }
+    /// Lowers the write times that are in the future to `now`. A clock that was wrong would otherwise keep
+    /// these batches, and all later ones. O(1) if there is none, and else O(n).
+    pub(super) fn limit_write_times(&mut self, now: Timestamp) {
+        let now = now.as_millis();
+        if self.latest_write_time <= now {
+            return;
         }
-        offset
+        self.latest_write_time = now;
+        for (batch, _) in self.batches.iter_mut().filter(|(batch, _)| batch.write_time > now) {
+            batch.write_time = now;
+        }
+    }
+
+    /// The log start offset after retention, if a batch has expired. It stops at the first batch that
+    /// stays, as Kafka does at the first segment. O(expired batches).
+    pub(super) fn expired_offset(
+        &self,
+        config: &LogConfig,
+        now: Timestamp,
+        upgrade_time: Timestamp,
+    ) -> Option<i64> {
+        let total_bytes = self.batches.back()?.1;
+        let expired = self.batches.iter().take_while(|(batch, end)| {
+            let age_ms = now.millis_since(batch.retained_since(upgrade_time));
+            config.is_beyond_retention(total_bytes - end, age_ms)
+        });
+        expired.last().map(|(batch, _)| batch.end_offset())
     }
 }

@@ -110,7 +110,7 @@ impl Journal {
     }
 
     /// Takes the next write from the queue. Returns its number and its bytes.
-    fn start_write(&mut self, logs: &Logs, max_bytes: usize) -> (u64, Vec<Bytes>) {
+    fn start_write(&mut self, logs: &Logs, time: i64, max_bytes: usize) -> (u64, Vec<Bytes>) {
         let number = self.next_write;
         let write = self.queue.next_write(max_bytes);
         let batches = write.as_ref().map_or(&[][..], QueuedWrite::batches);
@@ -128,7 +128,8 @@ impl Journal {
         };
         let runs = by_log().filter_map(run).collect();
         let content = WriteContent::Batches { runs, changes: changes.clone() };
-        let header = WriteHeader { epoch: logs.epoch, first_unstored: logs.next_write, content };
+        let header =
+            WriteHeader { epoch: logs.epoch, first_unstored: logs.next_write, time, content };
         let encoded = header.encode(number, batches.len() * BATCH_HEADER_SIZE);
 
         let mut object_bytes = encoded.len();
@@ -138,7 +139,7 @@ impl Journal {
                 let bytes = object_bytes..object_bytes + batch.size_bytes();
                 object_bytes = bytes.end;
                 if let LogKey::Partition(partition) = run.log {
-                    rows.push((partition, StoredBatch::new(batch.header(), number, bytes)));
+                    rows.push((partition, StoredBatch::new(batch.header(), number, time, bytes)));
                 }
             }
         }
@@ -176,8 +177,11 @@ fn buffers_of(mut headers: Vec<u8>, batches: &[OwnedBatch]) -> Vec<Bytes> {
 impl Broker {
     pub(super) fn start_writes(&mut self) {
         while self.journal.next_deadline(&self.config).is_some_and(|at| at <= self.now) {
-            let (number, buffers) =
-                self.journal.start_write(&self.logs, self.config.write_bytes_max);
+            let (number, buffers) = self.journal.start_write(
+                &self.logs,
+                self.time.as_millis(),
+                self.config.write_bytes_max,
+            );
             self.journal.last_start = Some(self.now);
             let request = StorageRequest::create(Object(Kind::Write, number), buffers);
             self.storage.submit(request, Purpose::Write(number));

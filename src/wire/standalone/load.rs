@@ -45,6 +45,7 @@ enum Step {
     Fence {
         epoch: i32,
         cluster_id: String,
+        time: i64,
         /// If the name of the first fence is taken, the load replays that object even if it has the same
         /// bytes: a broker with the same random numbers may have stored it. Later fences are compared,
         /// or a storage that reports a conflict with its own retry could keep the load from ending.
@@ -250,11 +251,11 @@ impl Broker {
                 replayed.map_err(|damage| damage.of(&write))?;
                 self.list_journal(load);
             }
-            Step::Fence { epoch, cluster_id, .. } if is_done => {
+            Step::Fence { epoch, cluster_id, time, .. } if is_done => {
                 if self.logs.cluster_id.is_empty() {
                     info!(%cluster_id, "the storage is empty, so the broker creates a new cluster");
                 }
-                self.logs.add_fence(epoch, cluster_id);
+                self.logs.add_fence(epoch, cluster_id, time);
                 let request = StorageRequest::list(Kind::Checkpoint, 0);
                 load.request(Step::VerifyFence, request, &mut self.storage);
             }
@@ -410,7 +411,11 @@ impl Broker {
         let Opened::Version2 { mut header, .. } = format::open(object, &bytes)? else {
             return Err("it has the wrong format version".into());
         };
-        for row in format::rows(&mut header)? {
+        let mut rows = format::rows(&mut header)?;
+        if header.len() > 0 {
+            format::read_details(&mut rows, &mut header)?;
+        }
+        for row in rows {
             self.logs.index_stored(row)?;
         }
         Ok(())
@@ -450,8 +455,9 @@ impl Broker {
             | u128::from(self.now.as_millis().cast_unsigned());
         let nonce = random_id(&mut *self.random) ^ clocks;
         let content = WriteContent::Fence { cluster_id: cluster_id.clone(), nonce };
-        let fence = WriteHeader { epoch, first_unstored: number, content }.encode(number, 0);
-        let step = Step::Fence { epoch, cluster_id, is_first: load.fence.1.is_empty() };
+        let time = self.time.as_millis();
+        let fence = WriteHeader { epoch, first_unstored: number, time, content }.encode(number, 0);
+        let step = Step::Fence { epoch, cluster_id, time, is_first: load.fence.1.is_empty() };
         load.fence = (number, fence.into());
         load.request(step, load.fence_request(), &mut self.storage);
         Ok(())

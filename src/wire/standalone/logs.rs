@@ -12,7 +12,7 @@ use super::format::{
     Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, Row, TopicChange, WriteContent,
     WriteHeader, ensure,
 };
-use super::index::{BatchIndex, StoredBatch};
+use super::index::{BatchIndex, NO_WRITE_TIME, StoredBatch};
 use super::objects::Objects;
 use crate::broker::{GroupShard, LogValidator, PartitionLog, Shard as _, TransactionShard};
 use crate::codec::RecordBatch;
@@ -80,6 +80,8 @@ pub(super) struct Logs {
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
     pub(super) epoch: i32,
+    /// The time of the first fence with the format version 3. The batches before it have no write time.
+    pub(super) upgrade_time: Option<Timestamp>,
     /// All writes below it are stored and applied.
     pub(super) next_write: u64,
     pub(super) topic_defaults: BTreeMap<String, String>,
@@ -101,6 +103,7 @@ impl Logs {
             objects: Objects::default(),
             cluster_id: String::new(),
             epoch: 0,
+            upgrade_time: None,
             next_write: 1,
             topic_defaults: config.effective_topic_defaults(),
             producers: config.producers.clone(),
@@ -252,6 +255,7 @@ impl Logs {
         key: LogKey,
         batch: &RecordBatch<'_>,
         bytes: Range<usize>,
+        write_time: i64,
         now: Timestamp,
     ) -> Result<(), Damage> {
         let log = self.log(key).ok_or(UNKNOWN_PARTITION)?;
@@ -264,9 +268,8 @@ impl Logs {
             log.replay(batch, now)?;
         }
         match key {
-            LogKey::Partition(partition) => {
-                self.index((partition, StoredBatch::new(header, self.next_write, bytes)))
-            }
+            LogKey::Partition(partition) => self
+                .index((partition, StoredBatch::new(header, self.next_write, write_time, bytes))),
             LogKey::Groups | LogKey::Transactions => Ok(()),
         }
     }
@@ -283,7 +286,7 @@ impl Logs {
             WriteContent::Batches { runs, changes } => (runs, changes),
             WriteContent::Fence { cluster_id, .. } => {
                 ensure(header.epoch > self.epoch && body.is_empty(), "it is a stale fence")?;
-                self.add_fence(header.epoch, cluster_id);
+                self.add_fence(header.epoch, cluster_id, header.time);
                 return Ok(());
             }
         };
@@ -297,7 +300,7 @@ impl Logs {
                     (fields.base_offset, fields.partition_leader_epoch) == (offset, self.epoch);
                 ensure(is_right, "a batch has the wrong offset or epoch")?;
                 let bytes = object_len - body.len()..object_len - rest.len();
-                self.replay_batch(run.log, &batch, bytes, now)?;
+                self.replay_batch(run.log, &batch, bytes, header.time, now)?;
                 offset = fields.last_offset().saturating_add(1);
                 body = rest;
             }
@@ -317,7 +320,7 @@ impl Logs {
 
     /// Applies a fence at `next_write`. It never becomes obsolete: with its name free, the fenced broker's
     /// write would succeed, and be acknowledged.
-    pub(super) fn add_fence(&mut self, epoch: i32, cluster_id: String) {
+    pub(super) fn add_fence(&mut self, epoch: i32, cluster_id: String, time: i64) {
         let next_write = self.next_write + u64::from(MAX_WRITES_IN_FLIGHT);
         if self.epoch > 0 {
             // These writes of the fenced broker may arrive at any time, and never count.
@@ -328,5 +331,8 @@ impl Logs {
         self.next_write = next_write;
         self.epoch = epoch;
         self.cluster_id = cluster_id;
+        if time != NO_WRITE_TIME {
+            self.upgrade_time.get_or_insert(Timestamp::from_millis(time));
+        }
     }
 }

@@ -122,7 +122,8 @@
 //!
 //! Only the configs of topics can be altered. They are validated, stored and described. These are applied:
 //! `retention.ms`, `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator).
-//! There is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. Nothing is
+//! There is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. A batch expires
+//! once both its largest timestamp and the time of its write are older than `retention.ms`. Nothing is
 //! compacted: a topic with only the policy `compact` keeps all its records.
 //!
 //! # Objects
@@ -552,7 +553,7 @@ impl Broker {
     /// - a checkpoint's lists of the topics, of the writes to delete, and of the batches that no object of
     ///   the index has yet;
     /// - the removal of the batches and committed offsets that a deletion leaves behind;
-    /// - the search of retention by time through a partition's batches that have no timestamp.
+    /// - the correction of a partition's write times, after the wall clock was set back.
     ///
     /// # Errors
     /// [`BrokerError`]. The broker has stopped, and returns that error from now on. Close all its

@@ -76,6 +76,10 @@ impl Broker {
         if is_idle && self.logs.objects.needs_checkpoint() {
             self.checkpoints.request_for_deletions(self.now);
         }
+        // Like a write time, it may be from a clock that was ahead.
+        if self.logs.upgrade_time > Some(self.time) {
+            self.logs.upgrade_time = Some(self.time);
+        }
         self.sweep.expires_producers =
             self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
         if self.sweep.expires_producers {
@@ -88,6 +92,7 @@ impl Broker {
 
     /// Returns where the next step begins, if there is one.
     fn sweep_from(&mut self, mut cursor: TopicIdPartition) -> Option<TopicIdPartition> {
+        let upgrade_time = self.logs.upgrade_time.unwrap_or(self.time);
         let mut from = Bound::Included(cursor.topic_id);
         for _ in 0..STEP_PARTITIONS {
             let (&id, topic) = self.logs.topics.0.range_mut((from, Bound::Unbounded)).next()?;
@@ -110,7 +115,12 @@ impl Broker {
             if self.sweep.expires_producers {
                 log.expire_producers(self.time);
             }
-            let expired = has_retention.then(|| index.expired_offset(&config, self.time)).flatten();
+            if config.delete && config.retention_ms.is_some() {
+                index.limit_write_times(self.time);
+            }
+            let expired = has_retention
+                .then(|| index.expired_offset(&config, self.time, upgrade_time))
+                .flatten();
             let oldest = index.batches_from(expired.unwrap_or(0)).next();
             if config.delete
                 && config.retention_ms.is_some()

@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 
 use super::checkpoint::Restored;
 use super::format::{Damage, LogKey, TopicChange, ensure, number};
-use super::index::{StoredBatch, UNKNOWN_TIME};
+use super::index::{NO_WRITE_TIME, StoredBatch, UNKNOWN_TIME};
 use super::logs::Logs;
 use crate::codec::{Reader, RecordBatch};
 use crate::time::Timestamp;
@@ -81,7 +81,8 @@ pub(super) fn replay_write(
     let mut body = reader.rest();
     for key in keys {
         let (batch, rest) = RecordBatch::read_first(body)?;
-        logs.replay_batch(key, &batch, object_len - body.len()..object_len - rest.len(), now)?;
+        let bytes = object_len - body.len()..object_len - rest.len();
+        logs.replay_batch(key, &batch, bytes, NO_WRITE_TIME, now)?;
         body = rest;
     }
     if logs.epoch == previous_epoch {
@@ -109,9 +110,15 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
             let base_offset: i64 = number(reader)?;
             let count = last_offset.saturating_sub(base_offset).saturating_add(1).try_into();
             let offset_count = count.or(Err("a batch has the wrong offsets"))?;
-            let max_timestamp = UNKNOWN_TIME;
-            let batch =
-                StoredBatch { base_offset, offset_count, max_timestamp, write, position, size };
+            let batch = StoredBatch {
+                base_offset,
+                offset_count,
+                max_timestamp: UNKNOWN_TIME,
+                write_time: NO_WRITE_TIME,
+                write,
+                position,
+                size,
+            };
             let LogKey::Partition(partition) = key else {
                 return Err("it indexes a coordinator".into());
             };
