@@ -9,11 +9,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::format::{
-    self, Damage, Kind, LogKey, Object, Row, Sealer, TopicChange, array, ensure, number,
-    put_details, put_number, put_rows, seal,
+    Damage, Kind, LogKey, Object, Sealer, TopicChange, array, ensure, number, put_number,
 };
 use super::journal::Position;
 use super::logs::Logs;
+use super::parts::{NewPart, Part};
+use super::rows::{self, Listing};
 use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerError};
 use crate::broker::{LogError, PartitionLog, StepwiseCheckpoint};
@@ -60,7 +61,7 @@ pub(super) struct Checkpoints {
 #[derive(Debug)]
 struct Current {
     /// The objects of the index that are not encoded yet.
-    parts: VecDeque<Part>,
+    parts: VecDeque<NewPart>,
     encoder: Encoder,
     stage: Stage,
     /// How many of its objects are not stored yet.
@@ -166,7 +167,7 @@ impl Broker {
         }
         let writes = usize::try_from(self.config.checkpoint_writes).unwrap_or(usize::MAX);
         let min_rows = writes.saturating_mul(PART_ROWS_PER_WRITE);
-        let parts = take_parts(&mut self.logs, min_rows, &mut self.checkpoints.part_count);
+        let parts = self.logs.take_parts(min_rows, &mut self.checkpoints.part_count);
         let unstored = parts.len();
         self.logs.deleted_topics = Some(BTreeMap::new());
         let encoder = Encoder::new(&self.logs);
@@ -192,32 +193,6 @@ impl Broker {
         self.logs.groups.advance_start_offset(groups);
         self.logs.transactions.advance_start_offset(transactions);
     }
-}
-
-/// An object of the index.
-#[derive(Debug)]
-pub(super) struct Part {
-    pub(super) object: Object,
-    rows: Vec<Row>,
-}
-
-impl Part {
-    pub(super) fn encode(&self) -> Bytes {
-        let mut header = Vec::new();
-        put_rows(&self.rows, &mut header);
-        put_details(&self.rows, &mut header);
-        seal(self.object, &header, 0).into()
-    }
-}
-
-/// Takes the new objects of the index. `part_count` counts those of the current epoch.
-pub(super) fn take_parts(logs: &mut Logs, min_rows: usize, part_count: &mut u32) -> VecDeque<Part> {
-    let next_part = || {
-        *part_count = part_count.wrapping_add(1);
-        u64::from(logs.epoch.unsigned_abs()) << 32 | u64::from(*part_count)
-    };
-    let parts = logs.objects.take_parts(min_rows, next_part).into_iter();
-    parts.map(|(number, rows)| Part { object: Object(Kind::Index, number), rows }).collect()
 }
 
 /// An array whose count is not known yet.
@@ -272,15 +247,16 @@ impl Encoder {
     /// O(topics + objects of the index + rows that are in none).
     pub(super) fn new(logs: &Logs) -> Self {
         let mut index = Vec::new();
-        put_compact_count(Some(logs.objects.parts.len()), &mut index);
-        for (end, part) in &logs.objects.parts {
-            put_number(*part, &mut index);
+        put_compact_count(Some(logs.objects.parts.0.len()), &mut index);
+        for (end, part) in &logs.objects.parts.0 {
+            put_number(part.number, &mut index);
             put_number(*end, &mut index);
         }
-        put_rows(&logs.objects.tail, &mut index);
+        let tail = logs.listing(logs.tail());
+        rows::put_rows(&tail.rows, &mut index);
         let mut details = Vec::new();
         put_varlong(logs.upgrade_time.unwrap_or_default().as_millis(), &mut details);
-        put_details(&logs.objects.tail, &mut details);
+        tail.put_details(&mut details);
         let topics = logs.image.topics().map(|topic| (topic.id(), topic.partition_count()));
         Self {
             number: logs.next_write,
@@ -399,7 +375,7 @@ pub(super) struct TooLarge(u64);
 #[derive(Debug, Default)]
 pub(super) struct Restored {
     /// The rows that follow those of the objects of the index.
-    pub(super) tail: Vec<Row>,
+    pub(super) tail: Listing,
     /// The replay must get this far: the logs have batches of the writes below it.
     pub(super) least_next_write: u64,
 }
@@ -414,11 +390,12 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
         logs.restore_log(key, reader.compact_bytes("log")?.unwrap_or_default())
     })?;
     array(reader, |reader| {
-        let part = number(reader)?;
-        logs.objects.parts.insert(number(reader)?, part);
+        let part = Part { number: number(reader)?, ..Part::default() };
+        logs.objects.parts.0.insert(number(reader)?, part);
         Ok(())
     })?;
-    let mut restored = Restored { tail: format::rows(reader)?, least_next_write: number(reader)? };
+    let mut restored =
+        Restored { tail: Listing::of(rows::rows(reader)?), least_next_write: number(reader)? };
     let mut write = 0_u64;
     array(reader, |reader| {
         write = write.saturating_add(number(reader)?);
@@ -428,7 +405,7 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
     })?;
     if reader.len() > 0 {
         logs.upgrade_time = Some(Timestamp::from_millis(number(reader)?));
-        format::read_details(&mut restored.tail, reader)?;
+        restored.tail.read_details(reader)?;
     }
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)

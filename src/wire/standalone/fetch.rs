@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{BatchIndex, StoredBatch};
 use super::logs::Partition;
-use super::reads::Reads;
+use super::reads::{Reader, Reads};
 use crate::broker::PartitionLog;
 use crate::error_code::ErrorCode;
 use crate::random::Random;
@@ -31,8 +31,10 @@ const MAX_BATCHES: usize = 1 << 16;
 #[derive(Debug)]
 pub(super) struct Fetch {
     exchange: FetchExchange,
-    /// The partitions that the exchange wants read.
-    granted: Vec<(FetchCall, BatchRead)>,
+    /// The partitions that the exchange wants read, each with the number of its `batches`.
+    granted: Vec<(FetchCall, BatchRead, usize)>,
+    /// The batches that are being read. A copy may replace them in the index meanwhile.
+    batches: Vec<StoredBatch>,
     /// `Some` while they are being read.
     pub(super) reads: Option<Reads>,
     /// Whether a partition may have changed since the pass began.
@@ -77,6 +79,7 @@ impl Broker {
         let mut fetch = Box::new(Fetch {
             exchange,
             granted: Vec::new(),
+            batches: Vec::new(),
             reads: None,
             is_woken: false,
             retry_at: None,
@@ -127,7 +130,8 @@ impl Broker {
                 });
                 self.find_sizes(fetch);
             }
-            fetch.granted.extend(core::iter::from_fn(|| fetch.exchange.next_read(self.now)));
+            let granted = core::iter::from_fn(|| fetch.exchange.next_read(self.now));
+            fetch.granted.extend(granted.map(|(call, read)| (call, read, 0)));
             if !fetch.granted.is_empty() {
                 // Further reads follow only those that gave no records. A fetch that kept their memory
                 // could wait for it for good.
@@ -135,8 +139,10 @@ impl Broker {
                 if !self.await_response_memory(connection) {
                     return false;
                 }
-                let batches = self.granted_batches(&fetch.granted);
-                fetch.reads = Some(self.start_reads(Some(connection.id), batches));
+                fetch.batches = self.granted_batches(&mut fetch.granted);
+                fetch.reads = Some(
+                    self.start_reads(Reader::Connection(connection.id), fetch.batches.clone()),
+                );
             } else if fetch.exchange.is_ready(self.now) {
                 return true;
             } else if !fetch.is_woken {
@@ -147,23 +153,28 @@ impl Broker {
     }
 
     /// The batches that the response has room for. The one that must be read comes first.
-    fn granted_batches(&self, granted: &[(FetchCall, BatchRead)]) -> Vec<StoredBatch> {
+    fn granted_batches(&self, granted: &mut [(FetchCall, BatchRead, usize)]) -> Vec<StoredBatch> {
         let mut batches = Vec::new();
-        for (call, read) in granted {
+        for (call, read, count) in granted {
+            let before = batches.len();
             let topic = self.logs.topics.0.get(&call.topic_id());
             if let Some(partition) = topic.and_then(|it| it.partition(call.partition().partition)) {
                 let objects = self.read_queue.backoffs.objects_max(position(call, read), self.now);
                 let allowed = in_first_objects(batches_of(&partition.index, read), objects);
-                batches.extend(allowed.take(MAX_BATCHES - batches.len()));
+                batches.extend(allowed.take(MAX_BATCHES - before));
             }
+            *count = batches.len() - before;
         }
         batches
     }
 
     fn complete_reads(&mut self, fetch: &mut Fetch, reads: &Reads) {
-        for (call, read) in core::mem::take(&mut fetch.granted) {
+        let all = core::mem::take(&mut fetch.batches);
+        let mut rest = all.as_slice();
+        for (call, read, count) in core::mem::take(&mut fetch.granted) {
+            let batches = rest.split_off(..count).unwrap_or_default();
             let found = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            let Partition { log, index } = match found {
+            let Partition { log, .. } = match found {
                 Ok(partition) => partition,
                 Err(code) => {
                     fetch.exchange.fail(&call, code);
@@ -172,7 +183,7 @@ impl Broker {
             };
             let unreadable = |it| self.limits.unreadable(it, self.now);
             let Prefix { runs, end_offset, unreadable } =
-                prefix_of(index, &read, reads, unreadable);
+                prefix_of(batches, &read, reads, unreadable);
             let backoffs = &mut self.read_queue.backoffs;
             let start = position(&call, &read);
             if !runs.is_empty() {
@@ -242,14 +253,14 @@ struct Prefix<'a> {
 }
 
 fn prefix_of<'a>(
-    index: &BatchIndex,
+    batches: &[StoredBatch],
     read: &BatchRead,
     reads: &'a Reads,
     mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Prefix<'a> {
     let mut runs = Vec::<(&Bytes, Range<usize>)>::new();
     let mut end_offset = read.offsets.start;
-    for batch in batches_of(index, read) {
+    for &batch in batches {
         let (buffer, range) = match reads.get(&batch, &mut unreadable) {
             Some(Ok(found)) => found,
             Some(Err(_)) => return Prefix { runs, end_offset, unreadable: Some(batch) },

@@ -9,6 +9,7 @@
 //! header:     kind: int8, number, and one of:
 //! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]; time
 //! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time
+//! copy:       epoch, first write that was not stored, 2, rows, times, time
 //! index:      rows; details
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
 //!             [index, write after its last], rows, least end of a replay,
@@ -19,13 +20,15 @@
 //!             | 4, topic id, [config, value]
 //! rows:       [new topic: int8, topic id if new, and partition, write, position, size,
 //!             base offset, offsets and time, each less that of the row before]
-//! details:    the write time of each of the rows, less that of the row before
+//! times:      the write time of each of the rows, less that of the row before
+//! details:    times, [gap to a write of the rows, its size, is a copy: int8]
 //! ```
 //!
-//! Only a write has a body: its record batches, as Kafka stores them. The header has what their own
-//! checksums do not cover.
+//! Only a write and a copy have a body: their record batches, as Kafka stores them. The header has what
+//! their own checksums do not cover. The rows of a copy are in the order of its body, and have 0 for the write
+//! and the position.
 //!
-//! This is version 3. It only adds to version 2, which lacks the change 4 and all that follows a
+//! This is version 3. It only adds to version 2, which lacks copies, the change 4 and all that follows a
 //! semicolon, so the same code reads both.
 //! [`version_1`](super::version_1) reads the format before these. A broker gives its own version to each
 //! object, also to its fence. A broker of an earlier release can therefore replay nothing beyond that fence.
@@ -38,7 +41,8 @@ use bytes::Bytes;
 use core::fmt::{self, Write as _};
 
 use super::BrokerError;
-use super::index::{NO_WRITE_TIME, StoredBatch};
+use super::copy::Copied;
+use super::index::NO_WRITE_TIME;
 use crate::broker::{CheckpointError, LogError};
 use crate::codec::{
     Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
@@ -263,7 +267,7 @@ pub(super) fn array<'a, T>(
     (0..count).map(|_| element(reader)).collect()
 }
 
-fn topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Damage> {
+pub(super) fn topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Damage> {
     Ok(TopicId::from_bytes(reader.array("topic id")?))
 }
 
@@ -429,6 +433,7 @@ pub(super) enum WriteContent {
         cluster_id: String,
         nonce: u128,
     },
+    Copy(Copied),
 }
 
 impl WriteHeader {
@@ -462,6 +467,10 @@ impl WriteHeader {
                 put_compact_string(Some(cluster_id), out);
                 out.extend(nonce.to_be_bytes());
             }
+            WriteContent::Copy(copied) => {
+                out.push(2);
+                copied.encode(out);
+            }
         }
         put_varlong(self.time, out);
         seal(Object(Kind::Write, number), out, spare_bytes)
@@ -483,89 +492,12 @@ impl WriteHeader {
                 cluster_id: reader.compact_string("cluster id")?.into(),
                 nonce: u128::from_be_bytes(reader.array("nonce")?),
             },
+            2 => WriteContent::Copy(Copied::decode(reader)?),
             _ => return Err("it is an unknown kind of write".into()),
         };
         let time = if reader.len() == 0 { NO_WRITE_TIME } else { number(reader)? };
         Ok(Self { epoch, first_unstored, time, content })
     }
-}
-
-/// A batch in the stored index.
-pub(super) type Row = (TopicIdPartition, StoredBatch);
-
-fn row_fields((partition, batch): &Row) -> [i64; 7] {
-    [
-        partition.partition.into(),
-        batch.write.cast_signed(),
-        batch.position.into(),
-        batch.size.into(),
-        batch.base_offset,
-        batch.offset_count.into(),
-        batch.max_timestamp,
-    ]
-}
-
-pub(super) fn put_rows(rows: &[Row], out: &mut Vec<u8>) {
-    let mut last_topic = None;
-    let mut last_fields = [0_i64; 7];
-    put_compact_count(Some(rows.len()), out);
-    for row in rows {
-        let topic = row.0.topic_id;
-        let is_new_topic = last_topic.replace(topic) != Some(topic);
-        out.push(is_new_topic.into());
-        if is_new_topic {
-            out.extend(topic.as_bytes());
-        }
-        let fields = row_fields(row);
-        for (field, last) in fields.into_iter().zip(last_fields) {
-            put_varlong(field.wrapping_sub(last), out);
-        }
-        last_fields = fields;
-    }
-}
-
-pub(super) fn rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, Damage> {
-    fn convert<T: TryFrom<i64>>(field: i64) -> Result<T, Damage> {
-        field.try_into().or(Err("a row of the index is out of range".into()))
-    }
-    let mut topic = TopicId::ZERO;
-    let mut fields = [0_i64; 7];
-    array(reader, |reader| {
-        if reader.int8("new topic")? != 0 {
-            topic = topic_id(reader)?;
-        }
-        for field in &mut fields {
-            *field = field.wrapping_add(reader.varlong("row")?);
-        }
-        let [partition, write, position, size, base_offset, offset_count, max_timestamp] = fields;
-        let batch = StoredBatch {
-            base_offset,
-            offset_count: convert(offset_count)?,
-            max_timestamp,
-            write_time: NO_WRITE_TIME,
-            write: convert(write)?,
-            position: convert(position)?,
-            size: convert(size)?,
-        };
-        Ok((TopicIdPartition::new(topic, convert(partition)?), batch))
-    })
-}
-
-pub(super) fn put_details(rows: &[Row], out: &mut Vec<u8>) {
-    let mut last_time = 0;
-    for (_, batch) in rows {
-        put_varlong(batch.write_time.wrapping_sub(last_time), out);
-        last_time = batch.write_time;
-    }
-}
-
-pub(super) fn read_details(rows: &mut [Row], reader: &mut Reader<'_>) -> Result<(), Damage> {
-    let mut time = 0_i64;
-    for (_, batch) in rows {
-        time = time.wrapping_add(reader.varlong("write time")?);
-        batch.write_time = time;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use super::checkpoint::{Encoder, take_parts};
+use super::checkpoint::Encoder;
 use super::config::as_pairs;
 use super::format::{Damage, Kind, LogKey, Object, Run, TopicChange, WriteContent, WriteHeader};
 use super::logs::Logs;
+use super::rows::WriteSize;
 use super::{BrokerConfig, BrokerError};
 use crate::broker::WriteQueue;
 use crate::codec::{RecordBatch, RecordBatchError};
@@ -138,8 +139,8 @@ impl Import {
             object.extend_from_slice(batch.bytes());
             self.logs.replay_batch(log, batch, position..object.len(), time, self.now)?;
         }
+        self.logs.end_write(WriteSize::of_original(object.len()));
         self.objects.push((Object(Kind::Write, number), object.into()));
-        self.logs.end_write();
         Ok(())
     }
 
@@ -157,7 +158,7 @@ impl Import {
         // With this gap, a load that cannot use the checkpoint fails, even if there is no write.
         self.logs.next_write += 1;
         let object = Object(Kind::Checkpoint, self.logs.next_write);
-        let parts = take_parts(&mut self.logs, 1, &mut 0);
+        let parts = self.logs.take_parts(1, &mut 0);
         self.objects.extend(parts.iter().map(|part| (part.object, part.encode())));
         let mut encoder = Encoder::new(&self.logs);
         while !encoder.step(&mut self.logs).map_err(|error| Damage::from(error).of(&object))? {}

@@ -1,8 +1,10 @@
 //! Where the batches of a partition are stored, by offset and by time.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::format::{Damage, ensure};
 use crate::codec::BatchHeader;
 use crate::log::LogConfig;
 use crate::time::Timestamp;
@@ -71,7 +73,7 @@ impl StoredBatch {
     }
 }
 
-/// The committed batches from the log start offset on. Their offsets have no gaps.
+/// The committed batches from the log start offset on. Their offsets have no gaps once the load has ended.
 #[derive(Debug, Default)]
 pub(super) struct BatchIndex {
     /// Each with the size of all batches up to its end.
@@ -118,6 +120,47 @@ impl BatchIndex {
         }
     }
 
+    /// Puts consecutive batches in the place of those at their offsets, and returns these. O(log n) and O(1)
+    /// for each if they have the same sizes, and else O(n).
+    pub(super) fn replace(&mut self, batches: &[StoredBatch]) -> Result<Vec<StoredBatch>, Damage> {
+        let Some((first, last)) = batches.first().zip(batches.last()) else {
+            return Ok(Vec::new());
+        };
+        let offsets = first.base_offset..last.end_offset();
+        let positions = self.positions(&offsets);
+        let replaced: Vec<_> = self.batches.range(positions.clone()).map(|it| it.0).collect();
+        let is_within =
+            |it: &StoredBatch| offsets.start <= it.base_offset && it.end_offset() <= offsets.end;
+        ensure(replaced.iter().all(is_within), "it replaces a part of a batch")?;
+        let shape = |it: &StoredBatch| (it.size, it.max_timestamp);
+        if replaced.iter().map(shape).eq(batches.iter().map(shape)) {
+            for ((old, _), new) in self.batches.range_mut(positions).zip(batches) {
+                *old = *new;
+                self.latest_write_time = self.latest_write_time.max(new.write_time);
+            }
+        } else {
+            let old = core::mem::take(self).batches;
+            let before = old.range(..positions.start).map(|it| &it.0);
+            let after = old.range(positions.end..).map(|it| &it.0);
+            before.chain(batches).chain(after).for_each(|batch| self.push(*batch));
+        }
+        Ok(replaced)
+    }
+
+    /// The positions of the batches that have any of these offsets.
+    fn positions(&self, offsets: &Range<i64>) -> Range<usize> {
+        let end = self.batches.partition_point(|(batch, _)| batch.base_offset < offsets.end);
+        self.position(offsets.start).min(end)..end
+    }
+
+    /// The ranges among `offsets` that no batch has. O(n).
+    pub(super) fn holes(&self, offsets: Range<i64>) -> impl Iterator<Item = Range<i64>> {
+        let batches = || self.batches.iter().map(|(batch, _)| batch);
+        let starts = core::iter::once(offsets.start).chain(batches().map(StoredBatch::end_offset));
+        let ends = batches().map(|batch| batch.base_offset).chain([offsets.end]);
+        starts.zip(ends).map(|(start, end)| start..end).filter(|hole| !hole.is_empty())
+    }
+
     /// The position of the batch that has `offset`, or of the first after it.
     fn position(&self, offset: i64) -> usize {
         self.batches.partition_point(|(batch, _)| batch.end_offset() <= offset)
@@ -130,8 +173,7 @@ impl BatchIndex {
 
     /// The size of the batches that begin before the end of `offsets`. O(log n).
     pub(super) fn available(&self, offsets: &Range<i64>) -> AvailableBytes {
-        let end = self.batches.partition_point(|(batch, _)| batch.base_offset < offsets.end);
-        let mut batches = self.batches.range(self.position(offsets.start).min(end)..end);
+        let mut batches = self.batches.range(self.positions(offsets));
         let Some((first, first_end)) = batches.next() else {
             return AvailableBytes { first_batch: 0, total: 0 };
         };
@@ -172,9 +214,13 @@ impl BatchIndex {
         }
     }
 
-    /// Lowers the write times that are in the future to `now`. A clock that was wrong would otherwise keep
-    /// these batches, and all later ones. O(1) if there is none, and else O(n).
-    pub(super) fn limit_write_times(&mut self, now: Timestamp) {
+    /// Lowers the write times that are in the future to `now`, and passes their batches to `changed`. A clock
+    /// that was wrong would otherwise keep these batches, and all later ones. O(1) if there is none, and else O(n).
+    pub(super) fn limit_write_times(
+        &mut self,
+        now: Timestamp,
+        mut changed: impl FnMut(&StoredBatch),
+    ) {
         let now = now.as_millis();
         if self.latest_write_time <= now {
             return;
@@ -182,6 +228,7 @@ impl BatchIndex {
         self.latest_write_time = now;
         for (batch, _) in self.batches.iter_mut().filter(|(batch, _)| batch.write_time > now) {
             batch.write_time = now;
+            changed(batch);
         }
     }
 

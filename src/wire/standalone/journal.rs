@@ -4,11 +4,11 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-use super::format::{
-    Damage, Kind, LogKey, Object, Row, Run, TopicChange, WriteContent, WriteHeader,
-};
+use super::copy::{Copied, Draft};
+use super::format::{Damage, Kind, LogKey, Object, Run, TopicChange, WriteContent, WriteHeader};
 use super::index::StoredBatch;
 use super::logs::Logs;
+use super::rows::{Row, WriteSize};
 use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerConfig, BrokerError};
 use crate::broker::{OwnedBatch, QueuedWrite, WriteQueue};
@@ -24,13 +24,15 @@ use crate::topic::{TopicId, TopicIdPartition};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position(u64);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct InFlight {
     batches: Option<QueuedWrite>,
     batch_bytes: u64,
     object_bytes: usize,
     rows: Vec<Row>,
     changes: Vec<TopicChange>,
+    /// A copy has only this, with the size of its header, and `object_bytes`.
+    copy: Option<(Copied, usize)>,
     is_stored: bool,
 }
 
@@ -52,6 +54,10 @@ pub(super) struct Journal {
     last_start: Option<Monotonic>,
     /// Whether to write even if nothing is queued. Each checkpoint needs a number of its own.
     needs_write: bool,
+    /// The copy that waits for its turn.
+    copy: Option<Draft>,
+    /// Whether the last write that has started is a copy.
+    follows_copy: bool,
 }
 
 impl Journal {
@@ -68,6 +74,8 @@ impl Journal {
             next_write,
             last_start: None,
             needs_write: false,
+            copy: None,
+            follows_copy: false,
         }
     }
 
@@ -150,11 +158,50 @@ impl Journal {
             object_bytes,
             rows,
             changes,
+            copy: None,
             is_stored: false,
         });
         self.next_write += 1;
         self.needs_write = false;
+        self.follows_copy = false;
         (number, buffers)
+    }
+
+    /// Whether a copy is not committed yet.
+    pub(super) fn has_copy(&self) -> bool {
+        self.copy.is_some() || self.in_flight.iter().any(|write| write.copy.is_some())
+    }
+
+    pub(super) fn push_copy(&mut self, draft: Draft) {
+        debug_assert!(
+            !self.has_copy(),
+            "a copy is chosen only after the one before it is committed"
+        );
+        self.copy = Some(draft);
+    }
+
+    /// Like [`start_write`](Self::start_write), for the copy, if it has its turn. No other write waits for two.
+    fn start_copy(
+        &mut self,
+        logs: &Logs,
+        time: i64,
+        config: &BrokerConfig,
+    ) -> Option<(u64, Vec<Bytes>)> {
+        let has_turn = self.in_flight.len() < config.writes_in_flight_max
+            && !(self.follows_copy && self.next_deadline(config).is_some());
+        let Draft { header: copied, body } = self.copy.take_if(|_| has_turn)?;
+        let number = self.next_write;
+        let content = WriteContent::Copy(copied.clone());
+        let header =
+            WriteHeader { epoch: logs.epoch, first_unstored: logs.next_write, time, content };
+        let header = header.encode(number, 0);
+        let object_bytes = header.len() + body.len();
+        let copy = Some((copied, header.len()));
+        self.in_flight.push_back(InFlight { object_bytes, copy, ..InFlight::default() });
+        self.next_write += 1;
+        self.needs_write = false;
+        self.follows_copy = true;
+        Some((number, [header.into(), body.into()].into()))
     }
 }
 
@@ -176,16 +223,19 @@ fn buffers_of(mut headers: Vec<u8>, batches: &[OwnedBatch]) -> Vec<Bytes> {
 
 impl Broker {
     pub(super) fn start_writes(&mut self) {
-        while self.journal.next_deadline(&self.config).is_some_and(|at| at <= self.now) {
-            let (number, buffers) = self.journal.start_write(
-                &self.logs,
-                self.time.as_millis(),
-                self.config.write_bytes_max,
-            );
-            self.journal.last_start = Some(self.now);
+        while let Some((number, buffers)) = self.next_write() {
             let request = StorageRequest::create(Object(Kind::Write, number), buffers);
             self.storage.submit(request, Purpose::Write(number));
         }
+    }
+
+    fn next_write(&mut self) -> Option<(u64, Vec<Bytes>)> {
+        let time = self.time.as_millis();
+        self.journal.start_copy(&self.logs, time, &self.config).or_else(|| {
+            self.journal.next_deadline(&self.config).filter(|at| *at <= self.now)?;
+            self.journal.last_start = Some(self.now);
+            Some(self.journal.start_write(&self.logs, time, self.config.write_bytes_max))
+        })
     }
 
     /// A write counts only once all earlier ones are stored: a load stops at the first that is missing.
@@ -206,6 +256,10 @@ impl Broker {
     }
 
     fn commit(&mut self, write: InFlight) -> Result<(), Damage> {
+        self.checkpoints.add_write(write.object_bytes);
+        if let Some((copied, header_bytes)) = write.copy {
+            return self.logs.apply_copy(copied, header_bytes..write.object_bytes);
+        }
         self.sweep.has_new_records |= !write.rows.is_empty();
         for row in write.rows {
             self.logs.index(row)?;
@@ -225,8 +279,7 @@ impl Broker {
         for change in write.changes {
             self.commit_change(change)?;
         }
-        self.logs.end_write();
-        self.checkpoints.add_write(write.object_bytes);
+        self.logs.end_write(WriteSize::of_original(write.object_bytes));
         Ok(())
     }
 

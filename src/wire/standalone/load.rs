@@ -13,6 +13,7 @@ use super::coordinators::Coordinators;
 use super::format::{self, Damage, Kind, Object, Opened, WriteContent, WriteHeader, ensure};
 use super::journal::Journal;
 use super::logs::Logs;
+use super::restore::IndexLoad;
 use super::storage::{Purpose, Storage, StorageId, StorageRequest, StorageResponse};
 use super::{Broker, BrokerError, Output, random_id, version_1};
 use crate::events::{info, warn};
@@ -86,6 +87,7 @@ pub(super) struct Load {
     /// The checkpoint that the load starts from, or 0.
     loaded: u64,
     restored: Restored,
+    index: IndexLoad,
     /// Why a newer checkpoint was passed over, and its number.
     skipped: Option<(BrokerError, u64)>,
     unlisted_parts: Vec<u64>,
@@ -106,6 +108,7 @@ impl Load {
             checkpoints: Vec::new(),
             loaded: 0,
             restored: Restored::default(),
+            index: IndexLoad::default(),
             skipped: None,
             unlisted_parts: Vec::new(),
             restarts: 0,
@@ -221,11 +224,13 @@ impl Broker {
             Step::ReadCheckpoint => self.restore_checkpoint(load, bytes)?,
             Step::ReadIndex => {
                 let object = Object(Kind::Index, number);
-                self.restore_part(object, bytes)
+                let bytes = bytes.ok_or_else(|| MISSING.into());
+                bytes
+                    .and_then(|bytes| load.index.add_part(&mut self.logs, object, &bytes))
                     .or_else(|damage| self.skip_checkpoint(load, object, damage))?;
             }
             Step::ListIndex => {
-                let mut listed: Vec<_> = self.logs.objects.parts.values().copied().collect();
+                let mut listed = self.logs.objects.parts.numbers();
                 listed.sort_unstable();
                 load.unlisted_parts = Kind::Index.numbers(&names);
                 load.unlisted_parts.retain(|part| listed.binary_search(part).is_err());
@@ -304,13 +309,9 @@ impl Broker {
             return Ok(());
         }
         let object = Object(Kind::Checkpoint, load.loaded);
-        for row in core::mem::take(&mut load.restored.tail) {
-            self.logs.index(row).map_err(|damage| damage.of(&object))?;
-        }
-        let ends: Vec<_> = self.logs.objects.parts.keys().copied().collect();
-        for end in ends {
-            self.logs.objects.remove_part_if_obsolete(end, self.logs.next_write);
-        }
+        let mut index = core::mem::take(&mut load.index);
+        index.add(&self.logs, core::mem::take(&mut load.restored.tail));
+        index.finish(&mut self.logs).map_err(|damage| damage.of(&object))?;
         load.request(Step::ListIndex, StorageRequest::list(Kind::Index, 0), &mut self.storage);
         Ok(())
     }
@@ -355,6 +356,7 @@ impl Broker {
         self.checkpoints = Checkpoints::default();
         load.loaded = checkpoint.unwrap_or(0);
         load.restored = Restored::default();
+        load.index = IndexLoad::default();
         load.begin_reads(Step::ReadCheckpoint, checkpoint);
     }
 
@@ -379,8 +381,7 @@ impl Broker {
         match restored {
             Ok(restored) => {
                 load.restored = restored;
-                let parts: Vec<_> = self.logs.objects.parts.values().copied().collect();
-                load.begin_reads(Step::ReadIndex, parts);
+                load.begin_reads(Step::ReadIndex, self.logs.objects.parts.numbers());
             }
             Err(damage) => return self.skip_checkpoint(load, object, damage),
         }
@@ -403,21 +404,6 @@ impl Broker {
         let older = load.checkpoints.iter().rev().nth(1).copied();
         self.start_from(load, older);
         self.checkpoints.is_requested = true;
-        Ok(())
-    }
-
-    fn restore_part(&mut self, object: Object, bytes: Option<Bytes>) -> Result<(), Damage> {
-        let bytes = bytes.ok_or(MISSING)?;
-        let Opened::Version2 { mut header, .. } = format::open(object, &bytes)? else {
-            return Err("it has the wrong format version".into());
-        };
-        let mut rows = format::rows(&mut header)?;
-        if header.len() > 0 {
-            format::read_details(&mut rows, &mut header)?;
-        }
-        for row in rows {
-            self.logs.index_stored(row)?;
-        }
         Ok(())
     }
 
@@ -465,10 +451,9 @@ impl Broker {
 
     fn check_indexes(&self) -> Result<(), Damage> {
         for partition in self.logs.topics.0.values().flat_map(|topic| &topic.partitions) {
-            let end_offset = partition.log.end_offset();
-            let indexed = partition.index.offsets().unwrap_or(end_offset..end_offset);
-            let is_whole =
-                indexed.start <= partition.log.start_offset() && indexed.end == end_offset;
+            let offsets = partition.log.start_offset()..partition.log.end_offset();
+            let is_within = partition.index.offsets().is_none_or(|it| it.end <= offsets.end);
+            let is_whole = is_within && partition.index.holes(offsets).next().is_none();
             ensure(is_whole, "its index lacks batches")?;
         }
         Ok(())
@@ -479,7 +464,9 @@ impl Broker {
         for &checkpoint in &load.checkpoints {
             self.logs.objects.add_obsolete_checkpoint(checkpoint);
         }
-        self.logs.objects.unlisted_parts.clone_from(&load.unlisted_parts);
+        for &part in &load.unlisted_parts {
+            self.logs.objects.add_unlisted_part(part);
+        }
         self.planned = PlannedTopics::new(&self.logs);
         self.journal = Journal::new(&self.config, self.logs.next_write);
         self.coordinators = Coordinators::new(&self.config, self.logs.epoch);

@@ -9,11 +9,12 @@ use core::ops::Range;
 use super::NODE_ID;
 use super::config::{BrokerConfig, as_pairs};
 use super::format::{
-    Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, Row, TopicChange, WriteContent,
-    WriteHeader, ensure,
+    Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, TopicChange, WriteContent, WriteHeader,
+    ensure,
 };
 use super::index::{BatchIndex, NO_WRITE_TIME, StoredBatch};
 use super::objects::Objects;
+use super::rows::{Row, WriteSize};
 use crate::broker::{GroupShard, LogValidator, PartitionLog, Shard as _, TransactionShard};
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
@@ -100,7 +101,7 @@ impl Logs {
             deleted_topics: None,
             groups: coordinator_log(GroupShard::TOPIC),
             transactions: coordinator_log(TransactionShard::TOPIC),
-            objects: Objects::default(),
+            objects: Objects::new(config),
             cluster_id: String::new(),
             epoch: 0,
             upgrade_time: None,
@@ -167,7 +168,7 @@ impl Logs {
                 self.partition_count -= topic.partitions.len();
                 for Partition { index, .. } in &mut topic.partitions {
                     index.remove_below(i64::MAX, |it| {
-                        self.objects.remove_batch(it.write, self.next_write);
+                        self.objects.remove_batch(&it, self.next_write);
                     });
                 }
                 self.deleted_topics.as_mut().map(|topics| topics.insert(id, topic));
@@ -178,7 +179,7 @@ impl Logs {
                 ensure(offset <= log.end_offset(), "a start offset is beyond its log")?;
                 log.advance_start_offset(offset);
                 index.remove_below(offset, |it| {
-                    self.objects.remove_batch(it.write, self.next_write);
+                    self.objects.remove_batch(&it, self.next_write);
                 });
                 return Ok(ImageChanges::default());
             }
@@ -224,28 +225,47 @@ impl Logs {
         Ok(())
     }
 
-    /// Lets fetches read a batch, unless its records are deleted. Returns whether it is indexed.
-    pub(super) fn index_stored(&mut self, (partition, batch): Row) -> Result<bool, Damage> {
-        // An object of the index outlives some of its topics.
-        let Ok(Partition { log, index }) = self.topics.get(partition.topic_id, partition.partition)
-        else {
-            return Ok(false);
-        };
-        if batch.end_offset() <= log.start_offset() {
-            return Ok(false);
-        }
-        let is_next = index.offsets().is_none_or(|offsets| offsets.end == batch.base_offset);
-        ensure(is_next && batch.offset_count > 0, "its batches do not follow those before them")?;
-        index.push(batch);
-        self.objects.add_batch(batch.write);
-        Ok(true)
+    pub(super) fn partition_by_id(&self, partition: TopicIdPartition) -> Option<&Partition> {
+        self.topics.0.get(&partition.topic_id)?.partition(partition.partition)
     }
 
-    /// Like [`index_stored`](Self::index_stored), for a batch that no object of the index has yet.
+    /// Whether the records of a row, or its topic, are deleted.
+    pub(super) fn is_removed(&self, &(partition, batch): &Row) -> bool {
+        self.partition_by_id(partition).is_none_or(|it| batch.end_offset() <= it.log.start_offset())
+    }
+
+    /// Whether fetches read this batch from this write.
+    pub(super) fn is_indexed(&self, &(partition, batch): &Row) -> bool {
+        let found = self
+            .partition_by_id(partition)
+            .and_then(|it| it.index.batches_from(batch.base_offset).next());
+        found.is_some_and(|it| (it.base_offset, it.write) == (batch.base_offset, batch.write))
+    }
+
+    /// The live rows of a write.
+    pub(super) fn rows_of(&self, write: u64) -> impl Iterator<Item = Row> {
+        let runs = self.objects.writes.get(write).into_iter().flat_map(|it| &it.runs);
+        runs.flat_map(move |(partition, offsets)| {
+            let index = self.partition_by_id(*partition).map(|it| &it.index);
+            let batches = index.into_iter().flat_map(|index| index.batches_from(offsets.start));
+            let batches = batches.take_while(|batch| batch.base_offset < offsets.end);
+            batches.filter(move |batch| batch.write == write).map(|batch| (*partition, batch))
+        })
+    }
+
+    /// Lets fetches read the next batch of a partition, unless its records are deleted.
     pub(super) fn index(&mut self, row: Row) -> Result<(), Damage> {
-        if self.index_stored(row)? {
-            self.objects.tail.push(row);
+        let (partition, batch) = row;
+        let found = self.topics.get(partition.topic_id, partition.partition);
+        let Partition { log, index } = found.or(Err(UNKNOWN_PARTITION))?;
+        // The log of a checkpoint may have a start offset that a later write sets.
+        if batch.end_offset() <= log.start_offset() {
+            return Ok(());
         }
+        let is_next = index.offsets().is_none_or(|offsets| offsets.end <= batch.base_offset);
+        ensure(is_next && batch.offset_count > 0, "its batches do not follow those before them")?;
+        index.push(batch);
+        self.objects.add_batch(&row);
         Ok(())
     }
 
@@ -282,15 +302,20 @@ impl Logs {
         object_len: usize,
         now: Timestamp,
     ) -> Result<(), Damage> {
+        let is_current = header.epoch == self.epoch && self.epoch > 0;
         let (runs, changes) = match header.content {
-            WriteContent::Batches { runs, changes } => (runs, changes),
             WriteContent::Fence { cluster_id, .. } => {
                 ensure(header.epoch > self.epoch && body.is_empty(), "it is a stale fence")?;
                 self.add_fence(header.epoch, cluster_id, header.time);
                 return Ok(());
             }
+            _ if !is_current => return Err("a fenced broker has written it".into()),
+            WriteContent::Batches { runs, changes } => (runs, changes),
+            // The header has all that the index needs, and each read checks its batches.
+            WriteContent::Copy(copied) => {
+                return self.apply_copy(copied, object_len - body.len()..object_len);
+            }
         };
-        ensure(header.epoch == self.epoch && self.epoch > 0, "a fenced broker has written it")?;
         for run in runs {
             let mut offset = run.base_offset;
             for _ in 0..run.batches {
@@ -309,12 +334,12 @@ impl Logs {
         for change in changes {
             self.apply(change)?;
         }
-        self.end_write();
+        self.end_write(WriteSize::of_original(object_len));
         Ok(())
     }
 
-    pub(super) fn end_write(&mut self) {
-        self.objects.end_write(self.next_write);
+    pub(super) fn end_write(&mut self, size: WriteSize) {
+        self.objects.end_write(self.next_write, size);
         self.next_write += 1;
     }
 

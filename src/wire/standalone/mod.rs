@@ -178,6 +178,8 @@ mod codec;
 mod config;
 mod connection;
 mod coordinators;
+mod copier;
+mod copy;
 mod epochs;
 mod fence_check;
 mod fetch;
@@ -187,13 +189,17 @@ mod import;
 mod index;
 mod journal;
 mod limits;
+mod live_writes;
 mod load;
 mod logs;
 mod objects;
+mod parts;
 mod reads;
 mod requests;
+mod restore;
 mod retention;
 mod room;
+mod rows;
 mod search;
 mod stalls;
 mod storage;
@@ -225,6 +231,7 @@ use client::Authorizer;
 use codec::MeteredCodec;
 use connection::Connections;
 use coordinators::Coordinators;
+use copier::Copier;
 use fence_check::FenceCheck;
 use journal::Journal;
 use limits::Limits;
@@ -409,6 +416,7 @@ pub struct Broker {
     journal: Journal,
     checkpoints: Checkpoints,
     sweep: Sweep,
+    copier: Copier,
     fence_check: FenceCheck,
     coordinators: Coordinators,
     sessions: FetchSessions,
@@ -451,6 +459,7 @@ impl Broker {
             journal: Journal::new(&config, 0),
             checkpoints: Checkpoints::default(),
             sweep: Sweep::default(),
+            copier: Copier::default(),
             fence_check: FenceCheck::default(),
             coordinators: Coordinators::new(&config, 0),
             sessions: FetchSessions::new(FetchCache::new(config.fetch_sessions.clone())),
@@ -649,6 +658,7 @@ impl Broker {
         self.handle_connection_timeouts();
         self.sweep_logs();
         self.run_requests();
+        self.advance_copies();
         self.submit_reads();
         self.advance_checkpoint()?;
         self.start_writes();

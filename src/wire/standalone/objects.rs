@@ -2,32 +2,33 @@
 //!
 //! An object is deleted only once a start from either of the two newest checkpoints can do without it.
 
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use super::format::{Kind, Object, Row};
+use super::BrokerConfig;
+use super::format::{Kind, Object};
+use super::index::StoredBatch;
+use super::live_writes::LiveWrites;
+use super::parts::Parts;
+use super::rows::{Row, WriteSize};
 use super::storage::{Purpose, Storage, StorageRequest};
 
 const MAX_DELETIONS: usize = 16;
-/// An object of the index ends with the first write that takes it beyond this many rows.
-const MAX_PART_ROWS: usize = 1 << 16;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Objects {
-    /// How many batches of each write are in the partitions' indexes.
-    live_writes: BTreeMap<u64, usize>,
+    pub(super) writes: LiveWrites,
     batch_count: usize,
-    /// The objects of the index, by the write after their last one.
-    pub(super) parts: BTreeMap<u64, u64>,
-    /// The rows that are in no such object, in the order of their writes. Each checkpoint has them.
-    pub(super) tail: Vec<Row>,
+    pub(super) parts: Parts,
     /// The objects that are no longer needed, each after the least checkpoint that does without it.
     obsolete: BTreeSet<(u64, Object)>,
     deleting: BTreeSet<Object>,
-    /// The objects of the index that the load has found and its checkpoint does not list. A checkpoint of an
-    /// earlier broker may list them.
-    pub(super) unlisted_parts: Vec<u64>,
+    /// The objects of the index that this broker no longer lists, though a successor may. Each follows the
+    /// value of `stored_checkpoints` from which on two checkpoints are without it.
+    unlisted_parts: Vec<(u64, u64)>,
     /// How many checkpoints this broker has stored.
     stored_checkpoints: u64,
     /// How many reads of each write are in progress.
@@ -40,6 +41,22 @@ pub(super) struct Objects {
 }
 
 impl Objects {
+    pub(super) fn new(config: &BrokerConfig) -> Self {
+        Self {
+            writes: LiveWrites::new(config),
+            batch_count: 0,
+            parts: Parts::default(),
+            obsolete: BTreeSet::new(),
+            deleting: BTreeSet::new(),
+            unlisted_parts: Vec::new(),
+            stored_checkpoints: 0,
+            readers: BTreeMap::new(),
+            older_checkpoint: 0,
+            newest_checkpoint: 0,
+            records_checkpoint: 0,
+        }
+    }
+
     pub(super) const fn batch_count(&self) -> usize {
         self.batch_count
     }
@@ -48,37 +65,72 @@ impl Objects {
         self.obsolete.len() + self.deleting.len()
     }
 
-    pub(super) fn add_batch(&mut self, write: u64) {
-        *self.live_writes.entry(write).or_default() += 1;
+    pub(super) fn add_batch(&mut self, row: &Row) {
         self.batch_count += 1;
+        self.writes.add_batch(row);
+        if let Some((_, part)) = self.parts.of_write(row.1.write) {
+            part.live_rows += 1;
+        }
     }
 
-    /// `next_write` is the write whose change removes the batch.
-    pub(super) fn remove_batch(&mut self, write: u64, next_write: u64) {
+    /// `next_write` is the write that removes the batch.
+    pub(super) fn remove_batch(&mut self, batch: &StoredBatch, next_write: u64) {
         self.batch_count -= 1;
-        if !decrement(&mut self.live_writes, write) {
-            return;
+        if !self.writes.remove_batch(batch) {
+            self.add_obsolete_records(batch.write);
         }
-        self.add_obsolete_records(write);
-        if let Some((&end, _)) = self.parts.range(write + 1..).next() {
-            self.remove_part_if_obsolete(end, next_write);
+        if let Some((end, part)) = self.parts.of_write(batch.write) {
+            part.live_rows = part.live_rows.saturating_sub(1);
+            self.remove_part_if_dead(end, next_write);
         }
     }
 
-    pub(super) fn remove_part_if_obsolete(&mut self, end: u64, next_write: u64) {
-        let start = self.parts.range(..end).next_back().map_or(0, |(end, _)| *end);
-        if self.live_writes.range(start..end).next().is_none()
-            && let Some(part) = self.parts.remove(&end)
+    pub(super) fn remove_dead_parts(&mut self, next_write: u64) {
+        let ends: Vec<_> = self.parts.0.keys().copied().collect();
+        for end in ends {
+            self.remove_part_if_dead(end, next_write);
+        }
+    }
+
+    fn remove_part_if_dead(&mut self, end: u64, next_write: u64) {
+        if self.parts.0.get(&end).is_some_and(|part| part.live_rows == 0)
+            && let Some(part) = self.parts.0.remove(&end)
         {
             // The checkpoints that have begun before this write list the part.
-            self.add_obsolete_part(part, next_write + 1);
+            self.add_obsolete_part(part.number, next_write + 1);
         }
     }
 
-    /// Notes that a write has no batch that can be fetched, unless it has one.
-    pub(super) fn end_write(&mut self, write: u64) {
-        if !self.live_writes.contains_key(&write) {
-            self.add_obsolete(Object(Kind::Write, write), write + 1);
+    /// Takes the parts of these writes out of the checkpoint that begins now.
+    pub(super) fn retire_parts(&mut self, writes: &Range<u64>) {
+        while let Some((end, part)) =
+            self.parts.of_write(writes.start).filter(|it| it.0 <= writes.end)
+        {
+            let number = part.number;
+            self.parts.0.remove(&end);
+            self.add_unlisted_part(number);
+        }
+    }
+
+    /// Notes a part that the next checkpoint does not list. No write says so, and a successor may keep it.
+    pub(super) fn add_unlisted_part(&mut self, number: u64) {
+        self.unlisted_parts.push((self.stored_checkpoints + 2, number));
+    }
+
+    /// Notes that the stored rows of a write are outdated.
+    pub(super) fn rows_changed(&mut self, write: u64) {
+        if let Some((_, part)) = self.parts.of_write(write) {
+            part.is_outdated = true;
+        }
+    }
+
+    /// Notes the size of a write whose rows are added. It is obsolete if it has none.
+    pub(super) fn end_write(&mut self, write: u64, size: WriteSize) {
+        match self.writes.set_size(write, size) {
+            true => {}
+            // Its records were deleted while they were copied.
+            false if size.is_copy => self.add_obsolete_records(write),
+            false => self.add_obsolete(Object(Kind::Write, write), write + 1),
         }
     }
 
@@ -98,9 +150,11 @@ impl Objects {
         self.records_checkpoint = self.records_checkpoint.max(least_checkpoint);
     }
 
-    /// Whether deleted records wait for further checkpoints.
-    pub(super) const fn needs_checkpoint(&self) -> bool {
-        self.records_checkpoint > self.older_checkpoint || !self.unlisted_parts.is_empty()
+    /// Whether deleted records or their rows wait for further checkpoints. O(parts).
+    pub(super) fn needs_checkpoint(&self) -> bool {
+        self.records_checkpoint > self.older_checkpoint
+            || !self.unlisted_parts.is_empty()
+            || self.parts.needs_rewrite()
     }
 
     /// The writes that a later broker has to delete, in order. It finds other objects in its lists.
@@ -111,44 +165,18 @@ impl Objects {
         writes
     }
 
-    /// Takes the rows for new objects of the index, if there are at least `min_rows`. `next_part` returns
-    /// the number of each.
-    pub(super) fn take_parts(
-        &mut self,
-        min_rows: usize,
-        mut next_part: impl FnMut() -> u64,
-    ) -> Vec<(u64, Vec<Row>)> {
-        self.tail.retain(|(_, batch)| self.live_writes.contains_key(&batch.write));
-        let mut parts = Vec::new();
-        if self.tail.len() < min_rows {
-            return parts;
-        }
-        let tail = core::mem::take(&mut self.tail);
-        let mut writes = tail.chunk_by(|a, b| a.1.write == b.1.write).peekable();
-        while writes.peek().is_some() {
-            let mut rows = Vec::new();
-            while let Some(write) = writes.next_if(|_| rows.len() < MAX_PART_ROWS) {
-                rows.extend_from_slice(write);
-            }
-            let part = next_part();
-            self.parts.extend(rows.last().map(|(_, batch)| (batch.write + 1, part)));
-            parts.push((part, rows));
-        }
-        parts
-    }
-
     /// `unstarted_write` is the first write that has not begun.
     pub(super) fn checkpoint_stored(&mut self, number: u64, unstarted_write: u64) {
         self.older_checkpoint = self.newest_checkpoint;
         self.newest_checkpoint = number;
         self.add_obsolete_checkpoint(self.older_checkpoint);
         self.stored_checkpoints += 1;
-        if self.stored_checkpoints == 2 {
-            // This broker may be fenced already, by one that has loaded these parts and keeps listing them.
-            // Once a further write is stored, each successor finds both checkpoints, and loads no older one.
-            for part in core::mem::take(&mut self.unlisted_parts) {
-                self.add_obsolete_part(part, unstarted_write + 1);
-            }
+        // This broker may be fenced already, by one that has loaded these parts and keeps listing them.
+        // Once a further write is stored, each successor finds both checkpoints, and loads no older one.
+        let count =
+            self.unlisted_parts.partition_point(|(from, _)| *from <= self.stored_checkpoints);
+        for (_, part) in self.unlisted_parts.drain(..count).collect::<Vec<_>>() {
+            self.add_obsolete_part(part, unstarted_write + 1);
         }
     }
 
@@ -164,7 +192,12 @@ impl Objects {
     }
 
     pub(super) fn end_read(&mut self, write: u64) {
-        decrement(&mut self.readers, write);
+        if let Entry::Occupied(mut readers) = self.readers.entry(write) {
+            *readers.get_mut() -= 1;
+            if *readers.get() == 0 {
+                readers.remove();
+            }
+        }
     }
 
     pub(super) fn start_deletions(&mut self, storage: &mut Storage) {
@@ -184,11 +217,4 @@ impl Objects {
     pub(super) fn deleted(&mut self, object: Object) {
         self.deleting.remove(&object);
     }
-}
-
-/// Lowers a count, and returns whether that has removed it.
-fn decrement(counts: &mut BTreeMap<u64, usize>, key: u64) -> bool {
-    let Some(count) = counts.get_mut(&key) else { return false };
-    *count -= 1;
-    *count == 0 && counts.remove(&key).is_some()
 }

@@ -40,11 +40,18 @@ impl Span {
     }
 }
 
+/// Who waits for some reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reader {
+    Connection(ConnectionId),
+    Retention,
+    Copier,
+}
+
 /// Identifies the read of a [`Span`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpanRead {
-    /// `None` for the reads of retention.
-    connection: Option<ConnectionId>,
+    reader: Reader,
     index: usize,
     write: u64,
     start: usize,
@@ -147,6 +154,18 @@ impl Reads {
         let object = Object(Kind::Write, batch.write);
         Some(checked.map(|buffer| (buffer, range)).map_err(|damage| unreadable((object, damage))))
     }
+
+    /// Like [`get`](Self::get), for a caller that keeps no part of the buffer.
+    pub(super) fn bytes(
+        &self,
+        batch: &StoredBatch,
+        unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
+    ) -> Option<Result<&[u8], ErrorCode>> {
+        Some(
+            self.get(batch, unreadable)?
+                .map(|(buffer, range)| buffer.get(range).unwrap_or_default()),
+        )
+    }
 }
 
 fn check(bytes: Option<&[u8]>, expected: &StoredBatch) -> Result<(), Damage> {
@@ -162,21 +181,12 @@ fn check(bytes: Option<&[u8]>, expected: &StoredBatch) -> Result<(), Damage> {
 
 impl Broker {
     /// Starts to read some of `batches`, and certainly the first.
-    pub(super) fn start_reads(
-        &mut self,
-        connection: Option<ConnectionId>,
-        batches: Vec<StoredBatch>,
-    ) -> Reads {
+    pub(super) fn start_reads(&mut self, reader: Reader, batches: Vec<StoredBatch>) -> Reads {
         let reads = Reads::plan(batches, self.response_memory_share());
         let mut waiting = VecDeque::with_capacity(reads.spans.len());
         for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {
-            let read = SpanRead {
-                connection,
-                index,
-                write: *write,
-                start: range.start,
-                size: range.len(),
-            };
+            let read =
+                SpanRead { reader, index, write: *write, start: range.start, size: range.len() };
             self.connections.response_bytes += read.size;
             self.logs.objects.begin_read(read.write);
             waiting.push_back(read);
@@ -205,9 +215,9 @@ impl Broker {
     /// Drops the reads of a closed connection that the storage does not have yet.
     pub(super) fn cancel_reads(&mut self, connection: ConnectionId) {
         let waiting = &mut self.read_queue.waiting;
-        let index = waiting
-            .iter()
-            .position(|it| it.front().is_some_and(|it| it.connection == Some(connection)));
+        let index = waiting.iter().position(|it| {
+            it.front().is_some_and(|it| it.reader == Reader::Connection(connection))
+        });
         for read in index.and_then(|index| waiting.remove(index)).into_iter().flatten() {
             self.logs.objects.end_read(read.write);
             self.connections.response_bytes -= read.size;
@@ -227,14 +237,19 @@ impl Broker {
     pub(super) fn batches_read(&mut self, read: SpanRead, response: StorageResponse) {
         self.read_queue.in_flight -= 1;
         self.logs.objects.end_read(read.write);
-        let reads =
-            if let Some(connection) = read.connection.and_then(|id| self.connections.wake(id)) {
-                connection.read_bytes += read.size;
-                connection.current.as_mut().and_then(Request::reads)
-            } else {
-                self.connections.response_bytes -= read.size;
-                self.sweep.reads().filter(|_| read.connection.is_none())
-            };
+        let reads = if let Reader::Connection(id) = read.reader
+            && let Some(connection) = self.connections.wake(id)
+        {
+            connection.read_bytes += read.size;
+            connection.current.as_mut().and_then(Request::reads)
+        } else {
+            self.connections.response_bytes -= read.size;
+            match read.reader {
+                Reader::Connection(_) => None,
+                Reader::Retention => self.sweep.reads(),
+                Reader::Copier => self.copier.reads.as_mut(),
+            }
+        };
         if let Some(reads) = reads {
             reads.complete(read.index, response);
         }

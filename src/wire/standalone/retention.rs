@@ -9,7 +9,7 @@ use super::checkpoint::STEP_PARTITIONS;
 use super::index::{StoredBatch, UNKNOWN_TIME};
 use super::journal::Position;
 use super::logs::Partition;
-use super::reads::{MAX_SPANS, Reads};
+use super::reads::{MAX_SPANS, Reader, Reads};
 use crate::codec::RecordBatch;
 use crate::events::info;
 use crate::time::Monotonic;
@@ -59,6 +59,9 @@ impl Broker {
     fn step_sweep(&mut self) {
         let cursor = self.sweep.cursor.take().or_else(|| self.begin_sweep());
         self.sweep.cursor = cursor.and_then(|cursor| self.sweep_from(cursor));
+        if cursor.is_some() && self.sweep.cursor.is_none() {
+            self.copier.begin_pass(self.sweep.last_changes);
+        }
         let interval_ms =
             self.config.retention_check_interval_ms.min(PRODUCER_EXPIRATION_INTERVAL_MS);
         let pause_ms = if self.sweep.cursor.is_some() { 0 } else { interval_ms };
@@ -79,6 +82,7 @@ impl Broker {
         // Like a write time, it may be from a clock that was ahead.
         if self.logs.upgrade_time > Some(self.time) {
             self.logs.upgrade_time = Some(self.time);
+            self.checkpoints.is_requested = true;
         }
         self.sweep.expires_producers =
             self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
@@ -116,7 +120,11 @@ impl Broker {
                 log.expire_producers(self.time);
             }
             if config.delete && config.retention_ms.is_some() {
-                index.limit_write_times(self.time);
+                // Unless the lower time is stored, each start would count anew.
+                index.limit_write_times(self.time, |batch| {
+                    self.logs.objects.rows_changed(batch.write);
+                    self.checkpoints.is_requested = true;
+                });
             }
             let expired = has_retention
                 .then(|| index.expired_offset(&config, self.time, upgrade_time))
@@ -167,12 +175,11 @@ impl Broker {
         let mut has_expired = true;
         let mut end_offset = None;
         for stored in batches {
-            let Some(read) = reads.get(stored, |it| self.limits.unreadable(it, self.now)) else {
+            let Some(read) = reads.bytes(stored, |it| self.limits.unreadable(it, self.now)) else {
                 break;
             };
             // A batch that cannot be read is logged, and stays.
-            let (buffer, range) = read.ok()?;
-            let header = *RecordBatch::read(buffer.get(range)?).ok()?.header();
+            let header = *RecordBatch::read(read.ok()?).ok()?.header();
             index.set_time(stored.base_offset, header.max_timestamp);
             has_expired &= self.time.millis_since(header.max_timestamp) > retention_ms;
             end_offset = Some(stored.end_offset());
@@ -190,7 +197,7 @@ impl Broker {
         let batches: Vec<_> =
             later.take(MAX_SPANS).take_while(|it| it.max_timestamp == UNKNOWN_TIME).collect();
         if !batches.is_empty() {
-            let reads = self.start_reads(None, batches.clone());
+            let reads = self.start_reads(Reader::Retention, batches.clone());
             self.sweep.dating = Some((partition, batches, reads));
         }
     }

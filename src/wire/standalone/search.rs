@@ -11,7 +11,7 @@ use super::connection::Connection;
 use super::format::{Damage, Object};
 use super::index::{StoredBatch, UNKNOWN_TIME};
 use super::logs::Partition;
-use super::reads::{MAX_SPANS, Reads};
+use super::reads::{MAX_SPANS, Reader, Reads};
 use crate::broker::{LogError, RecordCodec as _, RecordSummary};
 use crate::codec::{Compression, RecordBatch};
 use crate::error_code::ErrorCode;
@@ -92,7 +92,7 @@ impl Broker {
         }
         self.release_reads(connection);
         if !batches.is_empty() && self.await_response_memory(connection) {
-            searches.reads = Some(self.start_reads(Some(connection.id), batches));
+            searches.reads = Some(self.start_reads(Reader::Connection(connection.id), batches));
         }
         searches.calls.is_empty()
     }
@@ -108,12 +108,10 @@ fn search(
 ) -> Result<Progress, ErrorCode> {
     let Some(search) = search else { return Ok(Progress::Done(None)) };
     while let Some(stored) = partition.index.candidate(search) {
-        let Some(read) = reads.and_then(|reads| reads.get(&stored, &mut unreadable)) else {
+        let Some(read) = reads.and_then(|reads| reads.bytes(&stored, &mut unreadable)) else {
             return Ok(Progress::Needs(stored));
         };
-        let (buffer, range) = read?;
-        let batch =
-            RecordBatch::read(buffer.get(range).unwrap_or_default()).map_err(|it| it.code())?;
+        let batch = RecordBatch::read(read?).map_err(|it| it.code())?;
         let (first_match, latest) = scan(&batch, search, partition.log.start_offset(), codec)?;
         // The time may have been unknown, or that of a deleted record.
         let time = latest.map_or(Timestamp::from_millis(-1), |(time, _)| time);

@@ -19,6 +19,7 @@ use super::checkpoint::Restored;
 use super::format::{Damage, LogKey, TopicChange, ensure, number};
 use super::index::{NO_WRITE_TIME, StoredBatch, UNKNOWN_TIME};
 use super::logs::Logs;
+use super::rows::{Listing, WriteSize};
 use crate::codec::{Reader, RecordBatch};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
@@ -86,7 +87,7 @@ pub(super) fn replay_write(
         body = rest;
     }
     if logs.epoch == previous_epoch {
-        logs.end_write();
+        logs.end_write(WriteSize::of_original(object_len));
     } else {
         // A fence stays for good.
         logs.next_write += 1;
@@ -125,6 +126,5 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
             tail.push((partition, batch));
         }
     }
-    tail.sort_unstable_by_key(|(_, batch)| (batch.write, batch.position));
-    Ok(Restored { tail, least_next_write: logs.next_write })
+    Ok(Restored { tail: Listing::of(tail), least_next_write: logs.next_write })
 }

@@ -1,0 +1,170 @@
+//! The copies in the background, which move live batches out of writes that are mostly dead, and merge
+//! small copies.
+//!
+//! Each check of retention begins a pass, which goes on for as long as a write is
+//! [worth a copy](super::live_writes). One [copy](super::copy) is under way at a time. Only copies replace
+//! rows, so a row that was chosen is either unchanged or deleted when its copy is committed.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use super::Broker;
+use super::copy::Draft;
+use super::index::StoredBatch;
+use super::journal::Position;
+use super::live_writes::{cost, step_bytes};
+use super::reads::{Reader, Reads};
+use super::rows::Row;
+use crate::events::debug;
+use crate::time::Monotonic;
+
+/// From how many writes a copy reads at a time. The gets of fetches must not queue behind many of these.
+const CONCURRENT_WRITES: usize = 16;
+/// For how long what cannot be read is left alone, at least.
+const RETRY_INTERVAL_MS: i64 = 600_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Copier {
+    /// `Some` during a pass, which first waits for the start offsets before this position.
+    pass: Option<Position>,
+    job: Option<Move>,
+    /// The reads of the job.
+    pub(super) reads: Option<Reads>,
+    /// When what was set aside is tried again, if anything is.
+    retry_time: Option<Monotonic>,
+}
+
+impl Copier {
+    /// Notes the end of a check of retention, whose last start offset is before `position`.
+    pub(super) fn begin_pass(&mut self, position: Position) {
+        self.pass.get_or_insert(position);
+    }
+
+    pub(super) fn schedule_retry(&mut self, now: Monotonic) {
+        self.retry_time.get_or_insert(now.saturating_add(RETRY_INTERVAL_MS));
+    }
+}
+
+/// The batches for one copy.
+#[derive(Debug)]
+struct Move {
+    /// In the order of their writes.
+    unread: VecDeque<Row>,
+    read: Vec<(Row, Vec<u8>)>,
+}
+
+impl Broker {
+    /// Works until it has to wait for the storage, or for memory.
+    pub(super) fn advance_copies(&mut self) {
+        while !self.journal.has_copy()
+            && self.copier.reads.as_ref().is_none_or(Reads::is_finished)
+            && (self.copier.reads.is_some() || self.has_response_memory())
+            && let Some(job) = self.copier.job.take().or_else(|| self.next_job())
+        {
+            self.copier.job = self.continue_move(job);
+        }
+    }
+
+    fn next_job(&mut self) -> Option<Move> {
+        self.copier.pass.filter(|position| self.journal.is_committed(*position))?;
+        let job = self.next_move();
+        if job.is_none() {
+            self.copier.pass = None;
+            // Only now, so that many damaged writes cannot keep the others waiting for good.
+            if self.copier.retry_time.take_if(|time| *time <= self.now).is_some() {
+                self.logs.objects.writes.retry_all();
+            }
+        }
+        job
+    }
+
+    fn next_move(&self) -> Option<Move> {
+        let sources = self.logs.objects.writes.next_sources();
+        let rows = sources.into_iter().flat_map(|write| self.logs.rows_of(write));
+        let unread: VecDeque<_> = self.within_step(rows, |(_, batch)| batch.size).collect();
+        (!unread.is_empty()).then_some(Move { unread, read: Vec::new() })
+    }
+
+    /// The first of these rows, and the following ones as far as they fit into a step.
+    fn within_step<T>(
+        &self,
+        rows: impl Iterator<Item = T>,
+        size: impl Fn(&T) -> u32,
+    ) -> impl Iterator<Item = T> {
+        let max_bytes = step_bytes(&self.config);
+        let mut bytes = 0;
+        rows.take_while(move |row| {
+            let is_first = bytes == 0;
+            bytes += cost(1, size(row).into());
+            is_first || bytes <= max_bytes
+        })
+    }
+
+    /// The first of `batches` that a job may read at a time. They must be in the index now, since the writes
+    /// of others may be deleted.
+    pub(super) fn next_to_read(
+        &self,
+        batches: impl Iterator<Item = StoredBatch>,
+    ) -> Vec<StoredBatch> {
+        let mut last_write = None;
+        let mut writes = 0;
+        let batches = self.within_step(batches, |batch| batch.size).take_while(|batch| {
+            writes += usize::from(last_write.replace(batch.write) != Some(batch.write));
+            writes <= CONCURRENT_WRITES
+        });
+        batches.collect()
+    }
+
+    /// Returns the job, unless it has ended.
+    fn continue_move(&mut self, mut job: Move) -> Option<Move> {
+        if let Some(reads) = self.copier.reads.take() {
+            self.take_batches(&mut job, &reads);
+        } else {
+            let live = job.unread.iter().filter(|row| self.logs.is_indexed(row));
+            let batches = self.next_to_read(live.map(|(_, batch)| *batch));
+            self.copier.reads = Some(self.start_reads(Reader::Copier, batches));
+        }
+        if !job.unread.is_empty() {
+            return Some(job);
+        }
+        job.read.sort_unstable_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
+        let mut draft = Draft::default();
+        for (row, bytes) in job.read {
+            draft.push(row, &bytes);
+        }
+        if !draft.is_empty() {
+            debug!(
+                batches = draft.header.rows.len(),
+                bytes = draft.body.len(),
+                "batches are moved"
+            );
+            self.journal.push_copy(draft);
+        }
+        None
+    }
+
+    fn take_batches(&mut self, job: &mut Move, reads: &Reads) {
+        let count = job.read.len();
+        let mut has_failed = false;
+        while let Some(&row) = job.unread.front() {
+            if self.logs.is_indexed(&row) {
+                match reads.bytes(&row.1, |it| self.limits.unreadable(it, self.now)) {
+                    None => break,
+                    Some(Ok(bytes)) => job.read.push((row, bytes.to_vec())),
+                    // It stays where it is, and keeps its write, which an operator may yet repair.
+                    Some(Err(_)) => {
+                        self.logs.objects.writes.set_aside(row.1.write);
+                        self.copier.schedule_retry(self.now);
+                        has_failed = true;
+                    }
+                }
+            }
+            job.unread.pop_front();
+        }
+        // The storage may be down, so the rest waits for the next pass.
+        if has_failed && job.read.len() == count {
+            job.unread.clear();
+            self.copier.pass = None;
+        }
+    }
+}
