@@ -222,3 +222,17 @@ fn an_import_that_lacks_its_checkpoint_does_not_load() {
     let loaded = Host::open(config(), objects.into_iter().collect());
     assert!(matches!(loaded, Err(BrokerError::Damaged { .. })));
 }
+
+#[test]
+fn retention_counts_from_the_import() {
+    let mut import = Import::new("my-cluster", NEXT_PRODUCER_ID, NOW);
+    import.add_topic("orders", ORDERS_ID, 1, [("retention.ms", "10000")]).unwrap();
+    add(&mut import, "orders", &[stored(0, BatchHeader::new(Timestamp::from_millis(0)), "old")]);
+    let mut config = config();
+    config.retention_check_interval_ms = 1_000;
+    let mut host = Host::open(config, finish(import)).unwrap();
+    host.advance(10_000);
+    assert_eq!(host.log_range("orders", 0), 0..1);
+    host.advance(1_000);
+    assert_eq!(host.log_range("orders", 0), 1..1);
+}

@@ -17,6 +17,7 @@ mod checkpoints;
 mod client;
 mod connections;
 mod coordinator_client;
+mod copies;
 mod costs;
 mod damage;
 mod dice;
@@ -27,6 +28,7 @@ mod failing_reads;
 mod fairness;
 mod fetches;
 mod frames;
+mod growth;
 mod host;
 mod host_refusals;
 #[allow(dead_code, reason = "other simulations use the rest")]

@@ -3,6 +3,7 @@
 use crate::client::{FETCH, batch, fetch, fetched};
 use crate::host::{Host, START_MS, config};
 use crate::lookups::timed_batch;
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::standalone::StorageRequest;
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -95,6 +96,53 @@ fn a_write_time_in_the_future_counts_from_when_it_is_first_seen() {
     assert_eq!(host.log_range("orders", 0), 0..3);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(host.log_range("orders", 0), 3..3);
+}
+
+#[test]
+fn a_start_does_not_count_anew_from_a_write_time_in_the_future() {
+    // The rows are in the journal, or in objects of the index.
+    for checkpoint_writes in [1_000, 1] {
+        let mut host = start(&[("retention.ms", "10000")]);
+        host.config.checkpoint_writes = checkpoint_writes;
+        host.reload();
+        host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
+        produce_at(&mut host, &[START_MS; 40]);
+        host.clock.set_timestamp(Timestamp::from_millis(START_MS));
+        for _ in 0..3 {
+            host.reload();
+            host.advance(4_000);
+        }
+        assert_eq!(host.log_range("orders", 0), 40..40);
+    }
+}
+
+/// A write as 0.1.3 has stored it, whose header does not end with a time.
+fn as_version_2(object: &[u8]) -> Bytes {
+    const TIME_BYTES: usize = 6;
+    let length = u32::from_be_bytes(object[10..14].try_into().unwrap()) as usize;
+    let (header, body) = object[14..].split_at(length);
+    let header = &header[..length - TIME_BYTES];
+    let checked = [&u32::try_from(header.len()).unwrap().to_be_bytes(), header].concat();
+    [&b"KCDL\0\x02"[..], &crc32c::crc32c(&checked).to_be_bytes(), &checked, body].concat().into()
+}
+
+#[test]
+fn a_batch_of_an_earlier_release_goes_by_its_timestamp_or_else_by_the_upgrade() {
+    let mut host = start(&[("retention.ms", "10000")]);
+    produce_at(&mut host, &[START_MS - 60_000, -1]);
+    for object in host.store.values_mut() {
+        *object = as_version_2(object);
+    }
+    host.clock.advance(5_000);
+    for _ in 0..2 {
+        host.reload();
+        host.advance(5_000);
+        assert_eq!(host.log_range("orders", 0), 1..2);
+    }
+    assert!(!host.created("checkpoints/").is_empty());
+    host.reload();
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.log_range("orders", 0), 2..2);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use core::ops::Range;
 use super::BrokerConfig;
 use super::index::StoredBatch;
 use super::rows::{Row, WriteSize};
+use crate::events::debug;
 use crate::topic::TopicIdPartition;
 
 /// The most that one copy [costs](cost), unless it has a single batch.
@@ -190,8 +191,10 @@ impl LiveWrites {
             bytes += self.get(*number).map_or(0, LiveWrite::cost);
             is_first || bytes <= self.step_bytes
         };
-        let sources = reasons.find(is_due).into_iter().flat_map(|reason| self.with_reason(reason));
-        sources.take_while(fits).collect()
+        let Some(reason) = reasons.find(is_due) else { return Vec::new() };
+        let sources: Vec<_> = self.with_reason(reason).take_while(fits).collect();
+        debug!(?reason, writes = sources.len(), "a copy begins");
+        sources
     }
 
     fn with_reason(&self, reason: Reason) -> impl Iterator<Item = u64> {
