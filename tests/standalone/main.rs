@@ -15,6 +15,7 @@ mod authorization;
 mod backpressure;
 mod checkpoints;
 mod client;
+mod compaction;
 mod connections;
 mod coordinator_client;
 mod copies;

@@ -77,6 +77,10 @@ struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = -1, allow_negative_numbers = true)]
     #[arg(value_parser = clap::value_parser!(i64).range(-1..))]
     retention_bytes: i64,
+    /// Compact the topics whose cleanup.policy has compact, existing ones too; otherwise they keep all
+    /// their records
+    #[arg(long)]
+    compact: bool,
     /// The least time between two puts of records, unless the second is full
     /// [default: 50, or 0 for a directory]
     #[arg(long, value_name = "MS")]
@@ -117,6 +121,7 @@ fn config(args: &Args, address: SocketAddr, connections_max: usize) -> Config {
         broker.topic_defaults.insert("retention.bytes".into(), args.retention_bytes.to_string());
     }
     broker.retention_check_interval_ms = 10_000;
+    broker.compacts_topics = args.compact;
     // The lease sees only the claims of this program, and another host of the crate stores none.
     broker.fence_check_interval_ms = Some(30_000);
     broker.groups = broker.groups.with_initial_rebalance_delay_ms(0);

@@ -8,6 +8,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+use super::cleaned::Cleaned;
 use super::format::{
     Damage, Kind, LogKey, Object, Sealer, TopicChange, array, ensure, number, put_number,
 };
@@ -244,7 +245,7 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    /// O(topics + objects of the index + rows that are in none).
+    /// O(topics + compacted partitions + objects of the index + rows that are in none).
     pub(super) fn new(logs: &Logs) -> Self {
         let mut index = Vec::new();
         put_compact_count(Some(logs.objects.parts.0.len()), &mut index);
@@ -257,6 +258,7 @@ impl Encoder {
         let mut details = Vec::new();
         put_varlong(logs.upgrade_time.unwrap_or_default().as_millis(), &mut details);
         tail.put_details(&mut details);
+        logs.cleaned.encode(&mut details);
         let topics = logs.image.topics().map(|topic| (topic.id(), topic.partition_count()));
         Self {
             number: logs.next_write,
@@ -406,6 +408,7 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
     if reader.len() > 0 {
         logs.upgrade_time = Some(Timestamp::from_millis(number(reader)?));
         restored.tail.read_details(reader)?;
+        logs.cleaned = Cleaned::decode(reader)?;
     }
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)

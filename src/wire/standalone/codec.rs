@@ -1,12 +1,15 @@
 //! The codec for compressed batches, which depends on the feature `codecs`, and the limit on its work.
 
+use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 use crate::broker::{LogError, LogValidator, RecordCodec, RecordSummary};
 use crate::codec::{Compression, RecordBatch};
 #[cfg(not(feature = "codecs"))]
 use crate::error_code::ErrorCode;
-use crate::log::TopicConfig;
+use crate::log::{Decoder, StreamCodec, TopicConfig};
 
 /// After how many decompressed bytes a poll starts on no further batch. A kilobyte can expand to that.
 const POLL_BYTES: usize = 32 << 20;
@@ -25,6 +28,52 @@ pub(super) struct MeteredCodec {
 impl MeteredCodec {
     pub(super) const fn is_exhausted(&self) -> bool {
         self.bytes >= POLL_BYTES
+    }
+
+    /// Calls `work` with the codec for the cleaner, if there is one.
+    pub(super) fn with_stream_codec<T>(
+        &mut self,
+        work: impl FnOnce(Option<&dyn StreamCodec>) -> T,
+    ) -> T {
+        #[cfg(feature = "codecs")]
+        let codecs = codec(SCAN_LIMIT_BYTES);
+        #[cfg(feature = "codecs")]
+        let codec = Some::<&dyn StreamCodec>(&codecs);
+        #[cfg(not(feature = "codecs"))]
+        let codec = None;
+        let bytes = Cell::from_mut(&mut self.bytes);
+        let metered = codec.map(|codec| MeteredStreams { codec, bytes });
+        work(metered.as_ref().map(|it| -> &dyn StreamCodec { it }))
+    }
+}
+
+struct MeteredStreams<'a> {
+    codec: &'a dyn StreamCodec,
+    bytes: &'a Cell<usize>,
+}
+
+impl StreamCodec for MeteredStreams<'_> {
+    fn decompress<'a>(&'a self, compression: Compression, compressed: &'a [u8]) -> Decoder<'a> {
+        let mut decoder = self.codec.decompress(compression, compressed);
+        Box::new(move |out| {
+            let before = out.len();
+            let has_more = decoder(out);
+            self.bytes.set(self.bytes.get().saturating_add(out.len().saturating_sub(before)));
+            has_more
+        })
+    }
+
+    fn compress(
+        &self,
+        compression: Compression,
+        out: Vec<u8>,
+        fill: &mut dyn FnMut(&mut Vec<u8>) -> bool,
+    ) -> Result<Vec<u8>, String> {
+        self.codec.compress(compression, out, fill)
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        self.codec.record_bytes_max()
     }
 }
 
@@ -60,7 +109,7 @@ pub(super) fn check_compression(config: &TopicConfig) -> Result<(), &'static str
 /// Batches are streamed, up to the codecs' own limit of 2 GiB. Kafka has no lower one, and most producers
 /// fail the records of a batch that is refused as too large.
 #[cfg(feature = "codecs")]
-fn codec(limit_bytes: usize) -> impl RecordCodec {
+fn codec(limit_bytes: usize) -> crate::codecs::Codecs {
     crate::codecs::Codecs::new(limit_bytes).with_decompressed_bytes_max(usize::MAX)
 }
 

@@ -103,8 +103,12 @@ pub struct BrokerConfig {
     /// After how many writes a checkpoint is taken, or after 64 MiB of them, but not before they have three
     /// times the size of the last checkpoint, unless they are [thousands](super#objects). 200 by default.
     pub checkpoint_writes: u64,
-    /// How often retention is applied: `log.retention.check.interval.ms`. Five minutes by default.
+    /// How often retention is applied, and copies and compaction begin:
+    /// `log.retention.check.interval.ms`. Five minutes by default.
     pub retention_check_interval_ms: i64,
+    /// Whether the topics whose `cleanup.policy` has `compact` are [compacted](super#compaction), **existing
+    /// ones too**. False by default: they keep all their records.
+    pub compacts_topics: bool,
     /// How often the broker reads the storage to learn of a [takeover](super#takeovers). Never by default.
     /// A former broker without this check serves its old state until its next write. While the storage
     /// cannot be read, the broker warns, and goes on serving.
@@ -156,6 +160,7 @@ impl BrokerConfig {
             write_interval_ms: 0,
             checkpoint_writes: 200,
             retention_check_interval_ms: 300_000,
+            compacts_topics: false,
             fence_check_interval_ms: None,
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),

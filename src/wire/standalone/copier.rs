@@ -1,14 +1,17 @@
-//! The copies in the background, which move live batches out of writes that are mostly dead, and merge
-//! small copies.
+//! The copies in the background, which move live batches out of writes that are mostly dead, merge small
+//! copies, and compact partitions.
 //!
 //! Each check of retention begins a pass, which goes on for as long as a write is
-//! [worth a copy](super::live_writes). One [copy](super::copy) is under way at a time. Only copies replace
-//! rows, so a row that was chosen is either unchanged or deleted when its copy is committed.
+//! [worth a copy](super::live_writes) or a partition is due for [compaction](super::compaction). One job and
+//! one [copy](super::copy) are under way at a time. Only copies replace rows, so a row that a job has chosen
+//! is either unchanged or deleted when its copy is committed.
 
-use alloc::collections::VecDeque;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::Broker;
+use super::compaction::Round;
 use super::copy::Draft;
 use super::index::StoredBatch;
 use super::journal::Position;
@@ -17,6 +20,7 @@ use super::reads::{Reader, Reads};
 use super::rows::Row;
 use crate::events::debug;
 use crate::time::Monotonic;
+use crate::topic::TopicIdPartition;
 
 /// From how many writes a copy reads at a time. The gets of fetches must not queue behind many of these.
 const CONCURRENT_WRITES: usize = 16;
@@ -27,9 +31,18 @@ const RETRY_INTERVAL_MS: i64 = 600_000;
 pub(super) struct Copier {
     /// `Some` during a pass, which first waits for the start offsets before this position.
     pass: Option<Position>,
-    job: Option<Move>,
+    job: Option<Job>,
     /// The reads of the job.
     pub(super) reads: Option<Reads>,
+    /// The groups that rounds have finished, and no write has yet. Small partitions thus share one.
+    cleaned: Draft,
+    /// The partitions that are due for compaction.
+    due: BTreeSet<TopicIdPartition>,
+    /// Those whose rounds come next. It is filled only while `cleaned` is empty, so no round begins before
+    /// the last one of its partition is committed.
+    next_rounds: BTreeSet<TopicIdPartition>,
+    /// The partitions whose round has failed.
+    failed: BTreeSet<TopicIdPartition>,
     /// When what was set aside is tried again, if anything is.
     retry_time: Option<Monotonic>,
 }
@@ -40,9 +53,36 @@ impl Copier {
         self.pass.get_or_insert(position);
     }
 
-    pub(super) fn schedule_retry(&mut self, now: Monotonic) {
+    /// Whether batches are read, and wait only for their turn at the codec.
+    pub(super) fn has_step(&self) -> bool {
+        self.reads.as_ref().is_some_and(Reads::is_finished)
+    }
+
+    pub(super) fn is_compacting(&self, partition: TopicIdPartition) -> bool {
+        matches!(&self.job, Some(Job::Compact(round)) if round.partition == partition)
+    }
+
+    pub(super) fn add_due(&mut self, partition: TopicIdPartition) {
+        if !self.failed.contains(&partition) {
+            self.due.insert(partition);
+        }
+    }
+
+    /// Keeps a partition from failing again at each check, each time after it has rewritten its first groups.
+    pub(super) fn set_aside(&mut self, partition: TopicIdPartition, now: Monotonic) {
+        self.failed.insert(partition);
+        self.schedule_retry(now);
+    }
+
+    fn schedule_retry(&mut self, now: Monotonic) {
         self.retry_time.get_or_insert(now.saturating_add(RETRY_INTERVAL_MS));
     }
+}
+
+#[derive(Debug)]
+enum Job {
+    Move(Move),
+    Compact(Box<Round>),
 }
 
 /// The batches for one copy.
@@ -54,28 +94,82 @@ struct Move {
 }
 
 impl Broker {
-    /// Works until it has to wait for the storage, or for memory.
+    /// Works until it has to wait for the storage, for memory, or for the codec.
     pub(super) fn advance_copies(&mut self) {
-        while !self.journal.has_copy()
-            && self.copier.reads.as_ref().is_none_or(Reads::is_finished)
-            && (self.copier.reads.is_some() || self.has_response_memory())
+        while self.may_copy()
             && let Some(job) = self.copier.job.take().or_else(|| self.next_job())
         {
-            self.copier.job = self.continue_move(job);
+            self.copier.job = match job {
+                Job::Move(job) => self.continue_move(job).map(Job::Move),
+                Job::Compact(round) => self.continue_round(*round).map(Box::new).map(Job::Compact),
+            };
         }
     }
 
-    fn next_job(&mut self) -> Option<Move> {
+    fn may_copy(&self) -> bool {
+        match &self.copier.reads {
+            Some(reads) => reads.is_finished() && !self.codec.is_exhausted(),
+            None => !self.journal.has_copy() && self.has_response_memory(),
+        }
+    }
+
+    fn next_job(&mut self) -> Option<Job> {
+        // A move could take rows that these groups replace, and would then bring them back.
+        if !self.copier.cleaned.is_empty() {
+            let job = self.next_round();
+            if job.is_some() || self.write_cleaned() {
+                return job;
+            }
+        }
         self.copier.pass.filter(|position| self.journal.is_committed(*position))?;
-        let job = self.next_move();
+        self.copier.next_rounds.append(&mut self.copier.due);
+        let job = self.next_move().map(Job::Move).or_else(|| self.next_round());
         if job.is_none() {
             self.copier.pass = None;
             // Only now, so that many damaged writes cannot keep the others waiting for good.
             if self.copier.retry_time.take_if(|time| *time <= self.now).is_some() {
                 self.logs.objects.writes.retry_all();
+                self.copier.failed.clear();
             }
         }
         job
+    }
+
+    fn next_round(&mut self) -> Option<Job> {
+        loop {
+            let partition = self.copier.next_rounds.pop_first()?;
+            if let Some(round) = self.begin_round(partition) {
+                return Some(Job::Compact(Box::new(round)));
+            }
+        }
+    }
+
+    /// Takes a finished group. Returns `false` if earlier groups were dropped, without which it is not valid.
+    pub(super) fn add_cleaned(&mut self, group: Draft) -> bool {
+        let cleaned = &self.copier.cleaned;
+        let is_full =
+            !cleaned.is_empty() && cleaned.cost() + group.cost() > step_bytes(&self.config);
+        if is_full && !self.write_cleaned() {
+            return false;
+        }
+        self.copier.cleaned.append(group);
+        true
+    }
+
+    /// Queues the finished groups. Returns `false`, and drops them all, if a topic is no longer compacted.
+    fn write_cleaned(&mut self) -> bool {
+        let draft = core::mem::take(&mut self.copier.cleaned);
+        let is_wanted =
+            draft.header.cleaned.iter().all(|it| self.compaction_config(it.partition).is_some());
+        if is_wanted {
+            debug!(
+                ranges = draft.header.cleaned.len(),
+                bytes = draft.body.len(),
+                "batches are compacted"
+            );
+            self.journal.push_copy(draft);
+        }
+        is_wanted
     }
 
     fn next_move(&self) -> Option<Move> {

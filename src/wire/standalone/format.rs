@@ -9,11 +9,11 @@
 //! header:     kind: int8, number, and one of:
 //! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]; time
 //! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time
-//! copy:       epoch, first write that was not stored, 2, rows, times, time
+//! copy:       epoch, first write that was not stored, 2, rows, times, [range], time
 //! index:      rows; details
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
 //!             [index, write after its last], rows, least end of a replay,
-//!             [gap to an obsolete write]; time of the upgrade, details
+//!             [gap to an obsolete write]; time of the upgrade, details, [cleaned]
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
@@ -22,11 +22,14 @@
 //!             base offset, offsets and time, each less that of the row before]
 //! times:      the write time of each of the rows, less that of the row before
 //! details:    times, [gap to a write of the rows, its size, is a copy: int8]
+//! range:      topic id, partition, start, end, first dirty offset,
+//!             [entry of Kafka's transaction index, for each abort marker that it keeps there]
+//! cleaned:    topic id, partition, first dirty offset, [end of a range, its last compaction's write]
 //! ```
 //!
 //! Only a write and a copy have a body: their record batches, as Kafka stores them. The header has what
 //! their own checksums do not cover. The rows of a copy are in the order of its body, and have 0 for the write
-//! and the position.
+//! and the position. A row with the size 0 has no batch: compaction has removed its offsets.
 //!
 //! This is version 3. It only adds to version 2, which lacks copies, the change 4 and all that follows a
 //! semicolon, so the same code reads both.
@@ -47,7 +50,7 @@ use crate::broker::{CheckpointError, LogError};
 use crate::codec::{
     Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
 };
-use crate::log::ConfigError;
+use crate::log::{CleanerError, ConfigError};
 use crate::metadata::ImageError;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
@@ -137,7 +140,15 @@ macro_rules! damage_from {
     )*};
 }
 
-damage_from!(&str, CheckpointError, ConfigError, ImageError, LogError, RecordBatchError);
+damage_from!(
+    &str,
+    CheckpointError,
+    CleanerError,
+    ConfigError,
+    ImageError,
+    LogError,
+    RecordBatchError
+);
 
 impl From<Malformed> for Damage {
     fn from(error: Malformed) -> Self {
@@ -271,11 +282,11 @@ pub(super) fn topic_id(reader: &mut Reader<'_>) -> Result<TopicId, Damage> {
     Ok(TopicId::from_bytes(reader.array("topic id")?))
 }
 
-fn partition(reader: &mut Reader<'_>) -> Result<TopicIdPartition, Damage> {
+pub(super) fn partition(reader: &mut Reader<'_>) -> Result<TopicIdPartition, Damage> {
     Ok(TopicIdPartition::new(topic_id(reader)?, number(reader)?))
 }
 
-fn put_partition(partition: TopicIdPartition, out: &mut Vec<u8>) {
+pub(super) fn put_partition(partition: TopicIdPartition, out: &mut Vec<u8>) {
     out.extend(partition.topic_id.as_bytes());
     put_varlong(partition.partition.into(), out);
 }

@@ -21,10 +21,11 @@ fn known_time(time: Timestamp) -> i64 {
     time.as_millis().min(UNKNOWN_TIME - 1)
 }
 
+/// A row of the index: a batch, or a [gap](Self::is_gap).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredBatch {
     pub(super) base_offset: i64,
-    pub(super) offset_count: u32,
+    pub(super) offset_count: u64,
     pub(super) max_timestamp: i64,
     /// The wall time at which the write that first had it began.
     pub(super) write_time: i64,
@@ -44,7 +45,7 @@ impl StoredBatch {
     ) -> Self {
         Self {
             base_offset: header.base_offset,
-            offset_count: header.last_offset_delta.unsigned_abs() + 1,
+            offset_count: u64::from(header.last_offset_delta.unsigned_abs()) + 1,
             max_timestamp: known_time(header.max_timestamp),
             write_time,
             write,
@@ -53,8 +54,22 @@ impl StoredBatch {
         }
     }
 
-    pub(super) fn end_offset(&self) -> i64 {
-        self.base_offset.saturating_add(self.offset_count.into())
+    pub(super) fn with_timestamp(self, max_timestamp: Timestamp) -> Self {
+        Self { max_timestamp: known_time(max_timestamp), ..self }
+    }
+
+    pub(super) const fn end_offset(&self) -> i64 {
+        self.base_offset.saturating_add_unsigned(self.offset_count)
+    }
+
+    /// Whether compaction has removed all batches at its offsets.
+    pub(super) const fn is_gap(&self) -> bool {
+        self.size == 0
+    }
+
+    /// The time that a search goes by. None finds a gap.
+    const fn search_time(&self) -> i64 {
+        if self.is_gap() { i64::MIN } else { self.max_timestamp }
     }
 
     /// The time from which retention counts.
@@ -73,7 +88,7 @@ impl StoredBatch {
     }
 }
 
-/// The committed batches from the log start offset on. Their offsets have no gaps once the load has ended.
+/// The committed batches from the log start offset on. Once the load has ended, each offset has a row.
 #[derive(Debug, Default)]
 pub(super) struct BatchIndex {
     /// Each with the size of all batches up to its end.
@@ -95,8 +110,8 @@ impl BatchIndex {
     pub(super) fn push(&mut self, batch: StoredBatch) {
         let is_new_block = self.removed + self.batches.len() == self.block_times.len() * BLOCK_LEN;
         match self.block_times.back_mut() {
-            Some(time) if !is_new_block => *time = batch.max_timestamp.max(*time),
-            _ => self.block_times.push_back(batch.max_timestamp),
+            Some(time) if !is_new_block => *time = batch.search_time().max(*time),
+            _ => self.block_times.push_back(batch.search_time()),
         }
         self.latest_write_time = self.latest_write_time.max(batch.write_time);
         let before = self.batches.back().map_or(0, |(_, end)| *end);
@@ -166,20 +181,48 @@ impl BatchIndex {
         self.batches.partition_point(|(batch, _)| batch.end_offset() <= offset)
     }
 
-    /// The batches from the one that has `offset` on.
+    /// Like [`rows_from`](Self::rows_from), without the gaps.
     pub(super) fn batches_from(&self, offset: i64) -> impl Iterator<Item = StoredBatch> {
+        self.rows_from(offset).filter(|row| !row.is_gap())
+    }
+
+    /// The rows from the one that has `offset` on.
+    pub(super) fn rows_from(&self, offset: i64) -> impl Iterator<Item = StoredBatch> {
         self.batches.range(self.position(offset)..).map(|(batch, _)| *batch)
     }
 
     /// The size of the batches that begin before the end of `offsets`. O(log n).
     pub(super) fn available(&self, offsets: &Range<i64>) -> AvailableBytes {
-        let mut batches = self.batches.range(self.positions(offsets));
-        let Some((first, first_end)) = batches.next() else {
-            return AvailableBytes { first_batch: 0, total: 0 };
-        };
-        let later = batches.next_back().map_or(0, |(_, end)| end - first_end);
-        let total = (later + u64::from(first.size)).try_into().unwrap_or(usize::MAX);
-        AvailableBytes { first_batch: first.size as usize, total }
+        let first = self.batches.range(self.positions(offsets)).find(|(row, _)| !row.is_gap());
+        let first_batch = first.map_or(0, |(batch, _)| batch.size as usize);
+        AvailableBytes {
+            first_batch,
+            total: self.measure(offsets).1.try_into().unwrap_or(usize::MAX),
+        }
+    }
+
+    /// The number and the size of the rows that have any of these offsets. O(log n).
+    pub(super) fn measure(&self, offsets: &Range<i64>) -> (usize, u64) {
+        let rows = self.batches.range(self.positions(offsets));
+        let ends = rows.clone().next().zip(rows.clone().next_back());
+        let bytes =
+            ends.map(|((first, first_end), (_, end))| end - first_end + u64::from(first.size));
+        (rows.len(), bytes.unwrap_or(0))
+    }
+
+    /// The end of the first row at these offsets, or of the last one within both limits. O(log n).
+    pub(super) fn end_of_step(
+        &self,
+        offsets: &Range<i64>,
+        max_rows: usize,
+        max_bytes: u64,
+    ) -> Option<i64> {
+        let positions = self.positions(offsets);
+        let (first, first_end) = self.batches.range(positions.clone()).next()?;
+        let limit = first_end + max_bytes.saturating_sub(first.size.into());
+        let end = self.batches.partition_point(|(_, end)| *end <= limit);
+        let last = end.min(positions.end).min(positions.start + max_rows) - 1;
+        self.batches.get(last).map(|(row, _)| row.end_offset())
     }
 
     /// The first batch that may have the record. O(n / 1024 + 1024).
@@ -189,13 +232,16 @@ impl BatchIndex {
             RecordSearch::MaxTimestamp => *self.block_times.iter().max()?,
         };
         let block = self.block_times.iter().position(|it| *it >= time)?;
-        self.block(block).find(|batch| batch.max_timestamp >= time)
+        self.block(block).find(|batch| !batch.is_gap() && batch.max_timestamp >= time)
     }
 
-    /// Sets the time of the batch at `base_offset`, once it is read, unless it is deleted by now.
-    pub(super) fn set_time(&mut self, base_offset: i64, max_timestamp: Timestamp) {
-        let position = self.position(base_offset);
-        let batch = self.batches.get_mut(position).filter(|it| it.0.base_offset == base_offset);
+    /// Sets the time of a batch, once it is read, unless it is deleted or copied by now.
+    pub(super) fn set_time(&mut self, read: &StoredBatch, max_timestamp: Timestamp) {
+        let position = self.position(read.base_offset);
+        let batch = self
+            .batches
+            .get_mut(position)
+            .filter(|it| (it.0.base_offset, it.0.write) == (read.base_offset, read.write));
         let Some((batch, _)) = batch else { return };
         batch.max_timestamp = known_time(max_timestamp);
         self.update_block((self.removed + position) / BLOCK_LEN);
@@ -208,7 +254,7 @@ impl BatchIndex {
     }
 
     fn update_block(&mut self, block: usize) {
-        let largest = self.block(block).map(|batch| batch.max_timestamp).max();
+        let largest = self.block(block).map(|batch| batch.search_time()).max();
         if let Some((time, largest)) = self.block_times.get_mut(block).zip(largest) {
             *time = largest;
         }
@@ -241,7 +287,8 @@ impl BatchIndex {
         upgrade_time: Timestamp,
     ) -> Option<i64> {
         let total_bytes = self.batches.back()?.1;
-        let expired = self.batches.iter().take_while(|(batch, end)| {
+        let batches = self.batches.iter().filter(|(row, _)| !row.is_gap());
+        let expired = batches.take_while(|(batch, end)| {
             let age_ms = now.millis_since(batch.retained_since(upgrade_time));
             config.is_beyond_retention(total_bytes - end, age_ms)
         });

@@ -337,8 +337,12 @@ impl Broker {
         }
         let partitions =
             self.logs.topics.0.get_mut(&id).into_iter().flat_map(|it| &mut it.partitions);
-        for partition in partitions.skip(first.unsigned_abs() as usize) {
+        for (index, partition) in (0..).zip(partitions).skip(first.unsigned_abs() as usize) {
             self.journal.queue.open(&mut partition.log, self.logs.epoch)?;
+            // The log would take the gaps of compaction for lost batches. The index tells the two apart.
+            if self.logs.cleaned.contains(TopicIdPartition::new(id, index)) {
+                partition.log.retain_aborted(|_| true);
+            }
         }
         Ok(())
     }

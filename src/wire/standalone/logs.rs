@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::NODE_ID;
+use super::cleaned::Cleaned;
 use super::config::{BrokerConfig, as_pairs};
 use super::format::{
     Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, TopicChange, WriteContent, WriteHeader,
@@ -77,6 +78,7 @@ pub(super) struct Logs {
     pub(super) groups: PartitionLog,
     pub(super) transactions: PartitionLog,
     pub(super) objects: Objects,
+    pub(super) cleaned: Cleaned,
     /// Empty until the first fence.
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
@@ -102,6 +104,7 @@ impl Logs {
             groups: coordinator_log(GroupShard::TOPIC),
             transactions: coordinator_log(TransactionShard::TOPIC),
             objects: Objects::new(config),
+            cleaned: Cleaned::default(),
             cluster_id: String::new(),
             epoch: 0,
             upgrade_time: None,
@@ -166,6 +169,7 @@ impl Logs {
                 delta.delete_topic(id);
                 let mut topic = self.topics.0.remove(&id).ok_or(UNKNOWN_PARTITION)?;
                 self.partition_count -= topic.partitions.len();
+                self.cleaned.remove_topic(id, topic.partitions.len());
                 for Partition { index, .. } in &mut topic.partitions {
                     index.remove_below(i64::MAX, |it| {
                         self.objects.remove_batch(&it, self.next_write);
@@ -229,16 +233,17 @@ impl Logs {
         self.topics.0.get(&partition.topic_id)?.partition(partition.partition)
     }
 
-    /// Whether the records of a row, or its topic, are deleted.
+    /// Whether the records of a row, or its topic, are deleted, or compaction has replaced it.
     pub(super) fn is_removed(&self, &(partition, batch): &Row) -> bool {
         self.partition_by_id(partition).is_none_or(|it| batch.end_offset() <= it.log.start_offset())
+            || self.cleaned.has_replaced(&(partition, batch))
     }
 
     /// Whether fetches read this batch from this write.
     pub(super) fn is_indexed(&self, &(partition, batch): &Row) -> bool {
         let found = self
             .partition_by_id(partition)
-            .and_then(|it| it.index.batches_from(batch.base_offset).next());
+            .and_then(|it| it.index.rows_from(batch.base_offset).next());
         found.is_some_and(|it| (it.base_offset, it.write) == (batch.base_offset, batch.write))
     }
 
@@ -247,7 +252,7 @@ impl Logs {
         let runs = self.objects.writes.get(write).into_iter().flat_map(|it| &it.runs);
         runs.flat_map(move |(partition, offsets)| {
             let index = self.partition_by_id(*partition).map(|it| &it.index);
-            let batches = index.into_iter().flat_map(|index| index.batches_from(offsets.start));
+            let batches = index.into_iter().flat_map(|index| index.rows_from(offsets.start));
             let batches = batches.take_while(|batch| batch.base_offset < offsets.end);
             batches.filter(move |batch| batch.write == write).map(|batch| (*partition, batch))
         })

@@ -173,8 +173,10 @@
 mod admin;
 mod backoff;
 mod checkpoint;
+mod cleaned;
 mod client;
 mod codec;
+mod compaction;
 mod config;
 mod connection;
 mod coordinators;
@@ -612,6 +614,7 @@ impl Broker {
             self.journal.next_deadline(&self.config),
             self.checkpoints.has_step().then_some(self.now),
             self.sweep.next_deadline(),
+            self.copier.has_step().then_some(self.now),
             self.coordinators.next_deadline(),
             self.connections.next_deadline(self.now),
             self.fence_check_deadline(),

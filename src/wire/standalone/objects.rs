@@ -66,7 +66,7 @@ impl Objects {
     }
 
     pub(super) fn add_batch(&mut self, row: &Row) {
-        self.batch_count += 1;
+        self.batch_count += usize::from(!row.1.is_gap());
         self.writes.add_batch(row);
         if let Some((_, part)) = self.parts.of_write(row.1.write) {
             part.live_rows += 1;
@@ -75,7 +75,7 @@ impl Objects {
 
     /// `next_write` is the write that removes the batch.
     pub(super) fn remove_batch(&mut self, batch: &StoredBatch, next_write: u64) {
-        self.batch_count -= 1;
+        self.batch_count -= usize::from(!batch.is_gap());
         if !self.writes.remove_batch(batch) {
             self.add_obsolete_records(batch.write);
         }

@@ -78,6 +78,7 @@ impl Reads {
     /// Chooses the oldest of `batches` that fit into `max_bytes`, and always the first, so that the request
     /// makes progress.
     fn plan(mut batches: Vec<StoredBatch>, max_bytes: usize) -> Self {
+        batches.retain(|row| !row.is_gap());
         let first = batches.first().copied();
         batches.sort_unstable_by_key(|batch| (batch.write, batch.position));
         let mut spans = Vec::<Span>::new();
@@ -155,12 +156,15 @@ impl Reads {
         Some(checked.map(|buffer| (buffer, range)).map_err(|damage| unreadable((object, damage))))
     }
 
-    /// Like [`get`](Self::get), for a caller that keeps no part of the buffer.
+    /// Like [`get`](Self::get), for a caller that keeps no part of the buffer. A gap has no bytes.
     pub(super) fn bytes(
         &self,
         batch: &StoredBatch,
         unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
     ) -> Option<Result<&[u8], ErrorCode>> {
+        if batch.is_gap() {
+            return Some(Ok(&[]));
+        }
         Some(
             self.get(batch, unreadable)?
                 .map(|(buffer, range)| buffer.get(range).unwrap_or_default()),

@@ -108,8 +108,10 @@ impl Broker {
                 self.planned.queued_configs(id).map_or(topic.log_config, |it| it.log_config);
             let has_limit = config.retention_ms.is_some() || config.retention_bytes.is_some();
             let has_retention = config.delete && has_limit;
+            let compacts = config.compact && self.config.compacts_topics;
             let partition = topic.partitions.get_mut(cursor.partition.unsigned_abs() as usize);
-            let partition = partition.filter(|_| has_retention || self.sweep.expires_producers);
+            let partition =
+                partition.filter(|_| has_retention || compacts || self.sweep.expires_producers);
             let Some(Partition { log, index }) = partition else {
                 from = Bound::Excluded(id);
                 cursor.partition = i32::MAX;
@@ -118,6 +120,11 @@ impl Broker {
             from = Bound::Included(id);
             if self.sweep.expires_producers {
                 log.expire_producers(self.time);
+            }
+            // A new start offset would end the round, so a long one would never finish.
+            if self.copier.is_compacting(cursor) {
+                cursor.partition += 1;
+                continue;
             }
             if config.delete && config.retention_ms.is_some() {
                 // Unless the lower time is stored, each start would count anew.
@@ -142,6 +149,9 @@ impl Broker {
                 info!(%topic, partition, start_offset, new_start_offset = offset, "retention deletes records");
                 self.queue_start_offset(cursor, offset);
                 self.sweep.last_changes = self.journal.changes_end;
+            }
+            if self.plan_round(cursor).is_some() {
+                self.copier.add_due(cursor);
             }
             cursor.partition += 1;
         }
@@ -180,7 +190,7 @@ impl Broker {
             };
             // A batch that cannot be read is logged, and stays.
             let header = *RecordBatch::read(read.ok()?).ok()?.header();
-            index.set_time(stored.base_offset, header.max_timestamp);
+            index.set_time(stored, header.max_timestamp);
             has_expired &= self.time.millis_since(header.max_timestamp) > retention_ms;
             end_offset = Some(stored.end_offset());
         }

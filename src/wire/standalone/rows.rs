@@ -17,7 +17,7 @@ fn row_fields((partition, batch): &Row) -> [i64; 7] {
         batch.position.into(),
         batch.size.into(),
         batch.base_offset,
-        batch.offset_count.into(),
+        batch.offset_count.cast_signed(),
         batch.max_timestamp,
     ]
 }

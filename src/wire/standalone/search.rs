@@ -115,7 +115,7 @@ fn search(
         let (first_match, latest) = scan(&batch, search, partition.log.start_offset(), codec)?;
         // The time may have been unknown, or that of a deleted record.
         let time = latest.map_or(Timestamp::from_millis(-1), |(time, _)| time);
-        partition.index.set_time(stored.base_offset, time);
+        partition.index.set_time(&stored, time);
         if partition.index.candidate(search).is_some_and(|it| it.base_offset == stored.base_offset)
         {
             let is_max = search == RecordSearch::MaxTimestamp;

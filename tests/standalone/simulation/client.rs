@@ -115,6 +115,8 @@ impl Client<'_> {
             Policy::Compact => vec![
                 ("cleanup.policy", "compact".into()),
                 ("delete.retention.ms", DELETE_RETENTION_MS.to_string()),
+                ("segment.ms", "300".into()),
+                ("min.cleanable.dirty.ratio", "0.1".into()),
             ],
         };
         let configs: Vec<_> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();

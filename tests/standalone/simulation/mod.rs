@@ -55,6 +55,7 @@ fn small_config(dice: &Dice) -> BrokerConfig {
     config.fence_check_interval_ms = dice.pick(&[None, None, Some(500)]);
     config.checkpoint_writes = dice.pick(&[1, 2, 10]);
     config.retention_check_interval_ms = dice.pick(&[100, 200, 700]);
+    config.compacts_topics = !dice.one_in(8);
     config
 }
 

@@ -1,0 +1,260 @@
+//! Compaction: when a partition is due, and its round of the [cleaner](crate::log#compaction).
+//!
+//! The cleaner gets the index cut into segments of one step each. It reads them in the order of their
+//! offsets, whatever writes have them, and each of its groups becomes a part of a [copy](super::copy). The
+//! copies are committed in order, so no tombstone goes before the values that it hides.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::Broker;
+use super::copy::{CleanedRange, Draft};
+use super::format::Damage;
+use super::index::{StoredBatch, UNKNOWN_TIME};
+use super::live_writes::step_bytes;
+use super::logs::Partition;
+use super::reads::{Reader, Reads};
+use crate::codec::RecordBatch;
+use crate::events::{debug, warn};
+use crate::log::{Cleaner, CleaningPlan, LogConfig, OffsetMap, Segment, StreamCodec};
+use crate::time::Timestamp;
+use crate::topic::TopicIdPartition;
+
+/// How many rows a group has at most.
+const GROUP_ROWS: u32 = 1 << 14;
+/// How many new rows, or how many of their bytes, are worth a round.
+const ENOUGH_ROWS: usize = 64;
+const ENOUGH_BYTES: u64 = 1 << 20;
+/// By how much a group may grow when its batches are compressed anew, which bounds the memory of its copy.
+const MAX_GROWTH_BYTES: u64 = 128 << 20;
+/// With less, a round would rewrite a partition for each few keys.
+const MIN_MAP_BYTES: usize = 1 << 10;
+
+#[derive(Debug)]
+enum Pass {
+    Mapping(OffsetMap),
+    Cleaning(Cleaner),
+}
+
+#[derive(Debug)]
+pub(super) struct Round {
+    pub(super) partition: TopicIdPartition,
+    /// The log start offset when the round began.
+    start_offset: i64,
+    pass: Pass,
+    /// What is left of the first pass, or of the current group.
+    offsets: Range<i64>,
+    /// What stays of the current group so far.
+    group: Draft,
+    group_bytes_max: u64,
+}
+
+impl Round {
+    /// Takes the row that begins the offsets that are left, and its batch, unless it is a gap.
+    fn add(
+        &mut self,
+        row: StoredBatch,
+        batch: Option<&RecordBatch<'_>>,
+        codec: Option<&dyn StreamCodec>,
+    ) -> Result<(), Damage> {
+        self.offsets.start = row.end_offset();
+        match (&mut self.pass, batch) {
+            (Pass::Mapping(map), Some(batch)) => {
+                if map.add(batch, codec)?.is_break() {
+                    self.offsets.start = self.offsets.end;
+                }
+            }
+            (Pass::Mapping(_), None) => {}
+            (Pass::Cleaning(cleaner), batch) => {
+                let cleaned = batch.map(|batch| cleaner.clean(batch, codec)).transpose()?.flatten();
+                let Some(bytes) = cleaned else {
+                    self.group.push_gap((self.partition, row));
+                    return Ok(());
+                };
+                let row = row.with_timestamp(RecordBatch::read(bytes)?.header().max_timestamp);
+                self.group.push((self.partition, row), bytes);
+                self.group_bytes_max += batch.map_or(0, |it| it.bytes().len() as u64);
+                if self.group.body.len() as u64 > self.group_bytes_max {
+                    return Err("its batches grow too much when they are compressed anew".into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the first pass, or a group. Returns that group, and the round if it goes on.
+    fn finish_offsets(mut self) -> Result<(Draft, Option<Self>), Damage> {
+        let mut group = core::mem::take(&mut self.group);
+        let cleaner = match self.pass {
+            Pass::Mapping(map) => map.finish()?,
+            Pass::Cleaning(mut cleaner) => {
+                let cleaned = cleaner.finish_group()?;
+                let first_dirty_offset = cleaner.end_offset();
+                group.header.cleaned.push(CleanedRange {
+                    partition: self.partition,
+                    group: cleaned,
+                    first_dirty_offset,
+                });
+                cleaner
+            }
+        };
+        let Some(offsets) = cleaner.group() else { return Ok((group, None)) };
+        let pass = Pass::Cleaning(cleaner);
+        Ok((group, Some(Self { pass, offsets, group_bytes_max: MAX_GROWTH_BYTES, ..self })))
+    }
+}
+
+impl Broker {
+    /// The config of a partition's topic, if it is compacted.
+    pub(super) fn compaction_config(&self, partition: TopicIdPartition) -> Option<LogConfig> {
+        let config = self.logs.topics.0.get(&partition.topic_id)?.log_config;
+        (self.config.compacts_topics && config.compact).then_some(config)
+    }
+
+    /// The plan of a round, if one is due. O(segments × log n), and with `min.compaction.lag.ms` O(new rows).
+    ///
+    /// Deviation: Kafka leaves out the active segment, of up to `segment.bytes` or `segment.ms`. Here the new
+    /// batches also count as a closed segment once they have [`ENOUGH_ROWS`] or [`ENOUGH_BYTES`].
+    pub(super) fn plan_round(&self, partition: TopicIdPartition) -> Option<CleaningPlan> {
+        let mut config = self.compaction_config(partition)?;
+        let Partition { log, index } = self.logs.partition_by_id(partition)?;
+        let first_dirty_offset =
+            self.logs.cleaned.first_dirty_offset(partition).max(log.start_offset());
+        // The lags count from the later of a batch's times, as retention does.
+        let upgrade_time = self.logs.upgrade_time.unwrap_or(self.time);
+        let time_of = |batch: &StoredBatch| -> Timestamp {
+            if batch.max_timestamp == UNKNOWN_TIME {
+                upgrade_time
+            } else {
+                batch.retained_since(upgrade_time)
+            }
+        };
+        let age_ms = |batch: &StoredBatch| self.time.millis_since(time_of(batch));
+
+        let first_row = index.rows_from(first_dirty_offset).next()?;
+        let mut dirty = first_row.base_offset..log.offsets().last_stable;
+        let min_lag_ms = core::mem::take(&mut config.min_compaction_lag_ms);
+        if min_lag_ms > 0
+            && let Some(recent) = index.batches_from(dirty.start).find(|it| age_ms(it) < min_lag_ms)
+        {
+            dirty.end = dirty.end.min(recent.base_offset);
+        }
+        let first =
+            index.batches_from(dirty.start).next().filter(|_| first_dirty_offset < dirty.end)?;
+        let (rows, bytes) = index.measure(&dirty);
+        let is_closed = rows >= ENOUGH_ROWS
+            || bytes >= config.segment_bytes.min(ENOUGH_BYTES)
+            || age_ms(&first) > config.segment_ms.min(config.max_compaction_lag_ms);
+        if !is_closed {
+            return None;
+        }
+
+        config.segment_bytes = step_bytes(&self.config);
+        config.segment_index_bytes =
+            GROUP_ROWS * u32::try_from(Segment::OFFSET_ENTRY_BYTES).ok()?;
+        let mut segments = Vec::new();
+        // The first dirty offset may be inside that row, and the cleaner then counts its whole segment as clean.
+        let split = first_row.end_offset();
+        for mut offsets in
+            [index.offsets()?.start..dirty.start, dirty.start..split, split..dirty.end]
+        {
+            while let Some(end) =
+                index.end_of_step(&offsets, GROUP_ROWS as usize, config.segment_bytes)
+            {
+                let (rows, size_bytes) = index.measure(&(offsets.start..end));
+                let mut segment = Segment::new(offsets.start, self.time);
+                segment.size_bytes = size_bytes;
+                segment.offset_entries = rows.try_into().ok()?;
+                // Only that of the first dirty segment can matter.
+                segment.first_timestamp = time_of(&first);
+                segments.push(segment);
+                offsets.start = end;
+            }
+        }
+        segments.push(Segment::new(dirty.end, self.time));
+        let plan = CleaningPlan::new(
+            &segments,
+            log.offsets(),
+            Some(first_dirty_offset),
+            &config,
+            self.time,
+        )?;
+        let plan = plan.with_map_bytes_max(self.config.queued_bytes_max.max(MIN_MAP_BYTES));
+        plan.is_due().then(|| plan.with_batch_bytes_max(MAX_GROWTH_BYTES))
+    }
+
+    pub(super) fn begin_round(&self, partition: TopicIdPartition) -> Option<Round> {
+        let log = &self.logs.partition_by_id(partition)?.log;
+        let map = log.begin_cleaning(self.plan_round(partition)?).ok()?;
+        debug!(partition = %log.partition(), "a round of compaction begins");
+        Some(Round {
+            partition,
+            start_offset: log.start_offset(),
+            offsets: map.offsets(),
+            pass: Pass::Mapping(map),
+            group: Draft::default(),
+            group_bytes_max: MAX_GROWTH_BYTES,
+        })
+    }
+
+    /// Returns the round, unless it has ended. The groups that it has finished stay valid however it ends.
+    pub(super) fn continue_round(&mut self, round: Round) -> Option<Round> {
+        let partition = round.partition;
+        self.try_continue_round(round).unwrap_or_else(|damage| {
+            let name = self.logs.partition_by_id(partition).map(|it| it.log.partition());
+            if let Some(partition) = name {
+                warn!(%partition, reason = damage.reason.as_str(), "a partition cannot be compacted");
+            }
+            self.copier.set_aside(partition, self.now);
+            None
+        })
+    }
+
+    fn try_continue_round(&mut self, mut round: Round) -> Result<Option<Round>, Damage> {
+        let reads = self.copier.reads.take();
+        let found =
+            self.compaction_config(round.partition).and(self.logs.partition_by_id(round.partition));
+        // The cleaner needs each batch that it has planned with.
+        let Some(Partition { index, .. }) =
+            found.filter(|it| it.log.start_offset() == round.start_offset)
+        else {
+            return Ok(None);
+        };
+        if round.offsets.is_empty() {
+            let (group, round) = round.finish_offsets()?;
+            let is_added = self.add_cleaned(group);
+            return Ok(round.filter(|_| is_added));
+        } else if let Some(reads) = reads {
+            self.add_rows(&mut round, reads)?;
+        } else {
+            let batches = index.batches_from(round.offsets.start);
+            let batches =
+                self.next_to_read(batches.take_while(|it| it.base_offset < round.offsets.end));
+            self.copier.reads = Some(self.start_reads(Reader::Copier, batches));
+        }
+        Ok(Some(round))
+    }
+
+    /// Passes on the rows whose batches were read. None is skipped: it could have a value whose tombstone the
+    /// round removes, or be the last batch of a transaction that the round takes for gone.
+    fn add_rows(&mut self, round: &mut Round, reads: Reads) -> Result<(), Damage> {
+        let Some(Partition { index, .. }) = self.logs.partition_by_id(round.partition) else {
+            return Ok(());
+        };
+        for row in index.rows_from(round.offsets.start) {
+            if round.offsets.is_empty() {
+                break;
+            } else if self.codec.is_exhausted() {
+                self.copier.reads = Some(reads);
+                break;
+            }
+            let Some(read) = reads.bytes(&row, |it| self.limits.unreadable(it, self.now)) else {
+                break;
+            };
+            let bytes = read.or(Err("a batch cannot be read"))?;
+            let batch = (!row.is_gap()).then(|| RecordBatch::read(bytes)).transpose()?;
+            self.codec.with_stream_codec(|codec| round.add(row, batch.as_ref(), codec))?;
+        }
+        Ok(())
+    }
+}
