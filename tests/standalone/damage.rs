@@ -108,13 +108,15 @@ fn a_load_names_a_write_that_it_cannot_replay() {
 }
 
 #[test]
-fn a_load_names_an_object_of_the_index_that_it_cannot_use() {
+fn a_load_rebuilds_an_object_of_the_index_that_it_cannot_use() {
     let store = intact_store();
     let parts = names(&store, "index/");
     assert!(!parts.is_empty());
     for name in parts {
-        for store in damaged(&store, &name).into_iter().chain([without(&store, &name)]) {
-            assert_eq!(refused_object(store), name);
+        // No later release has written an object that this checkpoint lists.
+        let newer = with_change(&store, &name, |it| it[5] += 1);
+        for store in damaged(&store, &name).into_iter().chain([without(&store, &name), newer]) {
+            assert_eq!(consume(store), (RECORDS, None), "{name}");
         }
     }
 }
@@ -138,7 +140,7 @@ fn either_checkpoint_is_enough() {
 #[test]
 fn an_object_of_a_later_release_is_not_passed_over() {
     let store = intact_store();
-    for folder in ["checkpoints/", "index/", "journal/"] {
+    for folder in ["checkpoints/", "journal/"] {
         let name = names(&store, folder).pop().unwrap();
         assert_eq!(refused_object(with_change(&store, &name, |it| it[5] += 1)), name);
     }

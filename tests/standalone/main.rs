@@ -41,6 +41,7 @@ mod logins;
 mod lookups;
 mod mutations;
 mod order;
+mod rebuilds;
 #[path = "../support/refusal_cases.rs"]
 mod refusal_cases;
 mod refusals;

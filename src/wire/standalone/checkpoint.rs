@@ -259,6 +259,10 @@ impl Encoder {
         put_varlong(logs.upgrade_time.unwrap_or_default().as_millis(), &mut details);
         tail.put_details(&mut details);
         logs.cleaned.encode(&mut details);
+        put_compact_count(Some(logs.fences.len()), &mut details);
+        for fence in &logs.fences {
+            put_number(*fence, &mut details);
+        }
         let topics = logs.image.topics().map(|topic| (topic.id(), topic.partition_count()));
         Self {
             number: logs.next_write,
@@ -409,6 +413,7 @@ pub(super) fn restore(logs: &mut Logs, reader: &mut Reader<'_>) -> Result<Restor
         logs.upgrade_time = Some(Timestamp::from_millis(number(reader)?));
         restored.tail.read_details(reader)?;
         logs.cleaned = Cleaned::decode(reader)?;
+        logs.fences = array(reader, number)?;
     }
     ensure(reader.len() == 0, "bytes follow its end")?;
     Ok(restored)

@@ -13,7 +13,7 @@
 //! index:      rows; details
 //! checkpoint: epoch, cluster id, [change], [log, bytes of a PendingCheckpoint],
 //!             [index, write after its last], rows, least end of a replay,
-//!             [gap to an obsolete write]; time of the upgrade, details, [cleaned]
+//!             [gap to an obsolete write]; time of the upgrade, details, [cleaned], [fence]
 //! log:        0 for groups | 1 for transactions | 2, topic id, partition
 //! change:     0, topic id, name, partitions, [config, value] | 1, topic id, partitions
 //!             | 2, topic id | 3, topic id, partition, start offset
@@ -42,13 +42,15 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt::{self, Write as _};
+use core::ops::Range;
 
 use super::BrokerError;
 use super::copy::Copied;
 use super::index::NO_WRITE_TIME;
 use crate::broker::{CheckpointError, LogError};
 use crate::codec::{
-    Malformed, Reader, RecordBatchError, crc32c, put_compact_count, put_compact_string, put_varlong,
+    Malformed, Reader, RecordBatch, RecordBatchError, crc32c, put_compact_count,
+    put_compact_string, put_varlong,
 };
 use crate::log::{CleanerError, ConfigError};
 use crate::metadata::ImageError;
@@ -419,6 +421,26 @@ pub(super) struct Run {
     pub(super) log: LogKey,
     pub(super) base_offset: i64,
     pub(super) batches: usize,
+}
+
+/// Passes on each batch of a write with its place in the object, whose last bytes are `body`.
+pub(super) fn for_each_batch(
+    runs: &[Run],
+    mut body: &[u8],
+    object_len: usize,
+    mut visit: impl FnMut(LogKey, &RecordBatch<'_>, Range<usize>) -> Result<(), Damage>,
+) -> Result<(), Damage> {
+    for run in runs {
+        let mut offset = run.base_offset;
+        for _ in 0..run.batches {
+            let (batch, rest) = RecordBatch::read_first(body)?;
+            ensure(batch.header().base_offset == offset, "a batch has the wrong offset")?;
+            visit(run.log, &batch, object_len - body.len()..object_len - rest.len())?;
+            offset = batch.header().last_offset().saturating_add(1);
+            body = rest;
+        }
+    }
+    ensure(body.is_empty(), "bytes follow its last batch")
 }
 
 /// The header of an object of the journal.

@@ -14,6 +14,8 @@ use crate::wire::dispatch::{AvailableBytes, RecordSearch};
 pub(super) const UNKNOWN_TIME: i64 = i64::MAX;
 /// The write time of a batch that a broker with the format version 1 or 2 has stored.
 pub(super) const NO_WRITE_TIME: i64 = i64::MIN;
+/// The size of an unlisted row. No batch is that small, and a fetch does not take it for a gap.
+const UNLISTED_SIZE: u32 = 1;
 /// For how many batches a search looks at one time.
 const BLOCK_LEN: usize = 1024;
 
@@ -21,7 +23,7 @@ fn known_time(time: Timestamp) -> i64 {
     time.as_millis().min(UNKNOWN_TIME - 1)
 }
 
-/// A row of the index: a batch, or a [gap](Self::is_gap).
+/// A row of the index: a batch, a [gap](Self::is_gap), or [unlisted](Self::is_unlisted) offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoredBatch {
     pub(super) base_offset: i64,
@@ -52,6 +54,24 @@ impl StoredBatch {
             position: bytes.start.try_into().unwrap_or(u32::MAX),
             size: bytes.len().try_into().unwrap_or(u32::MAX),
         }
+    }
+
+    /// The row for offsets that the object `part` of the index has lost. Its `write` is that number.
+    pub(super) const fn unlisted(offsets: Range<i64>, part: u64) -> Self {
+        Self {
+            base_offset: offsets.start,
+            offset_count: offsets.end.abs_diff(offsets.start),
+            max_timestamp: UNKNOWN_TIME,
+            write_time: NO_WRITE_TIME,
+            write: part,
+            position: 0,
+            size: UNLISTED_SIZE,
+        }
+    }
+
+    /// Whether it is not known where its batches are. Each read of it fails. Such a row is never stored.
+    pub(super) const fn is_unlisted(&self) -> bool {
+        self.size == UNLISTED_SIZE
     }
 
     pub(super) fn with_timestamp(self, max_timestamp: Timestamp) -> Self {
@@ -174,6 +194,16 @@ impl BatchIndex {
         let starts = core::iter::once(offsets.start).chain(batches().map(StoredBatch::end_offset));
         let ends = batches().map(|batch| batch.base_offset).chain([offsets.end]);
         starts.zip(ends).map(|(start, end)| start..end).filter(|hole| !hole.is_empty())
+    }
+
+    /// Adds a row for each of some [`holes`](Self::holes). O(n log n).
+    pub(super) fn fill_holes(&mut self, rows: &[StoredBatch]) {
+        let old = core::mem::take(self).batches.into_iter().map(|(row, _)| row);
+        let mut all: Vec<_> = old.chain(rows.iter().copied()).collect();
+        all.sort_by_key(|row| row.base_offset);
+        for row in all {
+            self.push(row);
+        }
     }
 
     /// The position of the batch that has `offset`, or of the first after it.

@@ -13,6 +13,7 @@ use super::coordinators::Coordinators;
 use super::format::{self, Damage, Kind, Object, Opened, WriteContent, WriteHeader, ensure};
 use super::journal::Journal;
 use super::logs::Logs;
+use super::rebuild::Rebuild;
 use super::restore::IndexLoad;
 use super::storage::{Purpose, Storage, StorageId, StorageRequest, StorageResponse};
 use super::{Broker, BrokerError, Output, random_id, version_1};
@@ -34,6 +35,9 @@ enum Step {
     /// Reads the checkpoint `Load::loaded`.
     ReadCheckpoint,
     ReadIndex,
+    /// These two follow only if an object of the index is damaged or missing.
+    ListForRebuild,
+    Rebuild,
     ListIndex,
     ListJournal,
     ReadJournal,
@@ -88,6 +92,7 @@ pub(super) struct Load {
     loaded: u64,
     restored: Restored,
     index: IndexLoad,
+    rebuild: Rebuild,
     /// Why a newer checkpoint was passed over, and its number.
     skipped: Option<(BrokerError, u64)>,
     unlisted_parts: Vec<u64>,
@@ -109,6 +114,7 @@ impl Load {
             loaded: 0,
             restored: Restored::default(),
             index: IndexLoad::default(),
+            rebuild: Rebuild::default(),
             skipped: None,
             unlisted_parts: Vec::new(),
             restarts: 0,
@@ -148,7 +154,7 @@ impl Load {
         while self.requests.len() < wanted.clamp(CONCURRENT_READS, MAX_CONCURRENT_READS)
             && let Some(number) = self.unread.pop_front()
         {
-            if kind != Kind::Write || number >= next_write {
+            if kind != Kind::Write || number >= next_write || matches!(self.step, Step::Rebuild) {
                 let id = storage.submit(StorageRequest::read(Object(kind, number)), Purpose::Load);
                 self.requests.push_back(Request { id, number, response: None });
             }
@@ -225,9 +231,23 @@ impl Broker {
             Step::ReadIndex => {
                 let object = Object(Kind::Index, number);
                 let bytes = bytes.ok_or_else(|| MISSING.into());
-                bytes
-                    .and_then(|bytes| load.index.add_part(&mut self.logs, object, &bytes))
-                    .or_else(|damage| self.skip_checkpoint(load, object, damage))?;
+                let added = bytes.and_then(|it| load.index.add_part(&mut self.logs, object, &it));
+                // No part is of a later release than its checkpoint, so a higher version is damage too.
+                if let Err(damage) = added {
+                    load.rebuild.add_part(&mut self.logs, object, damage);
+                }
+            }
+            Step::ListForRebuild => {
+                let writes = load.rebuild.listed(&self.logs, Kind::Write.numbers(&names));
+                load.begin_reads(Step::Rebuild, writes);
+            }
+            // A running broker may have deleted the write, after one that the replay will find.
+            Step::Rebuild => {
+                if let Some(listing) =
+                    bytes.and_then(|it| load.rebuild.add_write(&self.logs, number, &it))
+                {
+                    load.index.add(&self.logs, listing);
+                }
             }
             Step::ListIndex => {
                 let mut listed = self.logs.objects.parts.numbers();
@@ -308,10 +328,18 @@ impl Broker {
             load.request(Step::VerifyReplay, request, &mut self.storage);
             return Ok(());
         }
+        if load.rebuild.needs_list() {
+            load.request(
+                Step::ListForRebuild,
+                StorageRequest::list(Kind::Write, 0),
+                &mut self.storage,
+            );
+            return Ok(());
+        }
         let object = Object(Kind::Checkpoint, load.loaded);
         let mut index = core::mem::take(&mut load.index);
         index.add(&self.logs, core::mem::take(&mut load.restored.tail));
-        index.finish(&mut self.logs).map_err(|damage| damage.of(&object))?;
+        index.finish(&mut self.logs, &load.rebuild).map_err(|damage| damage.of(&object))?;
         load.request(Step::ListIndex, StorageRequest::list(Kind::Index, 0), &mut self.storage);
         Ok(())
     }
@@ -357,6 +385,7 @@ impl Broker {
         load.loaded = checkpoint.unwrap_or(0);
         load.restored = Restored::default();
         load.index = IndexLoad::default();
+        load.rebuild = Rebuild::default();
         load.begin_reads(Step::ReadCheckpoint, checkpoint);
     }
 
@@ -388,7 +417,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Starts from the second newest checkpoint, since the newest needs an object that is damaged.
+    /// Starts from the second newest checkpoint, since the newest is damaged.
     fn skip_checkpoint(
         &mut self,
         load: &mut Load,
@@ -429,7 +458,8 @@ impl Broker {
         } else if number < load.restored.least_next_write {
             return Err(Damage::from(MISSING).of(&object));
         }
-        self.check_indexes().map_err(|damage| damage.of(&Object(Kind::Checkpoint, load.loaded)))?;
+        self.check_indexes(load.rebuild.has_parts())
+            .map_err(|damage| damage.of(&Object(Kind::Checkpoint, load.loaded)))?;
         let epoch = self.logs.epoch.checked_add(1).filter(|epoch| *epoch > 0);
         let epoch = epoch.ok_or_else(|| Damage::from("no epoch is left").of(&object))?;
         let mut cluster_id = self.logs.cluster_id.clone();
@@ -449,11 +479,13 @@ impl Broker {
         Ok(())
     }
 
-    fn check_indexes(&self) -> Result<(), Damage> {
+    /// Only a rebuild explains offsets without a row.
+    fn check_indexes(&self, is_rebuilt: bool) -> Result<(), Damage> {
         for partition in self.logs.topics.0.values().flat_map(|topic| &topic.partitions) {
             let offsets = partition.log.start_offset()..partition.log.end_offset();
             let is_within = partition.index.offsets().is_none_or(|it| it.end <= offsets.end);
-            let is_whole = is_within && partition.index.holes(offsets).next().is_none();
+            let is_whole =
+                is_within && (is_rebuilt || partition.index.holes(offsets).next().is_none());
             ensure(is_whole, "its index lacks batches")?;
         }
         Ok(())
@@ -467,6 +499,8 @@ impl Broker {
         for &part in &load.unlisted_parts {
             self.logs.objects.add_unlisted_part(part);
         }
+        load.rebuild.finish(&mut self.logs);
+        self.checkpoints.is_requested |= load.rebuild.has_parts();
         self.planned = PlannedTopics::new(&self.logs);
         self.journal = Journal::new(&self.config, self.logs.next_write);
         self.coordinators = Coordinators::new(&self.config, self.logs.epoch);

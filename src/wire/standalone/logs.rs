@@ -11,7 +11,7 @@ use super::cleaned::Cleaned;
 use super::config::{BrokerConfig, as_pairs};
 use super::format::{
     Damage, Kind, LogKey, MAX_WRITES_IN_FLIGHT, Object, TopicChange, WriteContent, WriteHeader,
-    ensure,
+    ensure, for_each_batch,
 };
 use super::index::{BatchIndex, NO_WRITE_TIME, StoredBatch};
 use super::objects::Objects;
@@ -83,6 +83,9 @@ pub(super) struct Logs {
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
     pub(super) epoch: i32,
+    /// The numbers of all fences from the first one that is known, in order. A checkpoint with the format
+    /// version 1 or 2 does not say which writes before it are fences.
+    pub(super) fences: Vec<u64>,
     /// The time of the first fence with the format version 3. The batches before it have no write time.
     pub(super) upgrade_time: Option<Timestamp>,
     /// All writes below it are stored and applied.
@@ -107,6 +110,7 @@ impl Logs {
             cleaned: Cleaned::default(),
             cluster_id: String::new(),
             epoch: 0,
+            fences: Vec::new(),
             upgrade_time: None,
             next_write: 1,
             topic_defaults: config.effective_topic_defaults(),
@@ -303,7 +307,7 @@ impl Logs {
     pub(super) fn replay_write(
         &mut self,
         header: WriteHeader,
-        mut body: &[u8],
+        body: &[u8],
         object_len: usize,
         now: Timestamp,
     ) -> Result<(), Damage> {
@@ -321,21 +325,13 @@ impl Logs {
                 return self.apply_copy(copied, object_len - body.len()..object_len);
             }
         };
-        for run in runs {
-            let mut offset = run.base_offset;
-            for _ in 0..run.batches {
-                let (batch, rest) = RecordBatch::read_first(body)?;
-                let fields = batch.header();
-                let is_right =
-                    (fields.base_offset, fields.partition_leader_epoch) == (offset, self.epoch);
-                ensure(is_right, "a batch has the wrong offset or epoch")?;
-                let bytes = object_len - body.len()..object_len - rest.len();
-                self.replay_batch(run.log, &batch, bytes, header.time, now)?;
-                offset = fields.last_offset().saturating_add(1);
-                body = rest;
-            }
-        }
-        ensure(body.is_empty(), "bytes follow its last batch")?;
+        for_each_batch(&runs, body, object_len, |log, batch, bytes| {
+            ensure(
+                batch.header().partition_leader_epoch == self.epoch,
+                "a batch has the wrong epoch",
+            )?;
+            self.replay_batch(log, batch, bytes, header.time, now)
+        })?;
         for change in changes {
             self.apply(change)?;
         }
@@ -358,6 +354,7 @@ impl Logs {
                 self.objects.add_obsolete(Object(Kind::Write, write), write + 1);
             }
         }
+        self.fences.push(self.next_write);
         self.next_write = next_write;
         self.epoch = epoch;
         self.cluster_id = cluster_id;

@@ -197,6 +197,7 @@ mod logs;
 mod objects;
 mod parts;
 mod reads;
+mod rebuild;
 mod requests;
 mod restore;
 mod retention;

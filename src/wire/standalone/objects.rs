@@ -22,6 +22,8 @@ const MAX_DELETIONS: usize = 16;
 pub(super) struct Objects {
     pub(super) writes: LiveWrites,
     batch_count: usize,
+    /// How many rows are [unlisted](StoredBatch::is_unlisted).
+    unlisted_rows: usize,
     pub(super) parts: Parts,
     /// The objects that are no longer needed, each after the least checkpoint that does without it.
     obsolete: BTreeSet<(u64, Object)>,
@@ -45,6 +47,7 @@ impl Objects {
         Self {
             writes: LiveWrites::new(config),
             batch_count: 0,
+            unlisted_rows: 0,
             parts: Parts::default(),
             obsolete: BTreeSet::new(),
             deleting: BTreeSet::new(),
@@ -66,6 +69,10 @@ impl Objects {
     }
 
     pub(super) fn add_batch(&mut self, row: &Row) {
+        if row.1.is_unlisted() {
+            self.unlisted_rows += 1;
+            return;
+        }
         self.batch_count += usize::from(!row.1.is_gap());
         self.writes.add_batch(row);
         if let Some((_, part)) = self.parts.of_write(row.1.write) {
@@ -75,6 +82,10 @@ impl Objects {
 
     /// `next_write` is the write that removes the batch.
     pub(super) fn remove_batch(&mut self, batch: &StoredBatch, next_write: u64) {
+        if batch.is_unlisted() {
+            self.unlisted_rows -= 1;
+            return self.release_damaged_parts();
+        }
         self.batch_count -= usize::from(!batch.is_gap());
         if !self.writes.remove_batch(batch) {
             self.add_obsolete_records(batch.write);
@@ -82,6 +93,17 @@ impl Objects {
         if let Some((end, part)) = self.parts.of_write(batch.write) {
             part.live_rows = part.live_rows.saturating_sub(1);
             self.remove_part_if_dead(end, next_write);
+        }
+    }
+
+    /// Lets the next checkpoint replace the damaged parts, unless rows that they may have are still missing.
+    pub(super) fn release_damaged_parts(&mut self) {
+        if self.unlisted_rows > 0 {
+            return;
+        }
+        for part in self.parts.0.values_mut().filter(|part| part.is_damaged) {
+            part.is_damaged = false;
+            part.is_outdated = true;
         }
     }
 
@@ -93,7 +115,7 @@ impl Objects {
     }
 
     fn remove_part_if_dead(&mut self, end: u64, next_write: u64) {
-        if self.parts.0.get(&end).is_some_and(|part| part.live_rows == 0)
+        if self.parts.0.get(&end).is_some_and(|part| part.live_rows == 0 && !part.is_damaged)
             && let Some(part) = self.parts.0.remove(&end)
         {
             // The checkpoints that have begun before this write list the part.

@@ -24,11 +24,13 @@ pub(super) struct Part {
     pub(super) live_rows: usize,
     /// Whether a live row differs from its stored form.
     pub(super) is_outdated: bool,
+    /// Whether it may have rows that the load could not [rebuild](super::rebuild). It then stays listed.
+    pub(super) is_damaged: bool,
 }
 
 impl Part {
     const fn needs_rewrite(&self) -> bool {
-        self.is_outdated || self.live_rows * 2 < self.stored_rows
+        !self.is_damaged && (self.is_outdated || self.live_rows * 2 < self.stored_rows)
     }
 }
 
@@ -51,6 +53,19 @@ impl Parts {
         self.0.values().map(|part| part.number).collect()
     }
 
+    /// Marks the part with this number as damaged, and returns its writes. O(parts).
+    pub(super) fn set_damaged(&mut self, number: u64) -> Range<u64> {
+        let mut start = 0;
+        for (end, part) in &mut self.0 {
+            if part.number == number {
+                part.is_damaged = true;
+                return start..*end;
+            }
+            start = *end;
+        }
+        start..start
+    }
+
     pub(super) fn needs_rewrite(&self) -> bool {
         self.0.values().any(Part::needs_rewrite)
     }
@@ -61,8 +76,10 @@ impl Parts {
         let starts = core::iter::once(0).chain(self.0.keys().copied());
         let parts: Vec<_> =
             starts.zip(&self.0).map(|(start, (end, part))| (start..*end, part)).collect();
-        let may_join =
-            |part: &Part| part.needs_rewrite() || part.live_rows < min_rows.min(MAX_PART_ROWS / 2);
+        let may_join = |part: &Part| {
+            let is_small = part.live_rows < min_rows.min(MAX_PART_ROWS / 2);
+            part.needs_rewrite() || is_small && !part.is_damaged
+        };
         let mut ranges = Vec::new();
         let mut rows = 0;
         for neighbours in parts.chunk_by(|a, b| may_join(a.1) && may_join(b.1)) {
@@ -127,7 +144,7 @@ impl Logs {
                 let number = u64::from(self.epoch.unsigned_abs()) << 32 | u64::from(*part_count);
                 let listing = self.listing(writes.start..end);
                 let rows = listing.rows.len();
-                let part = Part { number, stored_rows: rows, live_rows: rows, is_outdated: false };
+                let part = Part { number, stored_rows: rows, live_rows: rows, ..Part::default() };
                 self.objects.parts.0.insert(end, part);
                 parts.push_back(NewPart { object: Object(Kind::Index, number), listing });
                 writes.start = end;

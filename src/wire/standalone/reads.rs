@@ -67,7 +67,7 @@ pub(super) struct ReadQueue {
     pub(super) backoffs: Backoffs,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Reads {
     /// In the order of the journal.
     spans: Vec<Span>,
@@ -78,7 +78,7 @@ impl Reads {
     /// Chooses the oldest of `batches` that fit into `max_bytes`, and always the first, so that the request
     /// makes progress.
     fn plan(mut batches: Vec<StoredBatch>, max_bytes: usize) -> Self {
-        batches.retain(|row| !row.is_gap());
+        batches.retain(|row| !row.is_gap() && !row.is_unlisted());
         let first = batches.first().copied();
         batches.sort_unstable_by_key(|batch| (batch.write, batch.position));
         let mut spans = Vec::<Span>::new();
@@ -146,6 +146,10 @@ impl Reads {
         batch: &StoredBatch,
         unreadable: impl FnOnce((Object, Damage)) -> ErrorCode,
     ) -> Option<Result<(&Bytes, Range<usize>), ErrorCode>> {
+        if batch.is_unlisted() {
+            let part = Object(Kind::Index, batch.write);
+            return Some(Err(unreadable((part, "it is lost, and could not be rebuilt".into()))));
+        }
         let bytes = batch.bytes();
         let span = self.span_of(batch)?;
         let range = bytes.start - span.range.start..bytes.end - span.range.start;

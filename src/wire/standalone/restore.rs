@@ -10,6 +10,7 @@ use core::cmp::Reverse;
 use super::format::{self, Damage, Object, Opened};
 use super::index::StoredBatch;
 use super::logs::Logs;
+use super::rebuild::Rebuild;
 use super::rows::{self, Listing, WriteSize};
 use crate::topic::TopicIdPartition;
 
@@ -55,8 +56,9 @@ impl IndexLoad {
     }
 
     /// Fills the empty indexes of `logs`.
-    pub(super) fn finish(self, logs: &mut Logs) -> Result<(), Damage> {
+    pub(super) fn finish(self, logs: &mut Logs, rebuild: &Rebuild) -> Result<(), Damage> {
         for (partition, mut batches) in self.batches {
+            batches.retain(|batch| !rebuild.is_moved(batch));
             batches.sort_by_key(|batch| (batch.base_offset, Reverse(batch.write)));
             batches.dedup_by_key(|batch| batch.base_offset);
             for batch in batches {

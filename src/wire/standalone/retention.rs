@@ -204,8 +204,8 @@ impl Broker {
             return;
         };
         let later = index.batches_from(offset).skip_while(|it| it.max_timestamp != UNKNOWN_TIME);
-        let batches: Vec<_> =
-            later.take(MAX_SPANS).take_while(|it| it.max_timestamp == UNKNOWN_TIME).collect();
+        let is_undated = |it: &StoredBatch| it.max_timestamp == UNKNOWN_TIME && !it.is_unlisted();
+        let batches: Vec<_> = later.take(MAX_SPANS).take_while(is_undated).collect();
         if !batches.is_empty() {
             let reads = self.start_reads(Reader::Retention, batches.clone());
             self.sweep.dating = Some((partition, batches, reads));

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::format::{Damage, array, number, put_number, topic_id};
+use super::format::{Damage, array, ensure, number, put_number, topic_id};
 use super::index::{NO_WRITE_TIME, StoredBatch};
 use crate::codec::{Reader, put_compact_count, put_varlong};
 use crate::topic::{TopicId, TopicIdPartition};
@@ -64,6 +64,7 @@ pub(super) fn rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, Damage> {
             position: convert(position)?,
             size: convert(size)?,
         };
+        ensure(!batch.is_unlisted(), "a row of the index is too small")?;
         Ok((TopicIdPartition::new(topic, convert(partition)?), batch))
     })
 }

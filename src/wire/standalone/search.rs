@@ -107,8 +107,11 @@ fn search(
     mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Result<Progress, ErrorCode> {
     let Some(search) = search else { return Ok(Progress::Done(None)) };
+    // An unlisted batch fails without a read, so nothing would wake a request that waits for it.
+    let no_reads = Reads::default();
+    let reads = reads.unwrap_or(&no_reads);
     while let Some(stored) = partition.index.candidate(search) {
-        let Some(read) = reads.and_then(|reads| reads.bytes(&stored, &mut unreadable)) else {
+        let Some(read) = reads.bytes(&stored, &mut unreadable) else {
             return Ok(Progress::Needs(stored));
         };
         let batch = RecordBatch::read(read?).map_err(|it| it.code())?;

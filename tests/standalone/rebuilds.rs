@@ -1,0 +1,176 @@
+//! The rebuilding of the index from the journal.
+
+use crate::client::{LIST_OFFSETS, PRODUCE, batch, error, list_offsets, produce};
+use crate::compaction::{EAGER, abort_an_update, compacting_config, keyed, read_from};
+use crate::copies::{
+    CHECK_INTERVAL_MS, REST_MS, damage_value, kept, objects_with, produce_all, quick_config,
+    stores_during, write_mixed,
+};
+use crate::events::events;
+use crate::host::{Host, START_MS, Store, config, execute};
+use crate::upgrades::{VERSION_2, released_store};
+use kafka_coordination::producer::BatchHeader;
+use kafka_coordination::{Clock as _, ErrorCode};
+
+fn without_index(store: &Store) -> Store {
+    store.clone().into_iter().filter(|(name, _)| !name.starts_with("index/")).collect()
+}
+
+fn warnings(work: impl FnOnce()) -> Vec<String> {
+    events(work).into_iter().filter(|it| it.starts_with("WARN")).collect()
+}
+
+/// Loads a store, with at least one rebuild.
+fn rebuild(store: Store) -> Host {
+    let mut host = Host::unloaded(quick_config(), store);
+    let warnings = warnings(|| host.poll());
+    assert!(warnings.iter().any(|it| it.contains("is rebuilt")), "{warnings:?}");
+    host
+}
+
+/// Writes that put the earlier rows into objects of the index.
+fn fill_index(host: &mut Host) {
+    host.add_topic("filler", 1, &[]);
+    for _ in 0..60 {
+        host.produce("filler", 0, batch(&[&"f".repeat(500)])).unwrap();
+    }
+}
+
+fn with_kept(count: usize) -> Host {
+    let mut host = Host::new(quick_config());
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    write_mixed(&mut host, 0..count);
+    host
+}
+
+#[test]
+fn a_rebuilt_object_is_stored_again() {
+    let mut host = rebuild(without_index(&with_kept(30).store));
+    host.advance(REST_MS);
+    assert_eq!(warnings(|| host.reload()), [""; 0]);
+    assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..30));
+}
+
+#[test]
+fn a_rebuild_lists_nothing_that_was_deleted_moved_or_compacted() {
+    let mut config = compacting_config();
+    config.write_bytes_max = 5_000;
+    let mut host = Host::new(config);
+    host.add_topic("orders", 1, &EAGER);
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    abort_an_update(&mut host);
+    write_mixed(&mut host, 0..30);
+    host.remove_records("kept", 0, 10);
+    host.remove_topic("busy");
+    host.add_topic("busy", 1, &[]);
+    fill_index(&mut host);
+    let view = |host: &mut Host| {
+        let records = (read_from(host, 0), host.fetch("kept", 0, 10), host.fetch("busy", 0, 0));
+        (records, host.broker.stats().indexed_batches)
+    };
+    for store in stores_during(&mut host, REST_MS) {
+        let mut rebuilt = Host::open(quick_config(), without_index(&store)).unwrap();
+        let intact = view(&mut Host::open(quick_config(), store).unwrap());
+        assert_eq!(intact.0.1, Ok(kept(10..30)));
+        assert_eq!(view(&mut rebuilt), intact);
+    }
+}
+
+#[test]
+fn a_rebuild_lists_no_write_of_a_fenced_broker() {
+    let mut old = with_kept(5);
+    old.config.writes_in_flight_max = 2;
+    old.reload();
+    old.hold_writes();
+    for value in ["first", "second"] {
+        let client = old.connect();
+        old.send(client, PRODUCE, produce("kept", 0, batch(&[value])));
+    }
+    let mut new = Host::open(quick_config(), old.store.clone()).unwrap();
+    fill_index(&mut new);
+    // The second write arrives only now, when its name has been deleted.
+    for (_, request) in &old.held {
+        execute(&mut new.store, request);
+    }
+    assert_eq!(objects_with(&new.store, "second").len(), 1);
+    let mut host = rebuild(without_index(&new.store));
+    assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..5));
+}
+
+#[test]
+fn only_the_batches_of_a_lost_write_fail_until_it_is_back() {
+    let mut store = without_index(&with_kept(30).store);
+    let (name, intact) = damage_value(&mut store, "kept 003");
+    let mut host = rebuild(store);
+    host.remove_topic("busy");
+    for _ in 0..2 {
+        assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..3));
+        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+        assert_eq!(host.fetch("kept", 0, 4).unwrap(), kept(4..30));
+        let lookup = host.request(LIST_OFFSETS, list_offsets("kept", 0, START_MS + 1));
+        assert_eq!(error(lookup.topics[0].partitions[0].error_code), ErrorCode::KafkaStorageError);
+        // The other writes are copied and deleted.
+        host.advance(REST_MS);
+        assert_eq!(objects_with(&host.store, "expired"), [name.as_str()]);
+        host.reload();
+    }
+    host.store.insert(name, intact);
+    host.reload();
+    assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..30));
+    host.advance(REST_MS);
+    assert_eq!(warnings(|| host.reload()), [""; 0]);
+}
+
+#[test]
+fn deleting_the_records_of_a_lost_write_ends_the_rebuilds() {
+    let mut store = without_index(&with_kept(30).store);
+    let (name, _) = damage_value(&mut store, "kept 003");
+    store.remove(&name);
+    let mut host = rebuild(store);
+    for (topic, partition) in [("busy", 0), ("kept", 0), ("kept", 1)] {
+        host.remove_records(topic, partition, 4);
+    }
+    host.advance(REST_MS);
+    assert_eq!(warnings(|| host.reload()), [""; 0]);
+    assert_eq!(host.fetch("kept", 0, 4).unwrap(), kept(4..30));
+}
+
+#[test]
+fn a_compacted_batch_does_not_return_when_its_replacement_is_lost() {
+    let mut host = Host::new(compacting_config());
+    host.add_topic("orders", 1, &EAGER);
+    host.add_topic("kept", 1, &[]);
+    let header = BatchHeader::new(host.clock.timestamp());
+    // The other topic keeps this write.
+    let batches =
+        [("orders", 0, keyed(header, &["a=deleted"])), ("kept", 0, batch(&[&"k".repeat(500)]))];
+    host.request(PRODUCE, produce_all(batches));
+    host.produce("orders", 0, keyed(header, &["a", "b=replacement"])).unwrap();
+    host.advance(CHECK_INTERVAL_MS);
+    fill_index(&mut host);
+    assert_eq!(objects_with(&host.store, "deleted").len(), 1);
+    let [copy] = objects_with(&host.store, "replacement").try_into().unwrap();
+    host.store.remove(&copy);
+
+    let mut host = rebuild(without_index(&host.store));
+    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::KafkaStorageError));
+    // Compaction does not take the lost batches for a gap of its own.
+    host.config.compacts_topics = true;
+    host.reload();
+    host.produce("orders", 0, keyed(header, &["c=1"])).unwrap();
+    host.advance(REST_MS);
+    assert_eq!(host.fetch("orders", 0, 0), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(read_from(&mut host, 3).unwrap(), ["3 c=1"]);
+}
+
+#[test]
+fn the_index_of_a_store_of_0_1_3_is_rebuilt() {
+    let store = released_store(VERSION_2);
+    let mut intact = Host::open(config(), store.clone()).unwrap();
+    let mut rebuilt = rebuild(without_index(&store));
+    assert_eq!(rebuilt.broker.stats().indexed_batches, intact.broker.stats().indexed_batches);
+    assert_eq!(rebuilt.fetch("orders", 0, 1).unwrap().len(), 6);
+    assert_eq!(rebuilt.read_committed("payments", 0), intact.read_committed("payments", 0));
+}
