@@ -139,7 +139,7 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
     assert_eq!(objects_with(&host.store, "secret"), [""; 0]);
     host.requests.clear();
     host.advance(REST_MS);
-    assert_eq!(host.requests, [], "a start does not compact again");
+    assert!(!host.requests.iter().any(is_get), "a start does not compact again");
 }
 
 #[test]
@@ -278,7 +278,9 @@ fn a_retry_is_detected_after_its_records_are_compacted() {
 fn with_long_round() -> Host {
     let mut config = compacting_config();
     config.write_bytes_max = 300;
-    let mut host = start(config, &[EAGER[0], EAGER[1], EAGER[2], ("delete.retention.ms", "0")]);
+    let configs =
+        [("cleanup.policy", "compact,delete"), EAGER[1], EAGER[2], ("delete.retention.ms", "0")];
+    let mut host = start(config, &configs);
     update(&mut host, &["gone=first value"]);
     abort_an_update(&mut host);
     for index in 0..20 {

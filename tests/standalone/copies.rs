@@ -130,6 +130,7 @@ fn live_batches_move_unchanged_and_side_by_side_and_the_old_writes_go() {
         }
         host.reload();
     }
+    host.advance(REST_MS);
     host.requests.clear();
     host.advance(REST_MS);
     assert_eq!(host.requests, [], "an idle broker costs nothing");

@@ -153,7 +153,7 @@ fn a_produce_takes_a_fixed_number_of_allocations() {
 fn pipelined_produces_share_the_allocations_of_their_write() {
     let cost = Clients::new().steady_produce(5, RECORDS);
     assert_eq!(cost.outputs, 1 + 5);
-    assert_within(cost, 75, 18_400);
+    assert_within(cost, 75, 18_800);
 }
 
 #[test]

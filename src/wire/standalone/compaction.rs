@@ -230,7 +230,7 @@ impl Broker {
             let batches = index.batches_from(round.offsets.start);
             let batches =
                 self.next_to_read(batches.take_while(|it| it.base_offset < round.offsets.end));
-            self.copier.reads = Some(self.start_reads(Reader::Copier, batches));
+            self.copier.reads = Some(self.start_reads(Reader::Copier, &batches));
         }
         Ok(Some(round))
     }

@@ -216,7 +216,7 @@ impl Broker {
         } else {
             let live = job.unread.iter().filter(|row| self.logs.is_indexed(row));
             let batches = self.next_to_read(live.map(|(_, batch)| *batch));
-            self.copier.reads = Some(self.start_reads(Reader::Copier, batches));
+            self.copier.reads = Some(self.start_reads(Reader::Copier, &batches));
         }
         if !job.unread.is_empty() {
             return Some(job);

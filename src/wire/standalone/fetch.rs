@@ -140,9 +140,8 @@ impl Broker {
                     return false;
                 }
                 fetch.batches = self.granted_batches(&mut fetch.granted);
-                fetch.reads = Some(
-                    self.start_reads(Reader::Connection(connection.id), fetch.batches.clone()),
-                );
+                fetch.reads =
+                    Some(self.start_reads(Reader::Connection(connection.id), &fetch.batches));
             } else if fetch.exchange.is_ready(self.now) {
                 return true;
             } else if !fetch.is_woken {

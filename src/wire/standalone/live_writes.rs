@@ -40,10 +40,14 @@ enum Reason {
     },
 }
 
-#[derive(Debug, Default)]
+/// Consecutive offsets of a partition.
+type Run = (TopicIdPartition, Range<i64>);
+
+#[derive(Debug)]
 pub(super) struct LiveWrite {
-    /// Where the partitions' indexes have its rows. Some of these offsets may be gone, or in other writes.
-    pub(super) runs: Vec<(TopicIdPartition, Range<i64>)>,
+    /// Many writes have only one run, and then need no allocation.
+    earlier_runs: Vec<Run>,
+    last_run: Run,
     pub(super) rows: usize,
     live_bytes: u64,
     pub(super) size: WriteSize,
@@ -51,6 +55,11 @@ pub(super) struct LiveWrite {
 }
 
 impl LiveWrite {
+    /// Where the partitions' indexes have its rows. Some of these offsets may be gone, or in other writes.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.earlier_runs.iter().chain([&self.last_run])
+    }
+
     const fn cost(&self) -> u64 {
         cost(self.rows, self.live_bytes)
     }
@@ -126,18 +135,22 @@ impl LiveWrites {
     }
 
     pub(super) fn add_batch(&mut self, &(partition, batch): &Row) {
-        // Many writes have only one run.
-        let new = || LiveWrite { runs: Vec::with_capacity(1), ..LiveWrite::default() };
-        self.writes.entry(batch.write).or_insert_with(new);
+        let empty_run = (partition, batch.base_offset..batch.base_offset);
+        self.writes.entry(batch.write).or_insert_with(|| LiveWrite {
+            earlier_runs: Vec::new(),
+            last_run: empty_run.clone(),
+            rows: 0,
+            live_bytes: 0,
+            size: WriteSize::default(),
+            is_set_aside: false,
+        });
         self.update(batch.write, |write| {
             write.rows += 1;
             write.live_bytes += u64::from(batch.size);
-            match write.runs.last_mut() {
-                Some((last, offsets)) if *last == partition && offsets.end == batch.base_offset => {
-                    offsets.end = batch.end_offset();
-                }
-                _ => write.runs.push((partition, batch.base_offset..batch.end_offset())),
+            if (write.last_run.0, write.last_run.1.end) != (partition, batch.base_offset) {
+                write.earlier_runs.push(core::mem::replace(&mut write.last_run, empty_run));
             }
+            write.last_run.1.end = batch.end_offset();
         });
     }
 
@@ -153,7 +166,7 @@ impl LiveWrites {
     pub(super) fn set_size(&mut self, number: u64, size: WriteSize) -> bool {
         self.update(number, |write| {
             write.size = size;
-            write.runs.shrink_to_fit();
+            write.earlier_runs.shrink_to_fit();
         })
     }
 

@@ -14,6 +14,7 @@ use super::format::{
     ensure, for_each_batch,
 };
 use super::index::{BatchIndex, NO_WRITE_TIME, StoredBatch};
+use super::live_writes::LiveWrite;
 use super::objects::Objects;
 use super::rows::{Row, WriteSize};
 use crate::broker::{GroupShard, LogValidator, PartitionLog, Shard as _, TransactionShard};
@@ -253,7 +254,7 @@ impl Logs {
 
     /// The live rows of a write.
     pub(super) fn rows_of(&self, write: u64) -> impl Iterator<Item = Row> {
-        let runs = self.objects.writes.get(write).into_iter().flat_map(|it| &it.runs);
+        let runs = self.objects.writes.get(write).into_iter().flat_map(LiveWrite::runs);
         runs.flat_map(move |(partition, offsets)| {
             let index = self.partition_by_id(*partition).map(|it| &it.index);
             let batches = index.into_iter().flat_map(|index| index.rows_from(offsets.start));

@@ -1,5 +1,6 @@
 //! The reads of stored batches for one request: few ranges, each byte once.
 
+use alloc::borrow::Cow;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -77,12 +78,16 @@ pub(super) struct Reads {
 impl Reads {
     /// Chooses the oldest of `batches` that fit into `max_bytes`, and always the first, so that the request
     /// makes progress.
-    fn plan(mut batches: Vec<StoredBatch>, max_bytes: usize) -> Self {
-        batches.retain(|row| !row.is_gap() && !row.is_unlisted());
-        let first = batches.first().copied();
-        batches.sort_unstable_by_key(|batch| (batch.write, batch.position));
+    fn plan(batches: &[StoredBatch], max_bytes: usize) -> Self {
+        let has_bytes = |row: &&StoredBatch| !row.is_gap() && !row.is_unlisted();
+        let first = batches.iter().find(has_bytes);
+        let place = |batch: &StoredBatch| (batch.write, batch.position);
+        let mut batches = Cow::from(batches);
+        if !batches.is_sorted_by_key(place) {
+            batches.to_mut().sort_unstable_by_key(place);
+        }
         let mut spans = Vec::<Span>::new();
-        for batch in batches {
+        for batch in batches.iter().filter(has_bytes) {
             let range = batch.bytes();
             let is_near = |last: &&mut Span| {
                 let is_small = range.end.saturating_sub(last.range.start) <= max_bytes;
@@ -95,7 +100,7 @@ impl Reads {
                 None => spans.push(Span { write: batch.write, range, bytes: None }),
             }
         }
-        let is_required = |span: &Span| first.is_some_and(|batch| span.has(&batch));
+        let is_required = |span: &Span| first.is_some_and(|batch| span.has(batch));
         let required_bytes = spans.iter().find(|it| is_required(it)).map_or(0, |it| it.range.len());
         let mut room = max_bytes.checked_sub(required_bytes);
         let mut count = 1;
@@ -189,7 +194,7 @@ fn check(bytes: Option<&[u8]>, expected: &StoredBatch) -> Result<(), Damage> {
 
 impl Broker {
     /// Starts to read some of `batches`, and certainly the first.
-    pub(super) fn start_reads(&mut self, reader: Reader, batches: Vec<StoredBatch>) -> Reads {
+    pub(super) fn start_reads(&mut self, reader: Reader, batches: &[StoredBatch]) -> Reads {
         let reads = Reads::plan(batches, self.response_memory_share());
         let mut waiting = VecDeque::with_capacity(reads.spans.len());
         for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {

@@ -207,7 +207,7 @@ impl Broker {
         let is_undated = |it: &StoredBatch| it.max_timestamp == UNKNOWN_TIME && !it.is_unlisted();
         let batches: Vec<_> = later.take(MAX_SPANS).take_while(is_undated).collect();
         if !batches.is_empty() {
-            let reads = self.start_reads(Reader::Retention, batches.clone());
+            let reads = self.start_reads(Reader::Retention, &batches);
             self.sweep.dating = Some((partition, batches, reads));
         }
     }

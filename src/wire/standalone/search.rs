@@ -92,7 +92,7 @@ impl Broker {
         }
         self.release_reads(connection);
         if !batches.is_empty() && self.await_response_memory(connection) {
-            searches.reads = Some(self.start_reads(Reader::Connection(connection.id), batches));
+            searches.reads = Some(self.start_reads(Reader::Connection(connection.id), &batches));
         }
         searches.calls.is_empty()
     }
