@@ -16,7 +16,11 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use std::collections::BTreeMap;
 
 /// The folders in which any one object may be damaged, without a loss.
-pub(super) const REDUNDANT_FOLDERS: [&str; 1] = ["checkpoints/"];
+pub(super) fn redundant_folders(store: &Store) -> &'static [&'static str] {
+    // No index is rebuilt from the writes of 0.1.2.
+    let has_version_1 = store.values().any(|object| object.starts_with(b"KCDL\0\x01"));
+    if has_version_1 { &["checkpoints/"] } else { &["checkpoints/", "index/"] }
+}
 
 fn open(store: Store, time: i64) -> Result<Host, BrokerError> {
     let mut host = Host::unloaded(config(), store);
@@ -74,7 +78,7 @@ pub(super) fn audit(store: Store, ledger: &Ledger, dice: &Dice) {
 /// The same, after damage to the object `name`. Unless that is redundant, the load or a read may fail. No
 /// record may be missing without an error.
 pub(super) fn audit_damaged(store: Store, name: &str, ledger: &Ledger, dice: &Dice) {
-    let may_fail = !REDUNDANT_FOLDERS.iter().any(|it| name.starts_with(it));
+    let may_fail = !redundant_folders(&store).iter().any(|it| name.starts_with(it));
     match open(store, ledger.time) {
         Ok(host) => Audit { host, ledger: ledger.clone(), dice, may_fail }.run(),
         Err(BrokerError::Damaged { .. }) if may_fail => {}

@@ -7,6 +7,7 @@
 
 mod audit;
 mod client;
+mod copies;
 mod ledger;
 mod link;
 mod pipeline;
@@ -233,7 +234,15 @@ fn what_clients_report_is_what_is_stored() {
         "clock set back",
         "damage",
         "kill at a request",
+        "kill at a compaction",
+        "kill at a move",
+        "merge",
         "outage",
+        "pause at a compaction",
+        "pause at a move",
+        "rebuild",
+        "takeover at a compaction",
+        "takeover at a move",
         "paused owner",
         "paused starter",
         "upgrade",

@@ -57,6 +57,13 @@ impl FaultyStore {
         StorageResponse::Names(names)
     }
 
+    /// Whether a load lists the whole journal, as it does to rebuild the damaged object of the index.
+    pub(super) fn is_rebuilt_by(&self, request: &StorageRequest) -> bool {
+        let all = format!("journal/{:020}", 0);
+        matches!(request, StorageRequest::List { start_after, .. } if *start_after == all)
+            && self.damaged.as_ref().is_some_and(|it| it.starts_with("index/"))
+    }
+
     /// Whether the damaged object still exists.
     pub(super) fn has_damage(&self) -> bool {
         self.damaged.as_ref().is_some_and(|it| self.objects.contains_key(it))

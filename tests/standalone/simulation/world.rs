@@ -3,7 +3,8 @@
 //! A client connects only to the newest broker that has been ready, as under a lease. It stays with a
 //! fenced broker until that connection ends.
 
-use super::audit::{REDUNDANT_FOLDERS, audit, audit_damaged};
+use super::audit::{audit, audit_damaged, redundant_folders};
+use super::copies::Copies;
 use super::ledger::Ledger;
 use super::link::Link;
 use super::store::{FaultyStore, damage};
@@ -66,6 +67,7 @@ pub(super) struct World<'a> {
     dice: &'a Dice,
     ledger: &'a RefCell<Ledger>,
     reached: Reached,
+    copies: Copies,
     clock: ManualClock,
     /// At one in how many requests to the storage something happens to its broker.
     interruptions: u32,
@@ -98,6 +100,7 @@ impl<'a> World<'a> {
             dice,
             ledger,
             reached: Reached::new(),
+            copies: Copies::default(),
             clock: ManualClock::new(Timestamp::from_millis(START_MS)),
             interruptions: dice.pick(&[150, 400, 2_000]),
             nodes: BTreeMap::new(),
@@ -215,7 +218,14 @@ impl<'a> World<'a> {
     /// that request up.
     fn interrupt(&mut self, number: usize, request: &StorageRequest) -> i64 {
         let is_ready = self.nodes[&number].is_ready;
+        let task = self
+            .copies
+            .kind_of(request)
+            .or_else(|| self.store.is_rebuilt_by(request).then_some("rebuild"));
+        self.reached.extend(task.map(String::from));
         let one_in = match request {
+            _ if matches!(task, Some("merge" | "rebuild")) => 3,
+            _ if task.is_some() => self.interruptions / 10,
             // These are rare, and decide what a later load reads.
             StorageRequest::Create { .. } if !is_ready => 6,
             StorageRequest::Create { name, .. } if !name.starts_with("journal/") => {
@@ -226,15 +236,19 @@ impl<'a> World<'a> {
         if !self.has_broker_fault(one_in) {
             return 0;
         }
+        let at = |fault| task.map(|task| format!("{fault} at a {task}"));
         if self.dice.one_in(2) {
+            self.reached.extend(at("takeover"));
             self.start();
         }
         if self.dice.one_in(3) {
             self.reach("kill at a request");
+            self.reached.extend(at("kill"));
             self.stop(number);
             return 0;
         }
         self.reach(if is_ready { "paused owner" } else { "paused starter" });
+        self.reached.extend(at("pause"));
         let pause_ms = self.dice.below(PAUSE_MS).into();
         self.pause(number, pause_ms);
         self.dice.pick(&[0, pause_ms])
@@ -254,7 +268,7 @@ impl<'a> World<'a> {
         }
         // No start is promised with two damaged objects.
         if self.store.damaged.is_none() && self.has_broker_fault(2_000) {
-            let folder = self.dice.pick(&REDUNDANT_FOLDERS);
+            let folder = self.dice.pick(redundant_folders(&self.store.objects));
             self.store.damaged = damage(&mut self.store.objects, folder, self.dice);
             if self.store.damaged.is_some() {
                 self.reach("damage");
@@ -273,6 +287,10 @@ impl<'a> World<'a> {
             folders.dedup();
             let folder = self.dice.pick(&folders).to_owned();
             damaged = damage(&mut objects, &folder, self.dice);
+            // The rebuild of the index may then need that write.
+            if folder == "journal/" && self.dice.one_in(2) {
+                objects.retain(|name, _| !name.starts_with("index/") || self.dice.one_in(2));
+            }
         }
         self.reach(if damaged.is_some() { "audit with damage" } else { "audit" });
         let ledger = &self.ledger.borrow();
