@@ -121,26 +121,26 @@
 //! can read `__consumer_offsets`.
 //!
 //! Only the configs of topics can be altered. They are validated, stored and described. These are applied:
-//! `retention.ms`, `retention.bytes`, `cleanup.policy`, and those of [`LogValidator`](crate::broker::LogValidator).
-//! There is no retention unless the topic or the [host](BrokerConfig::topic_defaults) sets one. A batch expires
-//! once both its largest timestamp and the time of its write are older than `retention.ms`. Nothing is
-//! compacted: a topic with only the policy `compact` keeps all its records.
+//! `retention.ms`, `retention.bytes`, `cleanup.policy`, those of [compaction](#compaction), and those of
+//! [`LogValidator`](crate::broker::LogValidator). There is no retention unless the topic or the
+//! [host](BrokerConfig::topic_defaults) sets one. A batch expires once both its largest timestamp and the
+//! time of its write are older than `retention.ms`.
 //!
 //! # Objects
 //!
 //! | name | content | deleted |
 //! | --- | --- | --- |
-//! | `journal/N` | a write: the queued batches of all partitions and both coordinators, and changes of topics | when two checkpoints are newer, and none of its batches can be fetched |
+//! | `journal/N` | a write: the queued batches of all partitions and both coordinators, and changes of topics; or a [copy](#copies) | when two checkpoints are newer, and no fetch reads a batch from it |
 //! | `checkpoints/N` | the topics, producers, transactions and groups, in place of a replay of the writes below N | when two checkpoints are newer |
-//! | `index/N` | the offsets, times and positions of some batches | after their writes |
+//! | `index/N` | the offsets, times and positions of some batches | after their writes, or once a newer one has those that are live |
 //!
 //! Each object has a version and a checksum, and every later release reads it. A store that
 //! `examples/diskless` of 0.1.2 has written opens too. Its older batches have no time in the index: retention
 //! by time and lookups by time read them first. [`Import`] converts logs in Kafka's format.
 //!
-//! No response depends on a write that is not stored, whatever `acks` is. One live
-//! batch keeps its whole write, and a `Create` that arrives after its object's deletion leaves it behind.
-//! The index takes about 50 bytes of memory for each batch that retention keeps.
+//! No response depends on a write that is not stored, whatever `acks` is. A `Create` that arrives after its
+//! object's deletion leaves it behind. The index takes about 100 bytes of memory for each batch that
+//! retention keeps, and about 150 more for each write that has one.
 //!
 //! A checkpoint is taken once the journal has grown by three times its size, so under load it adds a third
 //! to what is written. A quiet broker writes more: it takes one after 4,096 small writes, or one write for
@@ -157,6 +157,36 @@
 //! While the storage fails to read, a fetch gets no records of that partition. The broker reads one object
 //! after a pause that grows to five seconds, and returns `KAFKA_STORAGE_ERROR` after 30 seconds. A missing
 //! or damaged batch gets that error at once.
+//!
+//! A load rebuilds a damaged or missing object of the index from the writes, with a warning. If one of those
+//! is lost too, or is from 0.1.2, the reads of its batches get `KAFKA_STORAGE_ERROR`, and it is never deleted.
+//!
+//! # Copies
+//!
+//! A write has batches of many topics, so one that is kept for long would keep the bytes of all others.
+//! After each check of retention the broker therefore copies live batches into new writes, unchanged, with
+//! those of a partition side by side. The old writes are then deleted like any other.
+//!
+//! | a write is copied | so that |
+//! | --- | --- |
+//! | if less than a twelfth of it is live | deleted records leave the store, at little cost |
+//! | if less than half is, while all writes have over 2.5 times their live bytes | the store has at most three times the live bytes, plus the newest writes |
+//! | if it is one of 16 small copies of a similar size | a slow topic is read with few requests |
+//!
+//! A copy is a write of the journal, so it counts only once it is committed, and that of a fenced broker is
+//! never read. It has at most 4 MiB or one batch, and no other write waits for more than one copy. A batch
+//! that cannot be read stays where it is, and is tried again after ten minutes.
+//!
+//! # Compaction
+//!
+//! A topic with the policy `compact` keeps all its records, unless the host sets
+//! [`compacts_topics`](BrokerConfig::compacts_topics). The same copies then take its batches through the
+//! [cleaner](crate::log#compaction), which has Kafka's rules for keys, tombstones and transactions.
+//!
+//! A round is due by `min.cleanable.dirty.ratio` or `max.compaction.lag.ms`, once the new batches number 64,
+//! have 1 MiB, or are older than `segment.ms` or that lag. It respects `min.compaction.lag.ms` and
+//! `delete.retention.ms`. Its keys take up to [`queued_bytes_max`](BrokerConfig::queued_bytes_max) of memory.
+//! A batch that cannot be read, or that has a record above 128 MiB, ends the round with a warning.
 //!
 //! # Takeovers
 //!
@@ -562,8 +592,9 @@ impl Broker {
     /// - one compressed batch, which may expand to 2 GiB as in Kafka, and then takes seconds. Its
     ///   decoder may need 128 MiB;
     /// - the producers and aborted transactions of one partition;
-    /// - a checkpoint's lists of the topics, of the writes to delete, and of the batches that no object of
-    ///   the index has yet;
+    /// - a checkpoint's lists of the topics, of the compacted partitions, of the writes to delete, and of the
+    ///   batches for its new objects of the index;
+    /// - the update of a partition's index after each copy of its compaction;
     /// - the removal of the batches and committed offsets that a deletion leaves behind;
     /// - the correction of a partition's write times, after the wall clock was set back.
     ///
