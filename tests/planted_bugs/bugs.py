@@ -185,8 +185,8 @@ BUGS = [
     swap(
         "standalone: a write is deleted with its first batch",
         STANDALONE + "objects.rs",
-        "!decrement(&mut self.live_writes, write)",
-        "decrement(&mut self.live_writes, write); false",
+        "!self.writes.remove_batch(batch)",
+        "self.writes.remove_batch(batch); true",
     ),
     skip(
         "standalone: a start forgets the obsolete writes",
@@ -205,19 +205,19 @@ BUGS = [
         "batch.end_offset()",
         "self.batches_from(batch.end_offset()).next().filter(|_| config.retention_ms.is_some())"
         ".unwrap_or(*batch).end_offset()",
-        "offset = Some(",
+        "expired.last().map(|(batch, _)|",
     ),
     swap(
         "standalone: an upgrade does not store the old index again",
-        STANDALONE + "load.rs",
-        "self.logs.index(row)",
-        "if row.1.max_timestamp == i64::MAX { self.logs.index_stored(row).map(drop) } else { self.logs.index(row) }",
+        STANDALONE + "logs.rs",
+        "batch.write == write",
+        "batch.write == write && batch.max_timestamp != i64::MAX",
     ),
     Bug(
         "standalone: a fence is deleted",
         STANDALONE + "logs.rs",
         "self.next_write = next_write;",
-        "if PLANTED { self.objects.end_write(self.next_write); } self.next_write = next_write;",
+        "if PLANTED { self.objects.end_write(self.next_write, WriteSize::default()); } self.next_write = next_write;",
     ),
     swap(
         "standalone: a start does not notice deletions under its load",
@@ -236,5 +236,47 @@ BUGS = [
         STANDALONE + "journal.rs",
         "self.journal.in_flight.front().is_some_and(|it| it.is_stored)",
         "self.journal.in_flight.iter().any(|it| it.is_stored)",
+    ),
+    swap(
+        "standalone: a copy revives deleted records",
+        STANDALONE + "copy.rs",
+        "it.end_offset() > log.start_offset()",
+        "true",
+    ),
+    Bug(
+        "standalone: a copy deletes its sources before it is committed",
+        STANDALONE + "copier.rs",
+        "draft.push(row, &bytes);",
+        "if PLANTED { self.logs.objects.add_obsolete_records(row.1.write); } draft.push(row, &bytes);",
+    ),
+    swap(
+        "standalone: a load takes the row from before a copy",
+        STANDALONE + "restore.rs",
+        "Reverse(batch.write)",
+        "Reverse(!batch.write)",
+    ),
+    swap(
+        "standalone: compaction skips a batch that is not read yet",
+        STANDALONE + "compaction.rs",
+        "reads.bytes(&row, |it| self.limits.unreadable(it, self.now))",
+        "reads.bytes(&row, |it| self.limits.unreadable(it, self.now)).or_else(|| {"
+        " round.offsets.start = row.end_offset(); None })",
+    ),
+    Bug(
+        "standalone: compaction forgets the aborted transactions beyond a range",
+        STANDALONE + "copy.rs",
+        "log.apply_cleaned(&range.group);",
+        "log.apply_cleaned(&range.group); if PLANTED { log.retain_aborted(|_| false); }",
+    ),
+    skip(
+        "standalone: a load takes the gaps of compaction for lost batches",
+        STANDALONE + "journal.rs",
+        "partition.log.retain_aborted(|_| true);",
+    ),
+    swap(
+        "standalone: a load takes the rows from before a compaction",
+        STANDALONE + "cleaned.rs",
+        "*write > batch.write",
+        "false",
     ),
 ]
