@@ -66,8 +66,9 @@ impl Round {
             }
             (Pass::Mapping(_), None) => {}
             (Pass::Cleaning(cleaner), batch) => {
-                let cleaned = batch.map(|batch| cleaner.clean(batch, codec)).transpose()?.flatten();
-                let Some(bytes) = cleaned else {
+                let retained =
+                    batch.map(|batch| cleaner.clean(batch, codec)).transpose()?.flatten();
+                let Some(bytes) = retained else {
                     self.group.push_gap((self.partition, row));
                     return Ok(());
                 };
@@ -88,11 +89,11 @@ impl Round {
         let cleaner = match self.pass {
             Pass::Mapping(map) => map.finish()?,
             Pass::Cleaning(mut cleaner) => {
-                let cleaned = cleaner.finish_group()?;
+                let finished = cleaner.finish_group()?;
                 let first_dirty_offset = cleaner.end_offset();
                 group.header.cleaned.push(CleanedRange {
                     partition: self.partition,
-                    group: cleaned,
+                    group: finished,
                     first_dirty_offset,
                 });
                 cleaner
@@ -212,8 +213,9 @@ impl Broker {
 
     fn try_continue_round(&mut self, mut round: Round) -> Result<Option<Round>, Damage> {
         let reads = self.copier.reads.take();
-        let found =
-            self.compaction_config(round.partition).and(self.logs.partition_by_id(round.partition));
+        let found = self
+            .compaction_config(round.partition)
+            .and_then(|_| self.logs.partition_by_id(round.partition));
         // The cleaner needs each batch that it has planned with.
         let Some(Partition { index, .. }) =
             found.filter(|it| it.log.start_offset() == round.start_offset)

@@ -25,6 +25,7 @@ use crate::wire::dispatch::IdMatcher;
 /// a `WARN` event, at most once in ten seconds.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "each is a config of its own")]
 pub struct BrokerConfig {
     /// The host that clients are sent to.
     pub advertised_host: String,

@@ -75,7 +75,7 @@ impl Copier {
     }
 
     fn schedule_retry(&mut self, now: Monotonic) {
-        self.retry_time.get_or_insert(now.saturating_add(RETRY_INTERVAL_MS));
+        self.retry_time.get_or_insert_with(|| now.saturating_add(RETRY_INTERVAL_MS));
     }
 }
 

@@ -360,7 +360,7 @@ impl Logs {
         self.epoch = epoch;
         self.cluster_id = cluster_id;
         if time != NO_WRITE_TIME {
-            self.upgrade_time.get_or_insert(Timestamp::from_millis(time));
+            self.upgrade_time.get_or_insert_with(|| Timestamp::from_millis(time));
         }
     }
 }
