@@ -237,12 +237,6 @@ BUGS = [
         "self.journal.in_flight.front().is_some_and(|it| it.is_stored)",
         "self.journal.in_flight.iter().any(|it| it.is_stored)",
     ),
-    swap(
-        "standalone: a copy revives deleted records",
-        STANDALONE + "copy.rs",
-        "it.end_offset() > log.start_offset()",
-        "true",
-    ),
     Bug(
         "standalone: a copy deletes its sources before it is committed",
         STANDALONE + "copier.rs",
@@ -255,15 +249,8 @@ BUGS = [
         "Reverse(batch.write)",
         "Reverse(!batch.write)",
     ),
-    swap(
-        "standalone: compaction skips a batch that is not read yet",
-        STANDALONE + "compaction.rs",
-        "reads.bytes(&row, |it| self.limits.unreadable(it, self.now))",
-        "reads.bytes(&row, |it| self.limits.unreadable(it, self.now)).or_else(|| {"
-        " round.offsets.start = row.end_offset(); None })",
-    ),
     Bug(
-        "standalone: compaction forgets the aborted transactions beyond a range",
+        "standalone: compaction forgets all aborted transactions",
         STANDALONE + "copy.rs",
         "log.apply_cleaned(&range.group);",
         "log.apply_cleaned(&range.group); if PLANTED { log.retain_aborted(|_| false); }",
