@@ -1,12 +1,13 @@
 //! Compaction. The tests of `log` check the cleaner's own rules.
 
-use crate::client::{FETCH, batches, committed_batches, error, fetch, next_offset};
+use crate::client::{FETCH, PRODUCE, batches, committed_batches, error, fetch, next_offset};
 use crate::copies::{
     CHECK_INTERVAL_MS, REST_MS, damage_value, is_get, objects_with, quick_config, stores_during,
 };
 use crate::events::events;
 use crate::growth::read_cost;
 use crate::host::{Host, START_MS};
+use crate::topic_client::set_configs;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
@@ -210,7 +211,7 @@ pub(crate) fn abort_an_update(host: &mut Host) {
     let mut request = producer.produce("orders", 0, 0, "");
     request.topic_data[0].partition_data[0].records =
         Some(keyed(producer.header(0), &["a=aborted"]));
-    host.request(crate::client::PRODUCE, request);
+    host.request(PRODUCE, request);
     host.end_transaction(&mut producer, false);
     update(host, &["b=1"]);
 }
@@ -360,6 +361,20 @@ fn records_that_are_deleted_during_a_round_do_not_return() {
         assert_eq!([&records[0], &records[4]], ["20 key 1=value 15", "24 key 5=value 19"]);
         assert!(!records.contains(&"26 last=1".into()));
     }
+}
+
+#[test]
+fn a_round_ends_with_the_policy_of_its_topic() {
+    let mut host = with_long_round();
+    let records = read(&mut host);
+    host.holds = is_get;
+    host.advance(CHECK_INTERVAL_MS);
+    assert!(!host.held.is_empty());
+    let request = set_configs("orders", &[("cleanup.policy", "delete")]);
+    assert_eq!(host.request(1, request).responses[0].error_code, 0);
+    host.release();
+    host.advance(REST_MS);
+    assert_eq!(read(&mut host), records);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::fs;
 
 const DIRECTORIES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/directories");
 pub(crate) const VERSION_1: &str = "diskless";
-const VERSION_2: &str = "standalone/diskless";
+pub(crate) const VERSION_2: &str = "standalone/diskless";
 /// Each round has a checkpoint, so the last ones no longer need those of the earlier release.
 const ROUNDS: usize = 3;
 

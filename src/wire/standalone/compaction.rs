@@ -109,7 +109,9 @@ impl Broker {
     /// The config of a partition's topic, if it is compacted.
     pub(super) fn compaction_config(&self, partition: TopicIdPartition) -> Option<LogConfig> {
         let config = self.logs.topics.0.get(&partition.topic_id)?.log_config;
-        (self.config.compacts_topics && config.compact).then_some(config)
+        // A copy can be stored after a change that is queued now, and that change may end the compaction.
+        let is_settled = self.planned.queued_configs(partition.topic_id).is_none();
+        (self.config.compacts_topics && config.compact && is_settled).then_some(config)
     }
 
     /// The plan of a round, if one is due. O(segments × log n), and with `min.compaction.lag.ms` O(new rows).
