@@ -60,6 +60,16 @@ fn small_config(dice: &Dice) -> BrokerConfig {
     config
 }
 
+/// Makes many small copies, so that they are merged.
+fn copying_config(dice: &Dice) -> BrokerConfig {
+    let mut config = small_config(dice);
+    config.queued_bytes_max = 100_000;
+    config.write_bytes_max = 100_000;
+    config.write_interval_ms = 25;
+    config.retention_check_interval_ms = 100;
+    config
+}
+
 /// Polls the clients once in each tick, until all have ended.
 fn run_clients(world: &mut World<'_>, mut tasks: Vec<Task<'_>>) {
     let context = &mut Context::from_waker(Waker::noop());
@@ -78,6 +88,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     let dice = &Dice::new(seed);
     let mut ledger = Ledger::new(START_MS);
     let is_upgrade = dice.one_in(5);
+    let has_merges = dice.one_in(3);
     let is_wide = dice.one_in(12);
     let objects = if is_upgrade { audit::adopt_released_store(&mut ledger) } else { Store::new() };
     let topics = [
@@ -123,8 +134,11 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     }
     if is_wide {
         tasks.push(Box::pin(traffic::write_wide(client())));
+    } else if has_merges {
+        tasks.push(Box::pin(traffic::write_scattered(client())));
     }
-    let mut world = World::new(small_config, Faults::All, dice, &links, ledger, objects);
+    let configs = if has_merges { copying_config } else { small_config };
+    let mut world = World::new(configs, Faults::All, dice, &links, ledger, objects);
     run_clients(&mut world, tasks);
     let (mut reached, store) = world.finish();
 

@@ -5,6 +5,7 @@
 //! | `busy` | a short retention | [`write_busy`], [`transact`] |
 //! | `trickle` | kept | [`write_trickle`], [`transact`] |
 //! | `table` | compacted | [`write_table`], [`transact`] |
+//! | `scattered` | compacted | [`write_scattered`] |
 //! | `temporary` | kept, until its client trims it or deletes it | [`transact`] |
 //! | `scratch` | a retention by size, until it is deleted | [`administer`], [`write_scratch`] |
 //! | `wide-1`, `wide-2` | kept | [`write_wide`] |
@@ -78,6 +79,17 @@ pub(super) async fn write_table(client: Client<'_>) {
         let log = (topic, client.dice.pick(&[0, 0, 1]));
         client.write(&mut writer, log, &updates(client)).await.unwrap();
         client.pause(if client.dice.one_in(15) { 3_000 } else { 100 }).await;
+    }
+}
+
+/// Writes to each partition once. The round of each leaves a small copy that stays, until these are merged.
+pub(super) async fn write_scattered(client: Client<'_>) {
+    const PARTITIONS: i32 = 40;
+    let topic = client.create("scattered", PARTITIONS, Policy::Compact).await;
+    let mut writer = client.start_writer(None).await;
+    for partition in 0..PARTITIONS {
+        client.write(&mut writer, (topic, partition), &updates(client)).await.unwrap();
+        client.link.sleep(150).await;
     }
 }
 
