@@ -16,8 +16,10 @@ pub(super) struct FaultyStore {
     deleted: BTreeSet<String>,
     /// The objects whose `Create` has arrived after their `Delete`. No broker knows of them.
     pub(super) revived: BTreeSet<String>,
-    /// The one object that has been damaged.
+    /// The one checkpoint that has been damaged.
     pub(super) damaged: Option<String>,
+    /// Whether an object of the index has been damaged. Any number of these may be.
+    pub(super) has_damaged_index: bool,
 }
 
 impl FaultyStore {
@@ -57,11 +59,11 @@ impl FaultyStore {
         StorageResponse::Names(names)
     }
 
-    /// Whether a load lists the whole journal, as it does to rebuild the damaged object of the index.
+    /// Whether a load lists the whole journal, as it does to rebuild a damaged object of the index.
     pub(super) fn is_rebuilt_by(&self, request: &StorageRequest) -> bool {
         let all = format!("journal/{:020}", 0);
         matches!(request, StorageRequest::List { start_after, .. } if *start_after == all)
-            && self.damaged.as_ref().is_some_and(|it| it.starts_with("index/"))
+            && self.has_damaged_index
     }
 
     /// Whether the damaged object still exists.

@@ -266,10 +266,16 @@ impl<'a> World<'a> {
             self.reach("outage");
             self.outage_end_ms = self.now_ms() + i64::from(self.dice.below(4_000));
         }
-        // No start is promised with two damaged objects.
+        if self.has_broker_fault(1_000)
+            && redundant_folders(&self.store.objects).contains(&"index/")
+            && damage(&mut self.store.objects, "index/", self.dice).is_some()
+        {
+            self.store.has_damaged_index = true;
+            self.start();
+        }
+        // No start is promised with two damaged checkpoints.
         if self.store.damaged.is_none() && self.has_broker_fault(2_000) {
-            let folder = self.dice.pick(redundant_folders(&self.store.objects));
-            self.store.damaged = damage(&mut self.store.objects, folder, self.dice);
+            self.store.damaged = damage(&mut self.store.objects, "checkpoints/", self.dice);
             if self.store.damaged.is_some() {
                 self.reach("damage");
                 self.start();
