@@ -67,6 +67,7 @@ fn copying_config(dice: &Dice) -> BrokerConfig {
     config.write_bytes_max = 100_000;
     config.write_interval_ms = 25;
     config.retention_check_interval_ms = 100;
+    config.compacts_topics = true;
     config
 }
 

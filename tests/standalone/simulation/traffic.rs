@@ -89,7 +89,8 @@ pub(super) async fn write_scattered(client: Client<'_>) {
     let mut writer = client.start_writer(None).await;
     for partition in 0..PARTITIONS {
         client.write(&mut writer, (topic, partition), &updates(client)).await.unwrap();
-        client.link.sleep(150).await;
+        // Partitions that are due together would share a copy.
+        client.link.sleep(500).await;
     }
 }
 
