@@ -108,7 +108,7 @@ impl TestBroker {
     ///
     /// - A group has no initial rebalance delay. With `group.protocol=consumer`, members send a
     ///   heartbeat every 100 ms, and the broker assigns partitions at once.
-    /// - Retention is applied every 100 ms.
+    /// - Retention is applied every 100 ms, and topics are compacted if their policy asks for it.
     /// - Any replication factor is accepted, and idle connections stay open.
     /// - Regular expressions are served, and each fetch reads all partitions of its session.
     ///
@@ -124,6 +124,7 @@ impl TestBroker {
             .with_consumer_heartbeat_interval_ms(100, (100, 15_000))
             .with_consumer_assignment_interval_ms(0, (0, 15_000));
         config.retention_check_interval_ms = 100;
+        config.compacts_topics = true;
         config.ignores_replication_factor = true;
         // Else a fault for a fetch would miss the partitions that have not changed.
         config.fetch_sessions = config.fetch_sessions.with_change_tracking(ChangeTracking::Off);
