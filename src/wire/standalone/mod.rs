@@ -213,6 +213,7 @@ mod coordinators;
 mod copier;
 mod copy;
 mod epochs;
+mod error;
 mod fence_check;
 mod fetch;
 mod format;
@@ -225,6 +226,7 @@ mod live_writes;
 mod load;
 mod logs;
 mod objects;
+mod output;
 mod parts;
 mod reads;
 mod rebuild;
@@ -239,25 +241,22 @@ mod storage;
 mod version_1;
 
 pub use config::BrokerConfig;
+pub use error::{BrokerError, CallError};
 pub use import::Import;
+pub use output::{BrokerStats, Output};
 pub use storage::{StorageId, StorageRequest, StorageResponse};
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt;
 use core::net::IpAddr;
-use thiserror::Error;
 
 use super::dispatch::{FetchSessions, Operation, Resource};
 use crate::base64_id;
 use crate::fetch::FetchCache;
-use crate::group::GroupStats;
 use crate::random::Random;
 use crate::time::{Clock, Monotonic, Timestamp};
-use crate::transaction::TransactionStats;
 use admin::PlannedTopics;
 use checkpoint::Checkpoints;
 use client::Authorizer;
@@ -286,144 +285,6 @@ impl fmt::Display for ConnectionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
-}
-
-/// What a [`Broker`] asks of its host. A later release emits a further variant only if a new config
-/// turns it on, so a host may ignore those that it does not know.
-#[derive(Debug)]
-#[must_use = "clients wait until it is executed"]
-#[non_exhaustive]
-pub enum Output {
-    /// The broker has loaded its state and fenced earlier brokers. Requests wait until then.
-    Ready,
-    /// Write the response to the connection, and then call [`sent`](Broker::sent). Each request gets one
-    /// response, in order, unless its connection ends first.
-    #[non_exhaustive]
-    Send {
-        /// The connection.
-        connection: ConnectionId,
-        /// The bytes for the socket, which begin with the length prefix. For a `Produce` with `acks=0`
-        /// there are none, so add no framing.
-        response: Vec<Bytes>,
-    },
-    /// Close the connection, and drop the responses that it has not sent.
-    #[non_exhaustive]
-    Close {
-        /// The connection.
-        connection: ConnectionId,
-    },
-    /// Execute the request, and pass its response to [`complete`](Broker::complete). Requests may run
-    /// concurrently, and end in any order.
-    #[non_exhaustive]
-    Storage {
-        /// Identifies the request.
-        id: StorageId,
-        /// The request.
-        request: StorageRequest,
-    },
-    /// Serve a request of one of the [`host_apis`](BrokerConfig::host_apis), and pass its response to
-    /// [`respond`](Broker::respond). The connection's earlier responses are sent, and its later requests
-    /// wait.
-    #[non_exhaustive]
-    Request {
-        /// The connection.
-        connection: ConnectionId,
-        /// What [`receive`](Broker::receive) has got. Only its API key and version are checked.
-        frame: Bytes,
-    },
-}
-
-/// Why a [`Broker`] cannot start, or has stopped.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum BrokerError {
-    /// A value of the [`BrokerConfig`] is invalid.
-    #[error("the config {name} is invalid: {reason}")]
-    #[non_exhaustive]
-    Config {
-        /// The field.
-        name: &'static str,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// Another broker has taken over the store. A restart would take it back.
-    #[error("another broker has taken over the store")]
-    Fenced,
-    /// An object that the load needs is damaged or missing, or has a later format version. The load has
-    /// changed nothing, and each start fails until you restore the object or upgrade the broker.
-    ///
-    /// If the host's `Create` is not atomic, a crash can tear one of the newest objects of `journal`. No
-    /// record in it was acknowledged, so copy the store and remove that object. Removing a write that was
-    /// damaged in any other way loses records.
-    #[error("the object {name} cannot be used: {reason}")]
-    #[non_exhaustive]
-    Damaged {
-        /// The object, or the log of an [`Import`].
-        name: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// A request to the storage has failed ten times, in at least five seconds, before the broker was
-    /// [ready](Output::Ready). Afterwards it repeats a write for as long as it fails.
-    #[error("the storage keeps failing")]
-    StorageFailed,
-    /// The storage does not do what a [`StorageRequest`] says, and would lose records at a takeover.
-    #[error("the storage cannot be used: {reason}")]
-    #[non_exhaustive]
-    StorageUnfit {
-        /// What the load has seen.
-        reason: &'static str,
-    },
-}
-
-/// Why a [`Broker`] has refused a call. It goes on serving.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum CallError {
-    /// The broker has [`connections_max`](BrokerConfig::connections_max) connections, and none is idle.
-    #[error("the broker has too many connections")]
-    TooManyConnections,
-    /// The connection has ended, by [`Output::Close`] or [`disconnect`](Broker::disconnect).
-    #[error("the connection is closed")]
-    ConnectionClosed,
-    /// The host has made a call that the docs of that call rule out.
-    #[error("{reason}")]
-    #[non_exhaustive]
-    Misuse {
-        /// What it has done.
-        reason: &'static str,
-    },
-}
-
-/// The gauges of a [`Broker`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct BrokerStats {
-    /// The leader epoch of all partitions. Each load raises it.
-    pub leader_epoch: i32,
-    /// How often the load in progress has begun again, since a running broker has deleted what it needs.
-    /// That can go on for as long as the other runs, so the host should make it stop.
-    pub load_restarts: u32,
-    /// The open connections.
-    pub connections: usize,
-    /// The partitions of all topics.
-    pub partitions: usize,
-    /// The batches that can be fetched.
-    pub indexed_batches: usize,
-    /// The size of the batches that are not stored yet.
-    pub queued_bytes: usize,
-    /// The size of the reads for fetches, and of the responses that are not [sent](Broker::sent).
-    pub response_bytes: usize,
-    /// The objects that are no longer needed, and not deleted yet.
-    pub obsolete_objects: usize,
-    /// Those of the group coordinator.
-    pub groups: GroupStats,
-    /// Those of the transaction coordinator.
-    pub transactions: TransactionStats,
-    /// The [requests to the storage](Output::Storage) that the host has not completed.
-    pub storage_requests: usize,
-    /// The age of the oldest of these at the last poll, or 0. So on a quiet broker it can be 30 seconds behind.
-    pub oldest_storage_request_age_ms: i64,
 }
 
 /// A broker that owns all its partitions, with the node id 1. The [module](self) has an example.
