@@ -2,10 +2,12 @@
 
 use crate::client::{batch_with, metadata};
 use crate::coordinator_client::{Producer, TRANSACTION_TIMEOUT_MS};
+use crate::copies::{damage_value, kept};
 use crate::host::{Host, START_MS, Store, config};
+use crate::rebuilds::without_index;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::standalone::{BrokerError, Import};
-use kafka_coordination::{Timestamp, TopicId, TopicPartition};
+use kafka_coordination::{ErrorCode, Timestamp, TopicId, TopicPartition};
 
 const NOW: Timestamp = Timestamp::from_millis(START_MS);
 const ORDERS_ID: TopicId = TopicId::from_u128(7);
@@ -98,6 +100,19 @@ fn new_producer_ids_are_above_the_issued_ones() {
         let store = finish(Import::new("my-cluster", next_id, NOW));
         assert!(Host::open(config(), store).unwrap().start_producer(None).id >= next_id);
     }
+}
+
+#[test]
+fn a_rebuild_lists_the_writes_after_one_with_a_damaged_batch() {
+    let mut import = begin();
+    for (offset, value) in (0..).zip(kept(0..10)) {
+        add(&mut import, "orders", &[stored(offset, PLAIN, &value)]);
+    }
+    let mut store = without_index(&finish(import));
+    damage_value(&mut store, "kept 001");
+    let mut host = Host::open(config(), store).unwrap();
+    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("orders", 0, 2), Ok(kept(2..10)));
 }
 
 #[test]

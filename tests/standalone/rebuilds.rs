@@ -10,9 +10,10 @@ use crate::events::events;
 use crate::host::{Host, START_MS, Store, config, execute};
 use crate::upgrades::{VERSION_2, released_store};
 use kafka_coordination::producer::BatchHeader;
+use kafka_coordination::wire::standalone::StorageRequest;
 use kafka_coordination::{Clock as _, ErrorCode};
 
-fn without_index(store: &Store) -> Store {
+pub(crate) fn without_index(store: &Store) -> Store {
     store.clone().into_iter().filter(|(name, _)| !name.starts_with("index/")).collect()
 }
 
@@ -135,6 +136,48 @@ fn deleting_the_records_of_a_lost_write_ends_the_rebuilds() {
     host.advance(REST_MS);
     assert_eq!(warnings(|| host.reload()), [""; 0]);
     assert_eq!(host.fetch("kept", 0, 4).unwrap(), kept(4..30));
+}
+
+#[test]
+fn an_intact_object_keeps_the_rows_of_missing_writes_until_the_damaged_one_is_back() {
+    let mut store = with_kept(60).store;
+    for value in kept(0..20) {
+        let [name] = objects_with(&store, &value).try_into().unwrap();
+        store.remove(&name);
+    }
+    let name = store.keys().rfind(|it| it.starts_with("index/")).unwrap().clone();
+    let intact = store.remove(&name).unwrap();
+    let mut host = rebuild(store);
+    for _ in 0..2 {
+        host.advance(REST_MS);
+        host.reload();
+    }
+    host.store.insert(name, intact);
+    assert_eq!(warnings(|| host.reload()), [""; 0]);
+    assert_eq!(host.fetch("kept", 0, 0), Err(ErrorCode::KafkaStorageError));
+    assert_eq!(host.fetch("kept", 0, 20).unwrap(), kept(20..60));
+}
+
+#[test]
+fn the_source_of_a_lost_copy_stays_until_its_records_are_deleted() {
+    let mut host = with_kept(30);
+    host.holds = |request| matches!(request, StorageRequest::Delete { .. });
+    host.remove_topic("busy");
+    host.advance(CHECK_INTERVAL_MS);
+    fill_index(&mut host);
+    let [source, copy] = objects_with(&host.store, "kept 003").try_into().unwrap();
+    host.store.insert(copy, "damaged".into());
+
+    let mut host = rebuild(without_index(&host.store));
+    for _ in 0..2 {
+        assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
+        host.advance(REST_MS);
+        assert!(host.store.contains_key(&source));
+        host.reload();
+    }
+    host.remove_topic("kept");
+    host.advance(REST_MS);
+    assert!(!host.store.contains_key(&source));
 }
 
 #[test]

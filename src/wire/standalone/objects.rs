@@ -27,6 +27,8 @@ pub(super) struct Objects {
     pub(super) parts: Parts,
     /// The objects that are no longer needed, each after the least checkpoint that does without it.
     obsolete: BTreeSet<(u64, Object)>,
+    /// The obsolete writes that may have the batches of unlisted rows, in the same form.
+    kept: Vec<(u64, Object)>,
     deleting: BTreeSet<Object>,
     /// The objects of the index that this broker no longer lists, though a successor may. Each follows the
     /// value of `stored_checkpoints` from which on two checkpoints are without it.
@@ -50,6 +52,7 @@ impl Objects {
             unlisted_rows: 0,
             parts: Parts::default(),
             obsolete: BTreeSet::new(),
+            kept: Vec::new(),
             deleting: BTreeSet::new(),
             unlisted_parts: Vec::new(),
             stored_checkpoints: 0,
@@ -65,7 +68,7 @@ impl Objects {
     }
 
     pub(super) fn obsolete_count(&self) -> usize {
-        self.obsolete.len() + self.deleting.len()
+        self.obsolete.len() + self.kept.len() + self.deleting.len()
     }
 
     pub(super) fn add_batch(&mut self, row: &Row) {
@@ -84,7 +87,7 @@ impl Objects {
     pub(super) fn remove_batch(&mut self, batch: &StoredBatch, next_write: u64) {
         if batch.is_unlisted() {
             self.unlisted_rows -= 1;
-            return self.release_damaged_parts();
+            return self.release_kept_objects();
         }
         self.batch_count -= usize::from(!batch.is_gap());
         if !self.writes.remove_batch(batch) {
@@ -96,11 +99,18 @@ impl Objects {
         }
     }
 
-    /// Lets the next checkpoint replace the damaged parts, unless rows that they may have are still missing.
-    pub(super) fn release_damaged_parts(&mut self) {
+    /// Defers the deletion of the writes that are obsolete now. One may be the source of a lost copy.
+    pub(super) fn keep_obsolete_writes(&mut self) {
+        self.kept.extend(self.obsolete.iter().filter(|(_, object)| object.0 == Kind::Write));
+        self.obsolete.retain(|(_, object)| object.0 != Kind::Write);
+    }
+
+    /// Lets the damaged parts and the kept writes go, unless rows that they may have are still missing.
+    pub(super) fn release_kept_objects(&mut self) {
         if self.unlisted_rows > 0 {
             return;
         }
+        self.obsolete.extend(core::mem::take(&mut self.kept));
         for part in self.parts.0.values_mut().filter(|part| part.is_damaged) {
             part.is_damaged = false;
             part.is_outdated = true;
@@ -181,7 +191,8 @@ impl Objects {
 
     /// The writes that a later broker has to delete, in order. It finds other objects in its lists.
     pub(super) fn obsolete_writes(&self) -> Vec<u64> {
-        let objects = self.obsolete.iter().map(|(_, object)| object).chain(&self.deleting);
+        let waiting = self.obsolete.iter().chain(&self.kept).map(|(_, object)| object);
+        let objects = waiting.chain(&self.deleting);
         let mut writes: Vec<_> = objects.filter(|it| it.0 == Kind::Write).map(|it| it.1).collect();
         writes.sort_unstable();
         writes

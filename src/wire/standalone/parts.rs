@@ -24,7 +24,7 @@ pub(super) struct Part {
     pub(super) live_rows: usize,
     /// Whether a live row differs from its stored form.
     pub(super) is_outdated: bool,
-    /// Whether it may have rows that the load could not [rebuild](super::rebuild). It then stays listed.
+    /// Whether it may have rows that a [rebuild](super::rebuild) has left out. It then stays listed.
     pub(super) is_damaged: bool,
 }
 

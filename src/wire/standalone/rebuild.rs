@@ -11,8 +11,12 @@
 //!
 //! A write that cannot be read leaves offsets without a row, unless the replay deletes or replaces them. They
 //! get [unlisted](StoredBatch::is_unlisted) rows, which no read gets past. Such a write has no live row whose
-//! removal could make it obsolete, so it is never deleted. The damaged parts stay in the checkpoints for as
-//! long as such rows exist, so that each load tries again.
+//! removal could make it obsolete, so it is never deleted. For as long as such rows exist, the damaged parts
+//! stay in the checkpoints, so that each load tries again. So do the intact parts that have lost a row as
+//! moved. The writes that were obsolete at the load stay too, since the lost write may be their copy.
+//!
+//! A store of an earlier release or of an import does not list its earlier fences. There, a write whose
+//! header is damaged may be a fence, so the writes with the next seven names are left out with it.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -89,7 +93,7 @@ impl Rebuild {
         }
         let object = Object(Kind::Write, number);
         let content = read_write(object, bytes);
-        // Earlier releases have not listed their fences. An object that cannot be read may be one.
+        // Earlier releases have not listed their fences. An object whose header cannot be read may be one.
         if last_fence.is_none() && matches!(content, Ok(Content::EarlierFence) | Err(_)) {
             self.fenced_end = number + FENCED_NAMES;
         }
@@ -98,7 +102,7 @@ impl Rebuild {
                 self.next_part(number)?.contains(&number).then_some(listing)
             }
             Ok(Content::EarlierFence | Content::Nothing) => None,
-            Err(damage) => {
+            Ok(Content::DamagedBody(damage)) | Err(damage) => {
                 self.unreadable.get_or_insert((object, damage));
                 None
             }
@@ -131,7 +135,8 @@ impl Rebuild {
                 }
             }
         }
-        logs.objects.release_damaged_parts();
+        logs.objects.keep_obsolete_writes();
+        logs.objects.release_kept_objects();
     }
 }
 
@@ -140,9 +145,12 @@ enum Content {
     Rows(Listing),
     /// A fence with the format version 2.
     EarlierFence,
+    /// A write that is no fence, and whose batches cannot be used.
+    DamagedBody(Damage),
     Nothing,
 }
 
+/// Fails if the header is damaged.
 fn read_write(object: Object, bytes: &[u8]) -> Result<Content, Damage> {
     let Opened::Version2 { mut header, body } = format::open(object, bytes)? else {
         // It names its topics, and a topic of that name may be another one by now.
@@ -150,25 +158,27 @@ fn read_write(object: Object, bytes: &[u8]) -> Result<Content, Damage> {
     };
     let WriteHeader { time, content, .. } = WriteHeader::decode(&mut header)?;
     let body_start = bytes.len() - body.len();
-    let (rows, size) = match content {
+    let read = match content {
         WriteContent::Fence { .. } if time == NO_WRITE_TIME => return Ok(Content::EarlierFence),
         // The checkpoint does not know it, so its load was slow, and took the name of a deleted write.
         WriteContent::Fence { .. } => return Ok(Content::Nothing),
         WriteContent::Copy(mut copied) => {
-            let size = copied.place(object.1, body_start..bytes.len())?;
-            (copied.rows, size)
+            copied.place(object.1, body_start..bytes.len()).map(|size| (copied.rows, size))
         }
         WriteContent::Batches { runs, .. } => {
             let mut rows = Vec::<Row>::new();
-            format::for_each_batch(&runs, body, bytes.len(), |log, batch, bytes| {
+            let checked = format::for_each_batch(&runs, body, bytes.len(), |log, batch, bytes| {
                 batch.check_checksum()?;
                 if let LogKey::Partition(partition) = log {
                     rows.push((partition, StoredBatch::new(batch.header(), object.1, time, bytes)));
                 }
                 Ok(())
-            })?;
-            (rows, WriteSize::of_original(bytes.len()))
+            });
+            checked.map(|()| (rows, WriteSize::of_original(bytes.len())))
         }
     };
-    Ok(Content::Rows(Listing { rows, sizes: [(object.1, size)].into() }))
+    Ok(match read {
+        Ok((rows, size)) => Content::Rows(Listing { rows, sizes: [(object.1, size)].into() }),
+        Err(damage) => Content::DamagedBody(damage),
+    })
 }

@@ -58,7 +58,12 @@ impl IndexLoad {
     /// Fills the empty indexes of `logs`.
     pub(super) fn finish(self, logs: &mut Logs, rebuild: &Rebuild) -> Result<(), Damage> {
         for (partition, mut batches) in self.batches {
-            batches.retain(|batch| !rebuild.is_moved(batch));
+            for moved in batches.extract_if(.., |batch| rebuild.is_moved(batch)) {
+                // Its write may be lost instead. Once the damaged parts are back, a load needs this row.
+                if let Some((_, part)) = logs.objects.parts.of_write(moved.write) {
+                    part.is_damaged = true;
+                }
+            }
             batches.sort_by_key(|batch| (batch.base_offset, Reverse(batch.write)));
             batches.dedup_by_key(|batch| batch.base_offset);
             for batch in batches {
