@@ -12,7 +12,7 @@ use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_coordination::wire::standalone::BrokerConfig;
-use kafka_coordination::{Clock as _, ErrorCode};
+use kafka_coordination::{Clock as _, ErrorCode, Timestamp};
 use std::collections::BTreeMap;
 
 /// With these, each check compacts all that is new.
@@ -175,6 +175,20 @@ fn a_few_new_batches_wait_for_more_or_for_segment_ms() {
     assert_eq!(read(&mut host), ["63 a=2", "64 a=3", "65 a=4"]);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(read(&mut host), ["65 a=4"]);
+}
+
+#[test]
+fn the_lag_of_a_write_time_in_the_future_counts_from_when_it_is_first_seen() {
+    let mut host =
+        start(compacting_config(), &[&EAGER[..], &[("min.compaction.lag.ms", "10000")]].concat());
+    let now = host.clock.timestamp();
+    host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
+    host.produce("orders", 0, keyed(BatchHeader::new(now), &["a=1", "a=2"])).unwrap();
+    host.clock.set_timestamp(now);
+    host.advance(10_000);
+    assert_eq!(read(&mut host).len(), 2);
+    host.advance(2 * CHECK_INTERVAL_MS);
+    assert_eq!(read(&mut host), ["1 a=2"]);
 }
 
 #[test]

@@ -126,7 +126,7 @@ impl Broker {
                 cursor.partition += 1;
                 continue;
             }
-            if config.delete && config.retention_ms.is_some() {
+            if compacts || config.delete && config.retention_ms.is_some() {
                 // Unless the lower time is stored, each start would count anew.
                 index.limit_write_times(self.time, |batch| {
                     self.logs.objects.rows_changed(batch.write);
