@@ -86,6 +86,39 @@ fn a_failure_is_reported_once_it_has_lasted_for_half_a_minute() {
 }
 
 #[test]
+fn two_short_failures_with_a_pause_between_them_reach_no_consumer() {
+    let mut host = cold_topic();
+    for _ in 0..2 {
+        let request = fetch("orders", &[(0, 0)]).with_max_wait_ms(500);
+        assert_eq!(fetched(&call(&mut host, request, i64::MAX)), Ok(Vec::new()));
+        host.advance(35_000);
+    }
+}
+
+#[test]
+fn a_failure_is_reported_even_if_each_read_fails_only_after_a_timeout() {
+    const TIMEOUT_MS: i64 = 10_000;
+    let mut host = cold_topic();
+    let client = host.connect();
+    loop {
+        let request = fetch("orders", &[(0, i64::try_from(OBJECTS).unwrap() - 1)]);
+        let pending = host.send(client, FETCH, request.with_max_wait_ms(500));
+        while !host.has_response(client) {
+            assert!(now_ms(&host) < 20 * TIMEOUT_MS, "the failure is not reported");
+            if !host.held.is_empty() {
+                host.advance(TIMEOUT_MS);
+                host.fail_held().unwrap();
+            }
+            host.advance(STEP_MS);
+        }
+        let values = fetched(&host.response(pending));
+        if values != Ok(Vec::new()) {
+            return assert_eq!(values, Err(ErrorCode::KafkaStorageError));
+        }
+    }
+}
+
+#[test]
 fn a_missing_object_is_reported_at_once_and_is_seldom_read_again() {
     let mut host = cold_topic();
     host.release();

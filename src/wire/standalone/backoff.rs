@@ -62,15 +62,22 @@ impl Backoffs {
         self.get(position, now).map_or(usize::MAX, |it| it.objects)
     }
 
-    /// The batch at `position` could not be read. It `is_damaged`, or else the storage has failed.
+    /// The batch at `position` could not be read, by a read that began at `read_start`. It `is_damaged`, or
+    /// else the storage has failed.
     pub(super) fn failed(
         &mut self,
         position: FetchPosition,
         is_damaged: bool,
+        read_start: Monotonic,
         now: Monotonic,
     ) -> Backoff {
         let earlier = self.get(position, now).filter(|it| it.pause_ms > 0);
         let mut backoff = earlier.unwrap_or_else(|| Backoff::new(1, now));
+        // The storage may have worked while no fetch read it. The time of the read itself is no such pause,
+        // or reads that time out would never be reported.
+        if read_start.millis_since(backoff.retry_at) > MAX_PAUSE_MS {
+            backoff.first_failure = now;
+        }
         backoff.pause_ms = (2 * backoff.pause_ms).clamp(FIRST_PAUSE_MS, MAX_PAUSE_MS);
         backoff.retry_at = now.saturating_add(backoff.pause_ms);
         backoff.is_reported =

@@ -37,6 +37,8 @@ pub(super) struct Fetch {
     batches: Vec<StoredBatch>,
     /// `Some` while they are being read.
     pub(super) reads: Option<Reads>,
+    /// When the last reads began.
+    read_start: Monotonic,
     /// Whether a partition may have changed since the pass began.
     pub(super) is_woken: bool,
     /// When the first backoff of the partitions in this pass ends.
@@ -81,6 +83,7 @@ impl Broker {
             granted: Vec::new(),
             batches: Vec::new(),
             reads: None,
+            read_start: self.now,
             is_woken: false,
             retry_at: None,
             refusal,
@@ -140,6 +143,7 @@ impl Broker {
                     return false;
                 }
                 fetch.batches = self.granted_batches(&mut fetch.granted);
+                fetch.read_start = self.now;
                 fetch.reads =
                     Some(self.start_reads(Reader::Connection(connection.id), &fetch.batches));
             } else if fetch.exchange.is_ready(self.now) {
@@ -189,7 +193,8 @@ impl Broker {
                 backoffs.succeeded(start, end_offset, self.now);
             }
             let backoff = unreadable.map(|batch| {
-                backoffs.failed((start.0, end_offset), !reads.has_failed(&batch), self.now)
+                let is_damaged = !reads.has_failed(&batch);
+                backoffs.failed((start.0, end_offset), is_damaged, fetch.read_start, self.now)
             });
             if let Some(backoff) = backoff.filter(|_| runs.is_empty()) {
                 fetch.back_off(&call, log, backoff);
