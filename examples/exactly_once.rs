@@ -164,6 +164,9 @@ fn take_change(bytes: &mut Bytes) -> Result<Option<(Bytes, Bytes)>, Damaged> {
 }
 
 /// The same for a file of 0.1.3, in which the name and the bytes each follow their length.
+///
+/// Those lengths have no checksum. So a damaged one near the last object can look like a torn write, and a
+/// torn write whose records contain `KCDL` is refused as damaged.
 fn take_old_change(bytes: &mut Bytes) -> Result<Option<(Bytes, Bytes)>, Damaged> {
     let mut rest = bytes.clone();
     let mut field = || {

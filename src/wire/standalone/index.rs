@@ -292,6 +292,9 @@ impl BatchIndex {
 
     /// Lowers the write times that are in the future to `now`, and passes their batches to `changed`. A clock
     /// that was wrong would otherwise keep these batches, and all later ones. O(1) if there is none, and else O(n).
+    ///
+    /// The timestamps stay, since searches go by them. So a marker or a batch with `LogAppendTime` keeps the
+    /// time of that clock: a row does not say who has set its timestamp.
     pub(super) fn limit_write_times(
         &mut self,
         now: Timestamp,

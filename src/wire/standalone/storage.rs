@@ -65,6 +65,12 @@ pub enum StorageRequest {
     },
     /// List objects, with all pages. The response is `Names`. Only a load does this. The response may
     /// leave out an object that is created or deleted while the list runs.
+    ///
+    /// Very slow lists could hide a running broker from a load, which would then start without that broker's
+    /// later records. Both lists of the checkpoints after the replay would have to last while that broker
+    /// replaces all its checkpoints, the list of the journal would have to lack each later write, and the
+    /// loaded checkpoint, if there is one, would have to be listed still. A list that is a snapshot, or a
+    /// scan in the order of the names, rules that out.
     #[non_exhaustive]
     List {
         /// How the names begin: a folder and a slash.
