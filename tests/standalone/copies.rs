@@ -1,6 +1,8 @@
 //! The copies that move live batches out of writes which are mostly dead.
 
 use crate::client::{FETCH, PRODUCE, batch, fetch, fetched, produce, produced};
+use crate::compaction::{EAGER, compacting_config};
+use crate::growth::read_cost;
 use crate::host::{Host, Store, config, execute};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::Bytes;
@@ -282,4 +284,114 @@ fn a_moved_batch_keeps_the_time_of_its_first_write() {
     assert_eq!(host.log_range("kept", 0), 0..40);
     host.advance(CHECK_INTERVAL_MS);
     assert_eq!(host.log_range("kept", 0), 40..40);
+}
+
+#[test]
+fn writes_that_die_during_a_pass_wait_for_the_next_so_that_compaction_gets_its_turn() {
+    let mut host = Host::new(compacting_config());
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    host.add_topic("table", 1, &EAGER);
+    for value in ["old", "new"] {
+        host.produce("table", 0, batch(&[value])).unwrap();
+    }
+    host.holds = is_get;
+    for offset in 0..RECORDS {
+        write_mixed(&mut host, offset..offset + 1);
+        host.remove_records("busy", 0, (offset + 1).try_into().unwrap());
+        if offset == 0 {
+            host.advance(CHECK_INTERVAL_MS);
+        } else if !host.held.is_empty() {
+            // So each copy finds that a further write is almost dead.
+            host.release_one(0);
+        }
+    }
+    assert_eq!(host.broker.stats().indexed_batches, 2 * RECORDS + 1);
+    host.release();
+    host.advance(REST_MS);
+    assert_eq!(host.fetch("table", 0, 0).unwrap(), ["new"]);
+    assert_eq!(objects_with(&host.store, "expired"), [""; 0]);
+}
+
+#[test]
+fn missing_writes_do_not_hold_up_the_copy_of_another() {
+    let mut host = with_dead_writes(quick_config());
+    for value in kept(0..RECORDS - 1) {
+        let [name] = objects_with(&host.store, &value).try_into().unwrap();
+        host.store.remove(&name);
+    }
+    let before = objects_with(&host.store, "kept 039");
+    host.advance(CHECK_INTERVAL_MS);
+    assert_ne!(objects_with(&host.store, "kept 039"), before);
+}
+
+#[test]
+fn a_failure_of_the_storage_ends_the_pass() {
+    let mut host = with_dead_writes(quick_config());
+    host.holds = is_get;
+    host.advance(CHECK_INTERVAL_MS);
+    assert!(!host.held.is_empty());
+    host.fail_held().unwrap();
+    assert!(host.held.is_empty());
+    host.release();
+    host.advance(10 * REST_MS);
+    assert_eq!(objects_with(&host.store, "expired"), [""; 0]);
+}
+
+#[test]
+fn the_dead_bytes_between_batches_count_towards_what_a_copy_reads_at_a_time() {
+    let mut config = quick_config();
+    config.write_bytes_max = 12_000;
+    let mut host = Host::new(config);
+    host.add_topic("kept", 3, &[]);
+    let [small, large] = [1, 3_000].map(|bytes| batch(&[&"v".repeat(bytes)]));
+    for _ in 0..RECORDS {
+        let batches = (0..).zip([&small, &large, &small]);
+        host.request(PRODUCE, produce_all(batches.map(|(index, it)| ("kept", index, it.clone()))));
+    }
+    host.remove_records("kept", 1, RECORDS.try_into().unwrap());
+    host.holds = is_get;
+    host.requests.clear();
+    host.advance(CHECK_INTERVAL_MS);
+    let (_, bytes) = read_cost(&host, &host.store);
+    assert!((large.len()..=12_000).contains(&bytes), "{bytes}");
+    host.release();
+    host.advance(REST_MS);
+    assert_eq!(objects_with(&host.store, "vvvvvvvv"), [""; 0]);
+}
+
+/// Repeats the only row of a copy, and its batch, under a valid checksum.
+fn with_row_twice(copy: &[u8]) -> Bytes {
+    let length = u32::from_be_bytes(copy[10..14].try_into().unwrap());
+    let (header, body) = copy[14..].split_at(length as usize);
+    let after_numbers = |start: usize, count: usize| {
+        (start..header.len()).filter(|at| header[*at] < 0x80).nth(count - 1).unwrap() + 1
+    };
+    let rows = after_numbers(0, 5);
+    assert_eq!(header[rows - 1..=rows], [2, 2], "it is a copy with one row");
+    let times = after_numbers(rows + 18, 7);
+    let ranges = after_numbers(times, 1);
+    // A row and its time are stored as differences from those before.
+    let (row, time, rest) = (&header[rows + 1..times], &header[times..ranges], &header[ranges..]);
+    let header = [&header[..rows], &[3], row, &[0; 8], time, &[0], rest].concat();
+    let checked = [&u32::try_from(header.len()).unwrap().to_be_bytes()[..], &header].concat();
+    [&copy[..6], &crc32c::crc32c(&checked).to_be_bytes(), &checked, body, body].concat().into()
+}
+
+#[test]
+fn a_load_refuses_a_copy_that_has_a_batch_twice() {
+    let mut host = Host::new(quick_config());
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 1, &[]);
+    let large = batch(&[&"expired".repeat(300)]);
+    host.request(PRODUCE, produce_all([("busy", 0, large), ("kept", 0, batch(&["kept 000"]))]));
+    host.remove_topic("busy");
+    let has_copy = |store: &Store| objects_with(store, "kept 000").len() == 2;
+    let mut store = stores_during(&mut host, CHECK_INTERVAL_MS).into_iter().find(has_copy).unwrap();
+    let [_, copy] = objects_with(&store, "kept 000").try_into().unwrap();
+    store.insert(copy.clone(), with_row_twice(&store[&copy]));
+    let Err(BrokerError::Damaged { name, reason, .. }) = Host::open(quick_config(), store) else {
+        panic!("the load does not find the damage")
+    };
+    assert_eq!((name, reason.as_str()), (copy, "it has an offset twice"));
 }

@@ -100,6 +100,7 @@ pub struct BrokerConfig {
     /// How many writes may be in flight: 1 by default, and at most 16.
     pub writes_in_flight_max: usize,
     /// The least time between the starts of two writes, unless the second is full. 0 by default.
+    /// A [copy](super#copies) does not wait for it.
     pub write_interval_ms: i64,
     /// After how many writes a checkpoint is taken, or after 64 MiB of them, but not before they have three
     /// times the size of the last checkpoint, unless they are [thousands](super#objects). 200 by default.

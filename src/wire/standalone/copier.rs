@@ -1,10 +1,12 @@
 //! The copies in the background, which move live batches out of writes that are mostly dead, merge small
 //! copies, and compact partitions.
 //!
-//! Each check of retention begins a pass, which goes on for as long as a write is
-//! [worth a copy](super::live_writes) or a partition is due for [compaction](super::compaction). One job and
-//! one [copy](super::copy) are under way at a time. Only copies replace rows, so a row that a job has chosen
-//! is either unchanged or deleted when its copy is committed.
+//! A pass follows each check of retention. It takes the writes that are [worth a copy](super::live_writes),
+//! and then the partitions that are due for [compaction](super::compaction). Later writes and partitions wait
+//! for the next pass, since steady traffic could otherwise keep one kind of job from ever having its turn.
+//!
+//! One job and one [copy](super::copy) are under way at a time. Only copies replace rows, so a row that a job
+//! has chosen is either unchanged or deleted when its copy is committed.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -29,8 +31,10 @@ const RETRY_INTERVAL_MS: i64 = 600_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Copier {
-    /// `Some` during a pass, which first waits for the start offsets before this position.
-    pass: Option<Position>,
+    /// `Some` during a pass: the first write that was not committed when it began.
+    pass: Option<u64>,
+    /// `Some` if a further pass is due, which waits for the start offsets before this position.
+    next_pass: Option<Position>,
     job: Option<Job>,
     /// The reads of the job.
     pub(super) reads: Option<Reads>,
@@ -50,7 +54,7 @@ pub(super) struct Copier {
 impl Copier {
     /// Notes the end of a check of retention, whose last start offset is before `position`.
     pub(super) fn begin_pass(&mut self, position: Position) {
-        self.pass.get_or_insert(position);
+        self.next_pass.get_or_insert(position);
     }
 
     /// Whether batches are read, and wait only for their turn at the codec.
@@ -121,8 +125,11 @@ impl Broker {
                 return job;
             }
         }
-        self.copier.pass.filter(|position| self.journal.is_committed(*position))?;
-        self.copier.next_rounds.append(&mut self.copier.due);
+        if self.copier.pass.is_none() {
+            self.copier.next_pass.take_if(|position| self.journal.is_committed(*position))?;
+            self.copier.pass = Some(self.logs.next_write);
+            self.copier.next_rounds.append(&mut self.copier.due);
+        }
         let job = self.next_move().map(Job::Move).or_else(|| self.next_round());
         if job.is_none() {
             self.copier.pass = None;
@@ -173,7 +180,7 @@ impl Broker {
     }
 
     fn next_move(&self) -> Option<Move> {
-        let sources = self.logs.objects.writes.next_sources();
+        let sources = self.logs.objects.writes.next_sources(self.copier.pass?);
         let rows = sources.into_iter().flat_map(|write| self.logs.rows_of(write));
         let unread: VecDeque<_> = self.within_step(rows, |(_, batch)| batch.size).collect();
         (!unread.is_empty()).then_some(Move { unread, read: Vec::new() })
@@ -249,7 +256,7 @@ impl Broker {
                     Some(Err(_)) => {
                         self.logs.objects.writes.set_aside(row.1.write);
                         self.copier.schedule_retry(self.now);
-                        has_failed = true;
+                        has_failed |= reads.has_failed(&row.1);
                     }
                 }
             }

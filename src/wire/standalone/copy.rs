@@ -169,6 +169,8 @@ impl Logs {
             batches.iter().all(|it| it.offset_count > 0 && it.end_offset() <= log.end_offset());
         ensure(is_valid, "it has offsets that its log lacks")?;
         for replaced in index.replace(&batches)? {
+            // This copy would count as dead, and be deleted with its live batches.
+            ensure(replaced.write != self.next_write, "it has an offset twice")?;
             self.objects.remove_batch(&replaced, self.next_write);
         }
         for batch in batches {

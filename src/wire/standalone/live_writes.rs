@@ -184,7 +184,9 @@ impl LiveWrites {
     }
 
     /// The writes for the next copy, oldest first. Only a single one may cost more than a step.
-    pub(super) fn next_sources(&self) -> Vec<u64> {
+    ///
+    /// Those from `end` on are only merged: a write of mostly coordinators' batches is almost dead at once.
+    pub(super) fn next_sources(&self, end: u64) -> Vec<u64> {
         // Batches that outlive their neighbours only briefly are not worth a copy while the store is small
         // enough. The rest of three times the live bytes is left for the index and the checkpoints.
         let is_wasteful = self.stored_bytes * 2 > self.live_bytes * 5;
@@ -192,10 +194,10 @@ impl LiveWrites {
             (0..=self.step_bytes.ilog(MERGED_COPIES)).map(|tier| Reason::SmallCopy { tier });
         let mut reasons = [Reason::AlmostDead, Reason::MostlyDead].into_iter().chain(tiers);
         let is_due = |reason: &Reason| match reason {
-            Reason::AlmostDead => self.with_reason(*reason).next().is_some(),
-            Reason::MostlyDead => is_wasteful && self.with_reason(*reason).next().is_some(),
+            Reason::AlmostDead => self.with_reason(*reason, end).next().is_some(),
+            Reason::MostlyDead => is_wasteful && self.with_reason(*reason, end).next().is_some(),
             Reason::SmallCopy { .. } => {
-                (1..).zip(self.with_reason(*reason)).any(|(count, _)| count == MERGED_COPIES)
+                (1..).zip(self.with_reason(*reason, end)).any(|(count, _)| count == MERGED_COPIES)
             }
         };
         let mut bytes = 0;
@@ -205,12 +207,13 @@ impl LiveWrites {
             is_first || bytes <= self.step_bytes
         };
         let Some(reason) = reasons.find(is_due) else { return Vec::new() };
-        let sources: Vec<_> = self.with_reason(reason).take_while(fits).collect();
+        let sources: Vec<_> = self.with_reason(reason, end).take_while(fits).collect();
         debug!(?reason, writes = sources.len(), "a copy begins");
         sources
     }
 
-    fn with_reason(&self, reason: Reason) -> impl Iterator<Item = u64> {
-        self.candidates.range((reason, 0)..=(reason, u64::MAX)).map(|(_, number)| *number)
+    fn with_reason(&self, reason: Reason, end: u64) -> impl Iterator<Item = u64> {
+        let end = if matches!(reason, Reason::SmallCopy { .. }) { u64::MAX } else { end };
+        self.candidates.range((reason, 0)..(reason, end)).map(|(_, number)| *number)
     }
 }

@@ -174,8 +174,19 @@
 //! | if it is one of 16 small copies of a similar size | a slow topic is read with few requests |
 //!
 //! A copy is a write of the journal, so it counts only once it is committed, and that of a fenced broker is
-//! never read. It has at most 4 MiB or one batch, and no other write waits for more than one copy. A batch
-//! that cannot be read stays where it is, and is tried again after ten minutes.
+//! never read. It has at most 4 MiB or one larger batch. That of compaction can grow by up to 128 MiB when its
+//! batches are compressed anew. No other write waits for more than one copy, and a copy does not wait for
+//! [`write_interval_ms`](BrokerConfig::write_interval_ms). A batch that cannot be read stays where it is, and
+//! is tried again after ten minutes.
+//!
+//! These rules have limits:
+//!
+//! - Only copies are merged. A slow topic takes a read for each write that the first two rules leave alone,
+//!   such as one that has no other batches.
+//! - The coordinators' batches count as dead. Where they fill most of each write, the records beside them
+//!   are copied even if none expires, so copies can add more than a tenth to the bytes written.
+//! - 0.1.3 stored no sizes, so a write in its index counts only up to its last batch there. It can seem
+//!   mostly live, and then keeps its dead bytes.
 //!
 //! # Compaction
 //!

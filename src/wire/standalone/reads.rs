@@ -10,6 +10,7 @@ use super::backoff::Backoffs;
 use super::connection::Connection;
 use super::format::{Damage, Kind, Object, ensure};
 use super::index::StoredBatch;
+use super::live_writes::step_bytes;
 use super::requests::Request;
 use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, ConnectionId};
@@ -195,7 +196,12 @@ fn check(bytes: Option<&[u8]>, expected: &StoredBatch) -> Result<(), Damage> {
 impl Broker {
     /// Starts to read some of `batches`, and certainly the first.
     pub(super) fn start_reads(&mut self, reader: Reader, batches: &[StoredBatch]) -> Reads {
-        let reads = Reads::plan(batches, self.response_memory_share());
+        let mut max_bytes = self.response_memory_share();
+        if reader == Reader::Copier {
+            // Its buffers no longer count as responses once they are read, though it may keep them for long.
+            max_bytes = max_bytes.min(step_bytes(&self.config).try_into().unwrap_or(usize::MAX));
+        }
+        let reads = Reads::plan(batches, max_bytes);
         let mut waiting = VecDeque::with_capacity(reads.spans.len());
         for (index, Span { write, range, .. }) in reads.spans.iter().enumerate() {
             let read =
