@@ -7,7 +7,8 @@
 //! object:     "KCDL", version: uint16, CRC-32C of the next two: uint32, length: uint32,
 //!             header, body
 //! header:     kind: int8, number, and one of:
-//! write:      epoch, first write that was not stored, 0, [log, base offset, batches], [change]; time
+//! write:      epoch, first write that was not stored, 0, [log, base offset, batches],
+//!             [change]; time
 //! fence:      epoch, its own number, 1, cluster id, nonce: 16 bytes; time
 //! copy:       epoch, first write that was not stored, 2, rows, times, [range], time
 //! index:      rows; details
@@ -24,7 +25,8 @@
 //! details:    times, [gap to a write of the rows, its size, is a copy: int8]
 //! range:      topic id, partition, start, end, first dirty offset,
 //!             [entry of Kafka's transaction index, for each abort marker that it keeps there]
-//! cleaned:    topic id, partition, first dirty offset, [end of a range, its last compaction's write]
+//! cleaned:    topic id, partition, first dirty offset,
+//!             [end of a range, its last compaction's write]
 //! ```
 //!
 //! Only a write and a copy have a body: their record batches, as Kafka stores them. The header has what
