@@ -232,9 +232,8 @@ impl TestBroker {
     /// A step that is longer than a group's session timeout removes its live members too, which then
     /// join again. After a step of over five seconds, the broker's log warns of a late poll.
     ///
-    /// The clocks of the clients do not move, so the records that they send afterwards look old, and
-    /// retention may delete them at once. To avoid that, give the topic the config
-    /// `message.timestamp.type=LogAppendTime`.
+    /// The clocks of the clients do not move, so the records that they send afterwards have old
+    /// timestamps. Retention still keeps each for `retention.ms` after its write.
     pub fn advance_clock(&self, duration: Duration) {
         self.server.call(|host| host.advance_clock(duration));
     }

@@ -207,19 +207,17 @@ fn a_moved_clock_aborts_a_transaction() -> Result {
 }
 
 #[test]
-fn a_moved_clock_expires_new_records_too_unless_the_broker_sets_their_times() -> Result {
-    for (timestamps, kept) in [("CreateTime", &[][..]), ("LogAppendTime", &["new"])] {
-        let broker = TestBroker::start();
-        let configs = [("retention.ms", "3600000"), ("message.timestamp.type", timestamps)];
-        broker.create_topic_with_configs(TOPIC, 1, &configs);
-        let application = Application::new(&broker.bootstrap_servers());
-        application.write(&["old"])?;
-        broker.advance_clock(2 * HOUR);
-        assert_eq!(application.read_all()?, [""; 0]);
-        application.write(&["new"])?;
-        broker.advance_clock(Duration::from_secs(1));
-        assert_eq!(application.read_all()?, kept);
-    }
+fn a_moved_clock_expires_only_the_records_that_were_written_before() -> Result {
+    let broker = TestBroker::start();
+    broker.create_topic_with_configs(TOPIC, 1, &[("retention.ms", "3600000")]);
+    let application = Application::new(&broker.bootstrap_servers());
+    application.write(&["old"])?;
+    broker.advance_clock(2 * HOUR);
+    assert_eq!(application.read_all()?, [""; 0]);
+    // Its timestamp is two hours behind the broker's clock, but retention counts from its write too.
+    application.write(&["new"])?;
+    broker.advance_clock(Duration::from_secs(1));
+    assert_eq!(application.read_all()?, ["new"]);
     Ok(())
 }
 
