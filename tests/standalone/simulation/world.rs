@@ -225,6 +225,7 @@ impl<'a> World<'a> {
         self.reached.extend(task.map(String::from));
         let one_in = match request {
             _ if matches!(task, Some("merge" | "rebuild")) => 3,
+            _ if task == Some("move") => 4,
             _ if task.is_some() => 12,
             // These are rare, and decide what a later load reads.
             StorageRequest::Create { .. } if !is_ready => 6,
