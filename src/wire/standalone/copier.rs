@@ -125,11 +125,20 @@ impl Broker {
                 return job;
             }
         }
-        if self.copier.pass.is_none() {
-            self.copier.next_pass.take_if(|position| self.journal.is_committed(*position))?;
-            self.copier.pass = Some(self.logs.next_write);
-            self.copier.next_rounds.append(&mut self.copier.due);
+        if self.copier.pass.is_some()
+            && let Some(job) = self.continue_pass()
+        {
+            return Some(job);
         }
+        // A pass that has waited for the last one begins at once, since no deadline announces it.
+        self.copier.next_pass.take_if(|position| self.journal.is_committed(*position))?;
+        self.copier.pass = Some(self.logs.next_write);
+        self.copier.next_rounds.append(&mut self.copier.due);
+        self.continue_pass()
+    }
+
+    /// Ends the pass if it has no further job.
+    fn continue_pass(&mut self) -> Option<Job> {
         let job = self.next_move().map(Job::Move).or_else(|| self.next_round());
         if job.is_none() {
             self.copier.pass = None;
