@@ -1,6 +1,6 @@
 //! The periodic search for a successor's fence, which a broker without writes would never meet.
 
-use super::format::{self, Kind, Object, Opened, WriteHeader};
+use super::format::{Kind, Object, WriteHeader};
 use super::storage::{Purpose, StorageRequest, StorageResponse};
 use super::{Broker, BrokerError};
 use crate::events::warn;
@@ -57,11 +57,6 @@ impl Broker {
 
 /// The object may also be the broker's own write. If it is damaged, the broker's write of that name decides.
 fn is_of_successor(write: Object, bytes: &[u8], epoch: i32) -> bool {
-    match format::open(write, bytes) {
-        Ok(Opened::Version1(_)) => false,
-        Ok(Opened::Version2 { mut header, .. }) => {
-            WriteHeader::decode(&mut header).is_ok_and(|it| it.epoch > epoch)
-        }
-        Err(damage) => damage.is_newer,
-    }
+    WriteHeader::open(write, bytes)
+        .map_or_else(|damage| damage.is_newer, |header| header.is_some_and(|it| it.epoch > epoch))
 }

@@ -511,6 +511,12 @@ impl WriteHeader {
         seal(Object(Kind::Write, number), out, spare_bytes)
     }
 
+    /// The header of an object. `None` if it has the format version 1.
+    pub(super) fn open(object: Object, bytes: &[u8]) -> Result<Option<Self>, Damage> {
+        let Opened::Version2 { mut header, .. } = open(object, bytes)? else { return Ok(None) };
+        Self::decode(&mut header).map(Some)
+    }
+
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Damage> {
         let run = |reader: &mut Reader<'_>| {
             let log = LogKey::decode(reader)?;

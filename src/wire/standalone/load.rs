@@ -265,7 +265,9 @@ impl Broker {
                 load.largest_write = load.largest_write.max(bytes.len());
                 if number == self.logs.next_write {
                     self.replay(&bytes).map_err(|damage| damage.of(&write))?;
-                } else if first_unstored(write, &bytes).map_err(|it| it.of(&write))?
+                } else if WriteHeader::open(write, &bytes)
+                    .map_err(|it| it.of(&write))?
+                    .map_or(number, |it| it.first_unstored)
                     > self.logs.next_write
                 {
                     load.begin_reads(Step::ReadUnlisted, [self.logs.next_write]);
@@ -535,11 +537,4 @@ impl Broker {
 fn is_complete(loaded: u64, checkpoints: &[u64]) -> bool {
     let has_loaded = loaded == 0 || checkpoints.contains(&loaded);
     has_loaded && checkpoints.iter().filter(|it| **it > loaded).count() < 2
-}
-
-fn first_unstored(object: Object, bytes: &[u8]) -> Result<u64, Damage> {
-    match format::open(object, bytes)? {
-        Opened::Version1(_) => Ok(object.1),
-        Opened::Version2 { mut header, .. } => Ok(WriteHeader::decode(&mut header)?.first_unstored),
-    }
 }
