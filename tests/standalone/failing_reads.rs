@@ -1,8 +1,13 @@
 //! Reads that fail: how often they are repeated, and what consumers see of them.
 
-use crate::client::{FETCH, batch, committed_records, error, fetch, fetched};
+use crate::client::{
+    FETCH, LIST_OFFSETS, batch, committed_records, error, fetch, fetched, list_offsets,
+};
 use crate::host::{Host, config};
-use kafka_coordination::wire::kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_coordination::wire::kafka_protocol::messages::{
+    FetchRequest, FetchResponse, RequestKind,
+};
+use kafka_coordination::wire::kafka_protocol::protocol::Request;
 use kafka_coordination::wire::standalone::StorageRequest;
 use kafka_coordination::{Clock as _, ErrorCode};
 
@@ -32,10 +37,19 @@ fn now_ms(host: &Host) -> i64 {
     host.clock.monotonic().as_millis()
 }
 
-/// All reads that are held before `failure_end_ms` fail. It takes at least one step.
 fn call(host: &mut Host, request: FetchRequest, failure_end_ms: i64) -> FetchResponse {
+    call_with(host, FETCH, request, failure_end_ms)
+}
+
+/// All reads that are held before `failure_end_ms` fail. It takes at least one step.
+fn call_with<R: Request + Into<RequestKind>>(
+    host: &mut Host,
+    version: i16,
+    request: R,
+    failure_end_ms: i64,
+) -> R::Response {
     let client = host.connect();
-    let pending = host.send(client, FETCH, request);
+    let pending = host.send(client, version, request);
     loop {
         if now_ms(host) < failure_end_ms {
             host.fail_held().unwrap();
@@ -157,4 +171,36 @@ fn a_failing_partition_holds_up_no_other_and_stays_in_its_session() {
     let response = call(&mut host, next(2, &[(1, 1)]), 0);
     assert_eq!(fetched(&response).unwrap(), ["0"]);
     assert!(now_ms(&host) < 1_000);
+}
+
+/// The error and the offset of a lookup by time. All reads that are held before `failure_end_ms` fail.
+fn look_up(host: &mut Host, failure_end_ms: i64) -> (ErrorCode, i64) {
+    let response = call_with(host, LIST_OFFSETS, list_offsets("orders", 0, 0), failure_end_ms);
+    let found = &response.topics[0].partitions[0];
+    (error(found.error_code), found.offset)
+}
+
+#[test]
+fn a_lookup_by_time_outlasts_a_short_failure_with_few_reads() {
+    let mut host = cold_topic();
+    assert_eq!(look_up(&mut host, 5_000), (ErrorCode::None, 0));
+    assert!(now_ms(&host) < 10_000);
+    assert!(read_count(&host) < 30, "{}", read_count(&host));
+    assert_eq!(host.broker.stats().response_bytes, 0);
+}
+
+#[test]
+fn a_lookup_by_time_reports_a_long_failure_and_its_repeats_read_nothing() {
+    let mut host = cold_topic();
+    assert_eq!(look_up(&mut host, i64::MAX).0, ErrorCode::KafkaStorageError);
+    assert!((30_000..40_000).contains(&now_ms(&host)));
+    host.requests.clear();
+    assert_eq!(look_up(&mut host, i64::MAX).0, ErrorCode::KafkaStorageError);
+    assert_eq!(read_count(&host), 0);
+    host.advance(5_000);
+    assert_eq!(look_up(&mut host, 0), (ErrorCode::None, 0));
+    // The next failure counts anew.
+    host.holds = is_read;
+    let failure_end_ms = now_ms(&host) + 1_000;
+    assert_eq!(look_up(&mut host, failure_end_ms), (ErrorCode::None, 0));
 }

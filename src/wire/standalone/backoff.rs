@@ -1,4 +1,4 @@
-//! The backoff of fetches whose reads fail.
+//! The backoff of fetches and lookups by time whose reads fail.
 //!
 //! A consumer repeats a fetch at once. Without a backoff, each would send hundreds of reads to a storage that
 //! is overloaded already.
@@ -16,7 +16,7 @@ const UNREPORTED_MS: i64 = 30_000;
 /// After how long without a read a backoff is forgotten.
 const IDLE_MS: i64 = 60_000;
 
-/// A partition and a fetch offset. Consumers at other offsets need other objects.
+/// A partition, and a fetch offset or the batch that a lookup needs. Consumers at other offsets need other objects.
 pub(super) type FetchPosition = (TopicIdPartition, i64);
 
 #[derive(Clone, Copy, Debug)]

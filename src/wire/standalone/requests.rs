@@ -90,7 +90,7 @@ impl Request {
 
     /// Whether it is a fetch that waits for records to arrive.
     pub(super) fn is_waiting_fetch(&self) -> bool {
-        self.deadline().is_some()
+        matches!(&self.state, State::Fetch(fetch) if fetch.deadline().is_some())
     }
 
     pub(super) fn reads(&mut self) -> Option<&mut Reads> {
@@ -102,7 +102,11 @@ impl Request {
     }
 
     pub(super) fn deadline(&self) -> Option<Monotonic> {
-        if let State::Fetch(fetch) = &self.state { fetch.deadline() } else { None }
+        match &self.state {
+            State::Fetch(fetch) => fetch.deadline(),
+            State::ListOffsets(searches) => searches.retry_at,
+            _ => None,
+        }
     }
 
     /// Since when the request waits for the host's response.

@@ -8,7 +8,6 @@ use kafka_protocol::messages::ListOffsetsResponse;
 use super::Broker;
 use super::codec::MeteredCodec;
 use super::connection::Connection;
-use super::format::{Damage, Object};
 use super::index::{StoredBatch, UNKNOWN_TIME};
 use super::logs::Partition;
 use super::reads::{MAX_SPANS, Reader, Reads};
@@ -16,7 +15,8 @@ use crate::broker::{LogError, RecordCodec as _, RecordSummary};
 use crate::codec::{Compression, RecordBatch};
 use crate::error_code::ErrorCode;
 use crate::leader_epoch::OffsetAndEpoch;
-use crate::time::Timestamp;
+use crate::time::{Monotonic, Timestamp};
+use crate::topic::TopicIdPartition;
 use crate::wire::dispatch::{Call, CallId, Exchange, ListOffsetsCall, RecordSearch};
 
 type Found = (Timestamp, OffsetAndEpoch);
@@ -27,6 +27,10 @@ pub(super) struct Searches {
     /// The calls that have no reply. Only the first ones are read for.
     calls: VecDeque<(CallId, ListOffsetsCall)>,
     pub(super) reads: Option<Reads>,
+    /// When the last reads began.
+    read_start: Monotonic,
+    /// When the first backoff of the calls ends, if the request waits for nothing else.
+    pub(super) retry_at: Option<Monotonic>,
 }
 
 impl Searches {
@@ -37,7 +41,13 @@ impl Searches {
                 _ => None,
             });
         let calls = calls.collect();
-        Box::new(Self { exchange, calls, reads: None })
+        Box::new(Self {
+            exchange,
+            calls,
+            reads: None,
+            read_start: Monotonic::default(),
+            retry_at: None,
+        })
     }
 }
 
@@ -56,27 +66,59 @@ impl Broker {
         if searches.reads.as_ref().is_some_and(|it| !it.is_finished()) {
             return false;
         }
-        let reads = searches.reads.take();
+        // An unlisted batch fails without a read, so nothing would wake a request that waits for it.
+        let reads = searches.reads.take().unwrap_or_default();
+        searches.retry_at = None;
         // A search of batches with unknown times reads ahead, since it may need each of them.
         let read_ahead = MAX_SPANS / searches.calls.len().clamp(1, MAX_SPANS);
         let mut waiting = Vec::new();
         let mut batches = Vec::new();
+        let mut retry_at = None;
         while waiting.len() < MAX_SPANS
             && !self.codec.is_exhausted()
             && let Some((id, call)) = searches.calls.pop_front()
         {
-            let unreadable = |it| self.limits.unreadable(it, self.now);
-            let partition = self.logs.topics.get(call.topic_id(), call.partition().partition);
-            match partition.and_then(|it| {
-                Ok((search(it, call.search(), reads.as_ref(), &mut self.codec, unreadable)?, it))
-            }) {
+            let partition = TopicIdPartition::new(call.topic_id(), call.partition().partition);
+            let backoffs = &mut self.read_queue.backoffs;
+            let bytes_of = |batch: &StoredBatch| {
+                let read = reads.bytes(batch, |it| self.limits.unreadable(it, self.now))?;
+                let position = (partition, batch.base_offset);
+                if read.is_ok() {
+                    backoffs.succeeded(position, batch.end_offset(), self.now);
+                } else {
+                    backoffs.failed(
+                        position,
+                        !reads.has_failed(batch),
+                        searches.read_start,
+                        self.now,
+                    );
+                }
+                read.ok()
+            };
+            let found = self.logs.topics.get(partition.topic_id, partition.partition);
+            match found
+                .and_then(|it| Ok((search(it, call.search(), bytes_of, &mut self.codec)?, it)))
+            {
                 Ok((Progress::Done(found), it)) => {
                     searches.exchange.complete(id, call.finish(&it.log, found));
                 }
                 Ok((Progress::Needs(batch), it)) => {
-                    let later = it.index.batches_from(batch.end_offset()).take(read_ahead - 1);
-                    batches.push(batch);
-                    batches.extend(later.take_while(|it| it.max_timestamp == UNKNOWN_TIME));
+                    let position = (partition, batch.base_offset);
+                    match backoffs.pause(position, self.now) {
+                        Some(backoff) if backoff.is_reported => {
+                            searches.exchange.complete(id, ErrorCode::KafkaStorageError.into());
+                            continue;
+                        }
+                        Some(backoff) => {
+                            retry_at = retry_at.into_iter().chain([backoff.retry_at]).min();
+                        }
+                        None => {
+                            let count = read_ahead.min(backoffs.objects_max(position, self.now));
+                            let later = it.index.batches_from(batch.end_offset()).take(count - 1);
+                            batches.push(batch);
+                            batches.extend(later.take_while(|it| it.max_timestamp == UNKNOWN_TIME));
+                        }
+                    }
                     waiting.push((id, call));
                 }
                 Err(code) => searches.exchange.complete(id, code.into()),
@@ -86,12 +128,15 @@ impl Broker {
             searches.calls.push_front(call);
         }
         if self.codec.is_exhausted() && !searches.calls.is_empty() {
-            searches.reads = reads;
+            searches.reads = Some(reads);
             self.connections.wait_for_turn(connection);
             return false;
         }
         self.release_reads(connection);
-        if !batches.is_empty() && self.await_response_memory(connection) {
+        if batches.is_empty() {
+            searches.retry_at = retry_at;
+        } else if self.await_response_memory(connection) {
+            searches.read_start = self.now;
             searches.reads = Some(self.start_reads(Reader::Connection(connection.id), &batches));
         }
         searches.calls.is_empty()
@@ -99,22 +144,18 @@ impl Broker {
 }
 
 /// Searches the batches that were read, and notes their times in the index.
-fn search(
+fn search<'a>(
     partition: &mut Partition,
     search: Option<RecordSearch>,
-    reads: Option<&Reads>,
+    mut bytes_of: impl FnMut(&StoredBatch) -> Option<&'a [u8]>,
     codec: &mut MeteredCodec,
-    mut unreadable: impl FnMut((Object, Damage)) -> ErrorCode,
 ) -> Result<Progress, ErrorCode> {
     let Some(search) = search else { return Ok(Progress::Done(None)) };
-    // An unlisted batch fails without a read, so nothing would wake a request that waits for it.
-    let no_reads = Reads::default();
-    let reads = reads.unwrap_or(&no_reads);
     while let Some(stored) = partition.index.candidate(search) {
-        let Some(read) = reads.bytes(&stored, &mut unreadable) else {
+        let Some(bytes) = bytes_of(&stored) else {
             return Ok(Progress::Needs(stored));
         };
-        let batch = RecordBatch::read(read?).map_err(|it| it.code())?;
+        let batch = RecordBatch::read(bytes).map_err(|it| it.code())?;
         let (first_match, latest) = scan(&batch, search, partition.log.start_offset(), codec)?;
         // The time may have been unknown, or that of a deleted record.
         let time = latest.map_or(Timestamp::from_millis(-1), |(time, _)| time);
