@@ -39,6 +39,7 @@ mod import;
 mod limits;
 mod logins;
 mod lookups;
+mod merges;
 mod mutations;
 mod order;
 mod rebuilds;

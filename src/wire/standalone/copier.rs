@@ -1,9 +1,10 @@
-//! The copies in the background, which move live batches out of writes that are mostly dead, merge small
-//! copies, and compact partitions.
+//! The copies in the background, which merge small batches, move live batches out of writes that are mostly
+//! dead, and compact partitions.
 //!
-//! A pass follows each check of retention. It takes the writes that are [worth a copy](super::live_writes),
-//! and then the partitions that are due for [compaction](super::compaction). Later writes and partitions wait
-//! for the next pass, since steady traffic could otherwise keep one kind of job from ever having its turn.
+//! A pass follows each check of retention. It takes the partitions that are due for a [merge](super::merges),
+//! the writes that are [worth a copy](super::live_writes), and then the partitions that are due for
+//! [compaction](super::compaction). Later writes and partitions wait for the next pass, since steady traffic
+//! could otherwise keep one kind of job from ever having its turn.
 //!
 //! One job and one [copy](super::copy) are under way at a time. Only copies replace rows, so a row that a job
 //! has chosen is either unchanged or deleted when its copy is committed.
@@ -18,6 +19,7 @@ use super::copy::Draft;
 use super::index::StoredBatch;
 use super::journal::Position;
 use super::live_writes::{cost, step_bytes};
+use super::merges::Merges;
 use super::reads::{Reader, Reads};
 use super::rows::Row;
 use crate::events::debug;
@@ -38,6 +40,7 @@ pub(super) struct Copier {
     job: Option<Job>,
     /// The reads of the job.
     pub(super) reads: Option<Reads>,
+    pub(super) merges: Merges,
     /// The groups that rounds have finished, and no write has yet. Small partitions thus share one.
     cleaned: Draft,
     /// The partitions that are due for compaction.
@@ -133,6 +136,7 @@ impl Broker {
         // A pass that has waited for the last one begins at once, since no deadline announces it.
         self.copier.next_pass.take_if(|position| self.journal.is_committed(*position))?;
         self.copier.pass = Some(self.logs.next_write);
+        self.copier.merges.begin_pass(&self.config);
         self.copier.next_rounds.append(&mut self.copier.due);
         self.continue_pass()
     }
@@ -188,11 +192,15 @@ impl Broker {
         is_wanted
     }
 
-    fn next_move(&self) -> Option<Move> {
-        let sources = self.logs.objects.writes.next_sources(self.copier.pass?);
-        let rows = sources.into_iter().flat_map(|write| self.logs.rows_of(write));
-        let unread: VecDeque<_> = self.within_step(rows, |(_, batch)| batch.size).collect();
-        (!unread.is_empty()).then_some(Move { unread, read: Vec::new() })
+    fn next_move(&mut self) -> Option<Move> {
+        let mut rows = self.copier.merges.next_rows(&mut self.logs.topics, &self.config);
+        if rows.is_empty() {
+            let sources = self.logs.objects.writes.sources(self.copier.pass?);
+            let live = sources.flat_map(|write| self.logs.rows_of(write));
+            rows.extend(self.within_step(live, |(_, batch)| batch.size));
+        }
+        rows.sort_unstable_by_key(|(_, batch)| (batch.write, batch.position));
+        (!rows.is_empty()).then(|| Move { unread: rows.into(), read: Vec::new() })
     }
 
     /// The first of these rows, and the following ones as far as they fit into a step.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::format::{Damage, ensure};
+use super::merges::MergedOffsets;
 use crate::codec::BatchHeader;
 use crate::log::LogConfig;
 use crate::time::Timestamp;
@@ -119,6 +120,7 @@ pub(super) struct BatchIndex {
     removed: usize,
     /// No batch has a later write time.
     latest_write_time: i64,
+    pub(super) merged: MergedOffsets,
 }
 
 impl BatchIndex {

@@ -7,18 +7,15 @@ use core::ops::Range;
 use super::BrokerConfig;
 use super::index::StoredBatch;
 use super::rows::{Row, WriteSize};
-use crate::events::debug;
 use crate::topic::TopicIdPartition;
 
 /// The most that one copy [costs](cost), unless it has a single batch.
 const STEP_BYTES: usize = 4 << 20;
 /// What the work and the memory for a row count as, beside the bytes of its batch.
 const ROW_BYTES: u64 = 200;
-/// A write is always copied once less than one in this many bytes is live. With the copies of copies, that
-/// adds less than a tenth to what is written, even if these batches expire right afterwards.
+/// A write is always copied once less than one in this many bytes is live. With the rows of the copy, that adds
+/// less than a tenth to what is written, even if these batches expire right afterwards.
 const ALMOST_DEAD: u64 = 12;
-/// How many small copies of one tier are merged. That gives one of a higher tier.
-const MERGED_COPIES: u64 = 16;
 
 /// The limit on the [`cost`] of a copy.
 pub(super) fn step_bytes(config: &BrokerConfig) -> u64 {
@@ -35,9 +32,6 @@ enum Reason {
     AlmostDead,
     /// Less than half of it is live.
     MostlyDead,
-    SmallCopy {
-        tier: u32,
-    },
 }
 
 /// Consecutive offsets of a partition.
@@ -60,26 +54,18 @@ impl LiveWrite {
         self.earlier_runs.iter().chain([&self.last_run])
     }
 
-    const fn cost(&self) -> u64 {
-        cost(self.rows, self.live_bytes)
-    }
-
-    fn reasons(&self, step_bytes: u64) -> [Option<Reason>; 2] {
+    fn reason(&self) -> Option<Reason> {
         if self.rows == 0 || self.is_set_aside {
-            return [None, None];
-        }
-        let waste = if self.live_bytes * ALMOST_DEAD < self.size.bytes {
+            None
+        } else if self.live_bytes * ALMOST_DEAD < self.size.bytes {
             Some(Reason::AlmostDead)
         } else {
             (self.live_bytes * 2 < self.size.bytes).then_some(Reason::MostlyDead)
-        };
-        // A merge must fit into one step, or it would leave as many copies as it found.
-        let is_small = self.size.is_copy && self.cost() * MERGED_COPIES <= step_bytes;
-        [waste, is_small.then(|| Reason::SmallCopy { tier: self.cost().ilog(MERGED_COPIES) })]
+        }
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LiveWrites {
     writes: BTreeMap<u64, LiveWrite>,
     candidates: BTreeSet<(Reason, u64)>,
@@ -87,21 +73,9 @@ pub(super) struct LiveWrites {
     /// The sums over all writes.
     live_bytes: u64,
     stored_bytes: u64,
-    step_bytes: u64,
 }
 
 impl LiveWrites {
-    pub(super) fn new(config: &BrokerConfig) -> Self {
-        Self {
-            writes: BTreeMap::new(),
-            candidates: BTreeSet::new(),
-            set_aside: BTreeSet::new(),
-            live_bytes: 0,
-            stored_bytes: 0,
-            step_bytes: step_bytes(config),
-        }
-    }
-
     pub(super) fn get(&self, write: u64) -> Option<&LiveWrite> {
         self.writes.get(&write)
     }
@@ -114,16 +88,16 @@ impl LiveWrites {
     /// Changes a write, if it is live. Returns whether it still is.
     fn update(&mut self, number: u64, change: impl FnOnce(&mut LiveWrite)) -> bool {
         let Some(write) = self.writes.get_mut(&number) else { return false };
-        let before = write.reasons(self.step_bytes);
+        let before = write.reason();
         self.live_bytes -= write.live_bytes;
         self.stored_bytes -= write.size.bytes;
         change(write);
-        let after = write.reasons(self.step_bytes);
+        let after = write.reason();
         if after != before {
-            for reason in before.into_iter().flatten() {
+            if let Some(reason) = before {
                 self.candidates.remove(&(reason, number));
             }
-            self.candidates.extend(after.into_iter().flatten().map(|reason| (reason, number)));
+            self.candidates.extend(after.map(|reason| (reason, number)));
         }
         if write.rows == 0 {
             self.writes.remove(&number);
@@ -183,37 +157,20 @@ impl LiveWrites {
         }
     }
 
-    /// The writes for the next copy, oldest first. Only a single one may cost more than a step.
-    ///
-    /// Those from `end` on are only merged: a write of mostly coordinators' batches is almost dead at once.
-    pub(super) fn next_sources(&self, end: u64) -> Vec<u64> {
-        // Batches that outlive their neighbours only briefly are not worth a copy while the store is small
-        // enough. The rest of three times the live bytes is left for the index and the checkpoints.
-        let is_wasteful = self.stored_bytes * 2 > self.live_bytes * 5;
-        let tiers =
-            (0..=self.step_bytes.ilog(MERGED_COPIES)).map(|tier| Reason::SmallCopy { tier });
-        let mut reasons = [Reason::AlmostDead, Reason::MostlyDead].into_iter().chain(tiers);
-        let is_due = |reason: &Reason| match reason {
-            Reason::AlmostDead => self.with_reason(*reason, end).next().is_some(),
-            Reason::MostlyDead => is_wasteful && self.with_reason(*reason, end).next().is_some(),
-            Reason::SmallCopy { .. } => {
-                (1..).zip(self.with_reason(*reason, end)).any(|(count, _)| count == MERGED_COPIES)
-            }
-        };
-        let mut bytes = 0;
-        let fits = |number: &u64| {
-            let is_first = bytes == 0;
-            bytes += self.get(*number).map_or(0, LiveWrite::cost);
-            is_first || bytes <= self.step_bytes
-        };
-        let Some(reason) = reasons.find(is_due) else { return Vec::new() };
-        let sources: Vec<_> = self.with_reason(reason, end).take_while(fits).collect();
-        debug!(?reason, writes = sources.len(), "a copy begins");
-        sources
-    }
-
-    fn with_reason(&self, reason: Reason, end: u64) -> impl Iterator<Item = u64> {
-        let end = if matches!(reason, Reason::SmallCopy { .. }) { u64::MAX } else { end };
-        self.candidates.range((reason, 0)..(reason, end)).map(|(_, number)| *number)
+    /// The writes below `end` that are to be copied, in that order.
+    pub(super) fn sources(&self, end: u64) -> impl Iterator<Item = u64> {
+        let with_reason = |reason| self.candidates.range((reason, 0)..(reason, end)).map(|it| it.1);
+        let dead_bytes =
+            |number| self.get(number).map_or(0, |it| it.size.bytes.saturating_sub(it.live_bytes));
+        // Only as many as keep the store small enough. The rest of three times the live bytes is left for the
+        // index and the checkpoints.
+        let mut excess = self.stored_bytes.saturating_sub(self.live_bytes * 5 / 2);
+        // The newest come first, since the oldest may be about to expire.
+        let all = with_reason(Reason::AlmostDead).chain(with_reason(Reason::MostlyDead).rev());
+        all.take_while(move |number| {
+            let is_needed = excess > 0 || self.candidates.contains(&(Reason::AlmostDead, *number));
+            excess = excess.saturating_sub(dead_bytes(*number));
+            is_needed
+        })
     }
 }

@@ -80,6 +80,8 @@ pub(super) struct Logs {
     pub(super) transactions: PartitionLog,
     pub(super) objects: Objects,
     pub(super) cleaned: Cleaned,
+    /// The latest write time of the batches that new start offsets have deleted, until merges take it.
+    pub(super) deleted_write_time: Option<i64>,
     /// Empty until the first fence.
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
@@ -107,8 +109,9 @@ impl Logs {
             deleted_topics: None,
             groups: coordinator_log(GroupShard::TOPIC),
             transactions: coordinator_log(TransactionShard::TOPIC),
-            objects: Objects::new(config),
+            objects: Objects::default(),
             cleaned: Cleaned::default(),
+            deleted_write_time: None,
             cluster_id: String::new(),
             epoch: 0,
             fences: Vec::new(),
@@ -188,6 +191,7 @@ impl Logs {
                 ensure(offset <= log.end_offset(), "a start offset is beyond its log")?;
                 log.advance_start_offset(offset);
                 index.remove_below(offset, |it| {
+                    self.deleted_write_time = self.deleted_write_time.max(Some(it.write_time));
                     self.objects.remove_batch(&it, self.next_write);
                 });
                 return Ok(ImageChanges::default());

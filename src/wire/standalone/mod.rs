@@ -154,9 +154,9 @@
 //! Only the broker may change its objects. A load cannot notice that the last writes were removed, and a
 //! fetch checks only the checksum and the offsets of each batch.
 //!
-//! While the storage fails to read, a fetch gets no records of that partition. The broker reads one object
-//! after a pause that grows to five seconds, and returns `KAFKA_STORAGE_ERROR` after 30 seconds. A missing
-//! or damaged batch gets that error at once. A lookup by time has no backoff, and gets it once its read fails.
+//! While the storage fails to read, a fetch gets no records of that partition, and a lookup by time waits. The
+//! broker reads one object after a pause that grows to five seconds, and returns `KAFKA_STORAGE_ERROR` after
+//! 30 seconds. A missing or damaged batch gets that error at once.
 //!
 //! A load rebuilds a damaged or missing object of the index from the writes, with a warning. If one of those
 //! is lost too, or is from 0.1.2, the reads of its batches get `KAFKA_STORAGE_ERROR`, and it is never deleted.
@@ -167,11 +167,15 @@
 //! After each check of retention the broker therefore copies live batches into new writes, unchanged, with
 //! those of a partition side by side. The old writes are then deleted like any other.
 //!
-//! | a write is copied | so that |
+//! | the broker copies | so that |
 //! | --- | --- |
-//! | if less than a twelfth of it is live | deleted records leave the store, at little cost |
-//! | if less than half is, while all writes have over 2.5 times their live bytes | the store has at most three times the live bytes, plus the newest writes |
-//! | if it is one of 16 small copies of a similar size | a slow topic is read with few requests |
+//! | each write of which less than a twelfth is live | deleted records leave the store, at little cost |
+//! | writes of which less than half is, until all have at most 2.5 times their live bytes | the store has at most three times the live bytes, plus the newest writes |
+//! | each 16 small batches of a partition that outlives later batches, and then each 512 | a slow topic is read with few requests |
+//!
+//! The third kind is a *merge*. It takes batches of up to 4 KiB on average, the smallest first, and about
+//! 500 kB for each second, where a batch counts as 200 bytes more. There are merges only while records are
+//! being deleted, and none if all topics have the same limit of retention.
 //!
 //! A copy is a write of the journal, so it counts only once it is committed, and that of a fenced broker is
 //! never read. It has at most 4 MiB or one larger batch. That of compaction can grow by up to 128 MiB when its
@@ -179,14 +183,11 @@
 //! [`write_interval_ms`](BrokerConfig::write_interval_ms). A batch that cannot be read stays where it is, and
 //! is tried again after ten minutes.
 //!
-//! These rules have limits:
+//! If all topics have one retention, copies usually add less than a tenth to the bytes written. They add up to
+//! 15% if only between a ninth and a third of each write stays live, as beside frequent offset commits.
 //!
-//! - Only copies are merged. A slow topic takes a read for each write that the first two rules leave alone,
-//!   such as one that has no other batches.
-//! - The coordinators' batches count as dead. Where they fill most of each write, the records beside them
-//!   are copied even if none expires, so copies can add more than a tenth to the bytes written.
-//! - 0.1.3 stored no sizes, so a write in its index counts only up to its last batch there. It can seem
-//!   mostly live, and then keeps its dead bytes.
+//! 0.1.3 stored no sizes, so a write in its index counts only up to its last batch there. It can seem mostly
+//! live, and then keeps its dead bytes.
 //!
 //! # Compaction
 //!
@@ -236,6 +237,7 @@ mod limits;
 mod live_writes;
 mod load;
 mod logs;
+mod merges;
 mod objects;
 mod output;
 mod parts;
@@ -467,6 +469,7 @@ impl Broker {
     /// - a checkpoint's lists of the topics, of the compacted partitions, of the writes to delete, and of the
     ///   batches for its new objects of the index;
     /// - the update of a partition's index after each copy of its compaction;
+    /// - the search for batches to merge, which passes over each batch again after a load or a compaction;
     /// - the removal of the batches and committed offsets that a deletion leaves behind;
     /// - the correction of a partition's write times, after the wall clock was set back.
     ///

@@ -8,7 +8,6 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::BrokerConfig;
 use super::format::{Kind, Object};
 use super::index::StoredBatch;
 use super::live_writes::LiveWrites;
@@ -18,7 +17,7 @@ use super::storage::{Purpose, Storage, StorageRequest};
 
 const MAX_DELETIONS: usize = 16;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Objects {
     pub(super) writes: LiveWrites,
     batch_count: usize,
@@ -45,24 +44,6 @@ pub(super) struct Objects {
 }
 
 impl Objects {
-    pub(super) fn new(config: &BrokerConfig) -> Self {
-        Self {
-            writes: LiveWrites::new(config),
-            batch_count: 0,
-            unlisted_rows: 0,
-            parts: Parts::default(),
-            obsolete: BTreeSet::new(),
-            kept: Vec::new(),
-            deleting: BTreeSet::new(),
-            unlisted_parts: Vec::new(),
-            stored_checkpoints: 0,
-            readers: BTreeMap::new(),
-            older_checkpoint: 0,
-            newest_checkpoint: 0,
-            records_checkpoint: 0,
-        }
-    }
-
     pub(super) const fn batch_count(&self) -> usize {
         self.batch_count
     }

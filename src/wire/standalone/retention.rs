@@ -84,6 +84,7 @@ impl Broker {
             self.logs.upgrade_time = Some(self.time);
             self.checkpoints.is_requested = true;
         }
+        self.copier.merges.begin_check(&mut self.logs);
         self.sweep.expires_producers =
             self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
         if self.sweep.expires_producers {
@@ -97,6 +98,7 @@ impl Broker {
     /// Returns where the next step begins, if there is one.
     fn sweep_from(&mut self, mut cursor: TopicIdPartition) -> Option<TopicIdPartition> {
         let upgrade_time = self.logs.upgrade_time.unwrap_or(self.time);
+        let visits_all = self.sweep.expires_producers || self.copier.merges.needs_visits();
         let mut from = Bound::Included(cursor.topic_id);
         for _ in 0..STEP_PARTITIONS {
             let (&id, topic) = self.logs.topics.0.range_mut((from, Bound::Unbounded)).next()?;
@@ -110,8 +112,7 @@ impl Broker {
             let has_retention = config.delete && has_limit;
             let compacts = config.compact && self.config.compacts_topics;
             let partition = topic.partitions.get_mut(cursor.partition.unsigned_abs() as usize);
-            let partition =
-                partition.filter(|_| has_retention || compacts || self.sweep.expires_producers);
+            let partition = partition.filter(|_| has_retention || compacts || visits_all);
             let Some(Partition { log, index }) = partition else {
                 from = Bound::Excluded(id);
                 cursor.partition = i32::MAX;
@@ -143,6 +144,7 @@ impl Broker {
             {
                 self.sweep.undated.insert(cursor);
             }
+            self.copier.merges.visit(cursor, index);
             if let Some(offset) = expired {
                 let TopicPartition { topic, partition } = log.partition();
                 let start_offset = log.start_offset();
