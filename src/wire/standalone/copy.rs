@@ -86,7 +86,7 @@ impl Copied {
             position = batch.bytes().end;
         }
         ensure(position == body.end, "its body does not have the size of its batches")?;
-        Ok(WriteSize { bytes: body.len() as u64, is_copy: true })
+        Ok(body.len())
     }
 }
 
@@ -149,6 +149,10 @@ impl Logs {
                 log.apply_cleaned(&range.group);
                 self.cleaned.add(range, self.next_write, log.start_offset());
             }
+        }
+        if self.objects.writes.get(self.next_write).is_none() {
+            // Its records were deleted while they were copied.
+            self.objects.add_obsolete_records(self.next_write);
         }
         self.end_write(size);
         Ok(())

@@ -22,7 +22,7 @@
 //! rows:       [new topic: int8, topic id if new, and partition, write, position, size,
 //!             base offset, offsets and time, each less that of the row before]
 //! times:      the write time of each of the rows, less that of the row before
-//! details:    times, [gap to a write of the rows, its size, is a copy: int8]
+//! details:    times, [gap to a write of the rows, its size]
 //! range:      topic id, partition, start, end, first dirty offset,
 //!             [entry of Kafka's transaction index, for each abort marker that it keeps there]
 //! cleaned:    topic id, partition, first dirty offset,

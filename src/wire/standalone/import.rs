@@ -8,7 +8,6 @@ use super::checkpoint::Encoder;
 use super::config::as_pairs;
 use super::format::{Damage, Kind, LogKey, Object, Run, TopicChange, WriteContent, WriteHeader};
 use super::logs::Logs;
-use super::rows::WriteSize;
 use super::{BrokerConfig, BrokerError};
 use crate::broker::WriteQueue;
 use crate::codec::{RecordBatch, RecordBatchError};
@@ -139,7 +138,7 @@ impl Import {
             object.extend_from_slice(batch.bytes());
             self.logs.replay_batch(log, batch, position..object.len(), time, self.now)?;
         }
-        self.logs.end_write(WriteSize::of_original(object.len()));
+        self.logs.end_write(object.len());
         self.objects.push((Object(Kind::Write, number), object.into()));
         Ok(())
     }

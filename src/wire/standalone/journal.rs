@@ -8,7 +8,7 @@ use super::copy::{Copied, Draft};
 use super::format::{Damage, Kind, LogKey, Object, Run, TopicChange, WriteContent, WriteHeader};
 use super::index::StoredBatch;
 use super::logs::Logs;
-use super::rows::{Row, WriteSize};
+use super::rows::Row;
 use super::storage::{Purpose, StorageRequest};
 use super::{Broker, BrokerConfig, BrokerError};
 use crate::broker::{OwnedBatch, QueuedWrite, WriteQueue};
@@ -279,7 +279,7 @@ impl Broker {
         for change in write.changes {
             self.commit_change(change)?;
         }
-        self.logs.end_write(WriteSize::of_original(write.object_bytes));
+        self.logs.end_write(write.object_bytes);
         Ok(())
     }
 

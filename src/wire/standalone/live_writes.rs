@@ -54,13 +54,17 @@ impl LiveWrite {
         self.earlier_runs.iter().chain([&self.last_run])
     }
 
+    const fn stored_bytes(&self) -> u64 {
+        self.size as u64
+    }
+
     fn reason(&self) -> Option<Reason> {
         if self.rows == 0 || self.is_set_aside {
             None
-        } else if self.live_bytes * ALMOST_DEAD < self.size.bytes {
+        } else if self.live_bytes * ALMOST_DEAD < self.stored_bytes() {
             Some(Reason::AlmostDead)
         } else {
-            (self.live_bytes * 2 < self.size.bytes).then_some(Reason::MostlyDead)
+            (self.live_bytes * 2 < self.stored_bytes()).then_some(Reason::MostlyDead)
         }
     }
 }
@@ -90,7 +94,7 @@ impl LiveWrites {
         let Some(write) = self.writes.get_mut(&number) else { return false };
         let before = write.reason();
         self.live_bytes -= write.live_bytes;
-        self.stored_bytes -= write.size.bytes;
+        self.stored_bytes -= write.stored_bytes();
         change(write);
         let after = write.reason();
         if after != before {
@@ -104,7 +108,7 @@ impl LiveWrites {
             return false;
         }
         self.live_bytes += write.live_bytes;
-        self.stored_bytes += write.size.bytes;
+        self.stored_bytes += write.stored_bytes();
         true
     }
 
@@ -115,7 +119,7 @@ impl LiveWrites {
             last_run: empty_run.clone(),
             rows: 0,
             live_bytes: 0,
-            size: WriteSize::default(),
+            size: 0,
             is_set_aside: false,
         });
         self.update(batch.write, |write| {
@@ -160,8 +164,9 @@ impl LiveWrites {
     /// The writes below `end` that are to be copied, in that order.
     pub(super) fn sources(&self, end: u64) -> impl Iterator<Item = u64> {
         let with_reason = |reason| self.candidates.range((reason, 0)..(reason, end)).map(|it| it.1);
-        let dead_bytes =
-            |number| self.get(number).map_or(0, |it| it.size.bytes.saturating_sub(it.live_bytes));
+        let dead_bytes = |number| {
+            self.get(number).map_or(0, |it| it.stored_bytes().saturating_sub(it.live_bytes))
+        };
         // Only as many as keep the store small enough. The rest of three times the live bytes is left for the
         // index and the checkpoints.
         let mut excess = self.stored_bytes.saturating_sub(self.live_bytes * 5 / 2);

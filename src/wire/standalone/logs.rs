@@ -340,7 +340,7 @@ impl Logs {
         for change in changes {
             self.apply(change)?;
         }
-        self.end_write(WriteSize::of_original(object_len));
+        self.end_write(object_len);
         Ok(())
     }
 

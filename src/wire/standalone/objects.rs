@@ -139,11 +139,8 @@ impl Objects {
 
     /// Notes the size of a write whose rows are added. It is obsolete if it has none.
     pub(super) fn end_write(&mut self, write: u64, size: WriteSize) {
-        match self.writes.set_size(write, size) {
-            true => {}
-            // Its records were deleted while they were copied.
-            false if size.is_copy => self.add_obsolete_records(write),
-            false => self.add_obsolete(Object(Kind::Write, write), write + 1),
+        if !self.writes.set_size(write, size) {
+            self.add_obsolete(Object(Kind::Write, write), write + 1);
         }
     }
 

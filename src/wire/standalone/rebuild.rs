@@ -26,7 +26,7 @@ use super::format::{
 };
 use super::index::{NO_WRITE_TIME, StoredBatch};
 use super::logs::Logs;
-use super::rows::{Listing, Row, WriteSize};
+use super::rows::{Listing, Row};
 use crate::events::warn;
 use crate::topic::TopicIdPartition;
 
@@ -174,7 +174,7 @@ fn read_write(object: Object, bytes: &[u8]) -> Result<Content, Damage> {
                 }
                 Ok(())
             });
-            checked.map(|()| (rows, WriteSize::of_original(bytes.len())))
+            checked.map(|()| (rows, bytes.len()))
         }
     };
     Ok(match read {

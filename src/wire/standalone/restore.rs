@@ -47,7 +47,7 @@ impl IndexLoad {
         for (partition, batch) in listing.rows {
             // Format version 2 has no sizes, but a write reaches at least to the end of its last row.
             let size = self.sizes.entry(batch.write).or_default();
-            size.bytes = size.bytes.max(batch.bytes().end as u64);
+            *size = batch.bytes().end.max(*size);
             if !logs.is_removed(&(partition, batch)) {
                 self.batches.entry(partition).or_default().push(batch);
             }

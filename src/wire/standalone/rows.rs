@@ -86,19 +86,8 @@ pub(super) fn read_write_times(rows: &mut [Row], reader: &mut Reader<'_>) -> Res
     Ok(())
 }
 
-/// What a write keeps in the store.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WriteSize {
-    /// The size of the object. That of a copy is without its header, so a new copy has no dead bytes.
-    pub(super) bytes: u64,
-    pub(super) is_copy: bool,
-}
-
-impl WriteSize {
-    pub(super) const fn of_original(object_bytes: usize) -> Self {
-        Self { bytes: object_bytes as u64, is_copy: false }
-    }
-}
+/// The size of a write's object. That of a copy is without its header, so a new copy has no dead bytes.
+pub(super) type WriteSize = usize;
 
 /// The rows of some writes.
 #[derive(Debug, Default)]
@@ -120,8 +109,7 @@ impl Listing {
         let mut previous = 0;
         for &(write, size) in &self.sizes {
             put_number(write - previous, out);
-            put_number(size.bytes, out);
-            out.push(size.is_copy.into());
+            put_number(size as u64, out);
             previous = write;
         }
     }
@@ -131,8 +119,7 @@ impl Listing {
         let mut write = 0_u64;
         self.sizes = array(reader, |reader| {
             write = write.saturating_add(number(reader)?);
-            let bytes = number::<u32>(reader)?.into();
-            Ok((write, WriteSize { bytes, is_copy: reader.int8("is copy")? != 0 }))
+            Ok((write, number::<u32>(reader)? as usize))
         })?;
         Ok(())
     }

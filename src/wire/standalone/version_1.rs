@@ -19,7 +19,7 @@ use super::checkpoint::Restored;
 use super::format::{Damage, LogKey, TopicChange, ensure, number};
 use super::index::{NO_WRITE_TIME, StoredBatch, UNKNOWN_TIME};
 use super::logs::Logs;
-use super::rows::{Listing, WriteSize};
+use super::rows::Listing;
 use crate::codec::{Reader, RecordBatch};
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
@@ -87,7 +87,7 @@ pub(super) fn replay_write(
         body = rest;
     }
     if logs.epoch == previous_epoch {
-        logs.end_write(WriteSize::of_original(object_len));
+        logs.end_write(object_len);
     } else {
         // A fence stays for good.
         logs.next_write += 1;
