@@ -1,17 +1,12 @@
 //! Tells the kinds of copies apart by their bytes, so that faults can aim at them. No check depends on this.
 
 use kafka_coordination::wire::standalone::StorageRequest;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The frame of an object, and its kind.
 const FRAME_BYTES: usize = 15;
-const MERGED_COPIES: usize = 16;
-
-#[derive(Default)]
-pub(super) struct Copies {
-    /// The last copy that had each topic id, partition and offset.
-    names: BTreeMap<(Vec<u8>, i64, i64), String>,
-}
+/// A merge takes whole runs of this many rows from each partition. A move seldom does.
+const RUN_ROWS: usize = 16;
 
 fn unsigned(bytes: &mut &[u8]) -> u64 {
     let len = bytes.iter().position(|byte| *byte < 0x80).unwrap() + 1;
@@ -24,33 +19,30 @@ fn signed(bytes: &mut &[u8]) -> i64 {
     (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
 }
 
-impl Copies {
-    /// What the request stores, if it is a copy.
-    pub(super) fn kind_of(&mut self, request: &StorageRequest) -> Option<&'static str> {
-        let StorageRequest::Create { name, buffers, .. } = request else { return None };
-        let header = &mut &buffers.first().filter(|_| name.starts_with("journal/"))?[FRAME_BYTES..];
-        let [_number, _epoch, _first_unstored, 2] = [(); 4].map(|()| unsigned(header)) else {
-            return None;
-        };
-        let rows = unsigned(header) - 1;
-        let mut topic = Vec::new();
-        let mut fields = [0_i64; 7];
-        let mut sources = BTreeSet::new();
-        for _ in 0..rows {
-            if unsigned(header) == 1 {
-                topic = header.split_off(..16).unwrap().to_vec();
-            }
-            fields = fields.map(|field| field.wrapping_add(signed(header)));
-            sources.extend(self.names.insert((topic.clone(), fields[0], fields[4]), name.clone()));
+/// What the request stores, if it is a copy.
+pub(super) fn kind_of(request: &StorageRequest) -> Option<&'static str> {
+    let StorageRequest::Create { name, buffers, .. } = request else { return None };
+    let header = &mut &buffers.first().filter(|_| name.starts_with("journal/"))?[FRAME_BYTES..];
+    let [_number, _epoch, _first_unstored, 2] = [(); 4].map(|()| unsigned(header)) else {
+        return None;
+    };
+    let rows = unsigned(header) - 1;
+    let mut topic = &[][..];
+    let mut fields = [0_i64; 7];
+    let mut counts = BTreeMap::<_, usize>::new();
+    for _ in 0..rows {
+        if unsigned(header) == 1 {
+            topic = header.split_off(..16).unwrap();
         }
-        for _write_time in 0..rows {
-            signed(header);
-        }
-        let ranges = unsigned(header) - 1;
-        Some(match (ranges, sources.len()) {
-            (1.., _) => "compaction",
-            (_, MERGED_COPIES..) => "merge",
-            _ => "move",
-        })
+        fields = fields.map(|field| field.wrapping_add(signed(header)));
+        *counts.entry((topic, fields[0])).or_default() += 1;
     }
+    for _write_time in 0..rows {
+        signed(header);
+    }
+    Some(match unsigned(header) - 1 {
+        0 if counts.values().all(|count| count % RUN_ROWS == 0) => "merge",
+        0 => "move",
+        _ranges => "compaction",
+    })
 }

@@ -4,7 +4,7 @@
 //! fenced broker until that connection ends.
 
 use super::audit::{audit, audit_damaged, redundant_folders};
-use super::copies::Copies;
+use super::copies;
 use super::ledger::Ledger;
 use super::link::Link;
 use super::store::{FaultyStore, damage};
@@ -67,7 +67,6 @@ pub(super) struct World<'a> {
     dice: &'a Dice,
     ledger: &'a RefCell<Ledger>,
     reached: Reached,
-    copies: Copies,
     clock: ManualClock,
     /// At one in how many requests to the storage something happens to its broker.
     interruptions: u32,
@@ -100,7 +99,6 @@ impl<'a> World<'a> {
             dice,
             ledger,
             reached: Reached::new(),
-            copies: Copies::default(),
             clock: ManualClock::new(Timestamp::from_millis(START_MS)),
             interruptions: dice.pick(&[150, 400, 2_000]),
             nodes: BTreeMap::new(),
@@ -218,9 +216,7 @@ impl<'a> World<'a> {
     /// that request up.
     fn interrupt(&mut self, number: usize, request: &StorageRequest) -> i64 {
         let is_ready = self.nodes[&number].is_ready;
-        let task = self
-            .copies
-            .kind_of(request)
+        let task = copies::kind_of(request)
             .or_else(|| self.store.is_rebuilt_by(request).then_some("rebuild"));
         self.reached.extend(task.map(String::from));
         let one_in = match request {
