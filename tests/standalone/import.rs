@@ -95,6 +95,19 @@ fn a_broker_goes_on_with_the_ids_records_and_producers() {
 }
 
 #[test]
+fn a_producer_of_old_records_can_retry_after_the_import() {
+    let producer = Producer { transactional_id: None, id: 3, epoch: 0 };
+    let mut import = Import::new("my-cluster", NEXT_PRODUCER_ID, NOW);
+    import.add_topic("orders", ORDERS_ID, 1, []).unwrap();
+    let last_year = Timestamp::from_millis(START_MS - 365 * 86_400_000);
+    let header =
+        BatchHeader { base_timestamp: last_year, max_timestamp: last_year, ..producer.header(0) };
+    add(&mut import, "orders", &[stored(0, header, "a")]);
+    let mut host = Host::open(config(), finish(import)).unwrap();
+    assert_eq!(host.produce_as(producer, 0, "a"), Ok(0));
+}
+
+#[test]
 fn new_producer_ids_are_above_the_issued_ones() {
     for next_id in [0, 1, (1 << 32) - 1, 1 << 32, (1 << 40) + 5] {
         let store = finish(Import::new("my-cluster", next_id, NOW));

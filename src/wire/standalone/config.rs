@@ -17,7 +17,7 @@ use crate::events::warn;
 use crate::fetch::{CacheConfig, ChangeTracking};
 use crate::group::GroupConfig;
 use crate::log::TopicConfig;
-use crate::producer::{ExpiryTime, ProducerConfig};
+use crate::producer::ProducerConfig;
 use crate::transaction::TransactionConfig;
 use crate::wire::dispatch::IdMatcher;
 
@@ -247,8 +247,6 @@ impl BrokerConfig {
                 "the broker serves no streams or share groups. Remove them from BrokerConfig::groups"
             );
         }
-        // With the records' own time, a producer of old records would expire while it still retries.
-        self.producers = self.producers.clone().with_expiry_time(ExpiryTime::Append);
         // Clients choose the keys of these hash tables, so each needs a seed that they cannot guess.
         self.groups = self.groups.clone().with_hash_seed(seed());
         self.transactions = self.transactions.clone().with_hash_seed(seed());

@@ -22,7 +22,7 @@ use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::log::{LogConfig, TopicConfig};
 use crate::metadata::{ClusterImage, ImageChanges, ImageDelta, MetadataImage as _};
-use crate::producer::ProducerConfig;
+use crate::producer::{ExpiryTime, ProducerConfig};
 use crate::time::Timestamp;
 use crate::topic::{
     TopicId, TopicIdPartition, TopicName, TopicPartition, is_internal, is_valid_name,
@@ -99,8 +99,10 @@ pub(super) struct Logs {
 
 impl Logs {
     pub(super) fn new(config: &BrokerConfig) -> Self {
+        // With the records' own time, a producer of old records would expire while it still retries.
+        let producers = config.producers.clone().with_expiry_time(ExpiryTime::Append);
         let coordinator_log = |topic| {
-            PartitionLog::with_live_records(TopicPartition::new(topic, 0), config.producers.clone())
+            PartitionLog::with_live_records(TopicPartition::new(topic, 0), producers.clone())
         };
         Self {
             image: ClusterImage::new(),
@@ -118,7 +120,7 @@ impl Logs {
             upgrade_time: None,
             next_write: 1,
             topic_defaults: config.effective_topic_defaults(),
-            producers: config.producers.clone(),
+            producers,
         }
     }
 
