@@ -14,25 +14,14 @@ import signal
 import subprocess
 import sys
 from collections import Counter
-from dataclasses import dataclass
 
+import combined
 from runner import run_tests
-from suite import HERE, ROOT, Suite, load_suites
+from suite import HERE, ROOT, Mutant, Suite, load_suites
 
 # cargo-mutants writes all outcomes of a run again after each mutant.
 MUTANTS_PER_RUN = 150
 BASELINE_CPU_SECONDS = 120
-
-
-@dataclass(frozen=True)
-class Mutant:
-    file: str
-    # As cargo-mutants prints it, with its line and column.
-    name: str
-    # The same without them, as survivors.txt lists it.
-    change: str
-    # Stays the same while its function does.
-    key: str
 
 
 def cargo_mutants(suite: Suite, *options: str, **streams: int) -> subprocess.CompletedProcess[str]:
@@ -53,7 +42,7 @@ def list_mutants(suite: Suite, *options: str) -> list[Mutant]:
         lines = (suite.crate / file).read_text().splitlines()[span["start"]["line"] - 1 : span["end"]["line"]]
         before = [*lines[: start["line"] - span["start"]["line"]], str(start["column"])]
         code = [it for it in before + lines if not it.lstrip().startswith("//")]
-        mutants.append(Mutant(file, name, change, hashlib.sha256(repr([change, code]).encode()).hexdigest()))
+        mutants.append(Mutant(file, name, change, hashlib.sha256(repr([change, code]).encode()).hexdigest(), entry))
     return mutants
 
 
@@ -77,9 +66,10 @@ def load_survivors() -> Counter[str]:
     return listed
 
 
-def build_tests(suite: Suite) -> str:
-    """Returns the path of the test program, without a mutant."""
-    command = ["cargo", "test", *suite.cargo_options, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
+def build_tests(suite: Suite, *options: str) -> str:
+    """Returns the path of the test program."""
+    command = ["cargo", "test", *suite.cargo_options, *options, "--no-run", "--quiet"]
+    command.append("--message-format=json-render-diagnostics")
     build = subprocess.run(command, cwd=suite.crate, env=suite.environment, stdout=subprocess.PIPE)
     if build.returncode != 0:
         sys.exit(f"{suite.name}: the tests do not compile")
@@ -131,7 +121,32 @@ def test_mutants(suite: Suite, selected: list[Mutant], mutants: list[Mutant], ou
             sys.exit(f"{suite.name}: cargo-mutants has failed with status {run.returncode}")
     finally:
         outcomes.update(read_outcomes(suite, selected))
-        (suite.directory / "outcomes.json").write_text(json.dumps(outcomes))
+        save_outcomes(suite, outcomes)
+
+
+def test_combined(suite: Suite, selected: list[Mutant], outcomes: dict[str, str]) -> None:
+    """Like `test_mutants`, with one build for all."""
+    viable = combined.combine(suite, selected)
+    outcomes.update({it.key: "unviable" for it in set(selected) - set(viable.values())})
+    save_outcomes(suite, outcomes)
+    program = build_tests(suite, *combined.OPTIONS)
+    time_tests(suite, program)
+    for number, mutant in viable.items():
+        environment = suite.environment | {"MUTANT": str(number)}
+        run = subprocess.run([*runner_command(suite), program], env=environment, stdout=subprocess.PIPE, text=True)
+        if run.returncode == 0:
+            outcomes[mutant.key] = "survived"
+            print("MISSED  ", mutant.name, flush=True)
+        elif "\ncaught by " in run.stdout:
+            outcomes[mutant.key] = "caught"
+        else:
+            sys.exit(f"{suite.name}: the runner has failed for {mutant.name}")
+        save_outcomes(suite, outcomes)
+    suite.write_crate()
+
+
+def save_outcomes(suite: Suite, outcomes: dict[str, str]) -> None:
+    (suite.directory / "outcomes.json").write_text(json.dumps(outcomes))
 
 
 def read_outcomes(suite: Suite, mutants: list[Mutant]) -> dict[str, str]:
@@ -188,10 +203,15 @@ def run_suite(suite: Suite, arguments: argparse.Namespace) -> bool:
     outcomes = json.loads(path.read_text()) if path.exists() else {}
     unlisted = find_unlisted(mutants, outcomes, load_survivors())
     pending = [it for it in selected if it.key not in outcomes or it in unlisted]
-    if pending and not arguments.report:
+    if arguments.report:
+        pending = []
+    together = [it for it in pending if suite.combine and combined.can_combine(it)]
+    if together:
+        test_combined(suite, together, outcomes)
+    if alone := [it for it in pending if it not in together]:
         time_tests(suite, build_tests(suite))
-        for start in range(0, len(pending), MUTANTS_PER_RUN):
-            test_mutants(suite, pending[start : start + MUTANTS_PER_RUN], mutants, outcomes)
+        for start in range(0, len(alone), MUTANTS_PER_RUN):
+            test_mutants(suite, alone[start : start + MUTANTS_PER_RUN], mutants, outcomes)
     return report(suite, mutants, selected, outcomes)
 
 

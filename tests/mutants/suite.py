@@ -11,12 +11,26 @@ import sys
 import tomllib
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 OUTPUT = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve() / "mutants"
 DEV_DEPENDENCIES = ["allocation-counter", "crc32c", "proptest", "rand_pcg", "serde_json"]
 ATTRIBUTES = r"^(?: *(?:#\[.*|///.*)\n)*"
+
+
+@dataclass(frozen=True)
+class Mutant:
+    file: str
+    # As cargo-mutants prints it, with its line and column.
+    name: str
+    # The same without them, as survivors.txt lists it.
+    change: str
+    # Stays the same while its function does.
+    key: str
+    # All that cargo-mutants lists of it.
+    entry: dict[str, Any] = field(compare=False)
 
 
 @dataclass(frozen=True)
@@ -32,6 +46,7 @@ class Suite:
     dependencies: list[str] = field(default_factory=list)
     cases: int | None = None
     seeds: int | None = None
+    combine: bool = False
 
     @property
     def directory(self) -> Path:
