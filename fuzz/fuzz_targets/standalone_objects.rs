@@ -19,8 +19,10 @@ mod topic_client;
 
 use client::{FETCH, LIST_OFFSETS, MAX_TIMESTAMP, PRODUCE, batch, fetch, list_offsets, produce};
 use coordinator_client::{OFFSET_FETCH, TRANSACTIONS, init_producer_id, offset_fetch};
-use host::{Host, Store, config};
-use kafka_coordination::wire::standalone::BrokerError;
+use host::{Host, START_MS, Store};
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::wire::standalone::{BrokerConfig, BrokerError, Import};
+use kafka_coordination::{Timestamp, TopicId, TopicPartition};
 use std::sync::LazyLock;
 
 /// Where the fields of an object's frame begin: the version, the checksum, the length, and the header.
@@ -35,11 +37,32 @@ const BATCH_CHECKED: usize = 21;
 /// A store with more is valid, and only makes a run slow.
 const MAX_PARTITIONS: usize = 1_000;
 
-/// Checkpoints, an index, and later writes, with transactions, offsets and each change of a topic.
+const NOW: Timestamp = Timestamp::from_millis(START_MS);
+
+fn config() -> BrokerConfig {
+    let mut config = host::config();
+    config.compacts_topics = true;
+    config
+}
+
+/// An import gives an object of the index with few batches.
+fn imported() -> Store {
+    let mut import = Import::new("cluster", 0, NOW);
+    import.add_topic("imported", TopicId::from_u128(7), 1, []).unwrap();
+    import.add_batches(&TopicPartition::new("imported", 0), &batch(&["i"])).unwrap();
+    import.finish().unwrap().into_iter().collect()
+}
+
+/// Checkpoints, an index, and later writes, with transactions, offsets, compaction and each change of a topic.
 static STORE: LazyLock<Store> = LazyLock::new(|| {
     let mut config = config();
     config.checkpoint_writes = 1;
-    let mut host = Host::with_orders(config);
+    config.retention_check_interval_ms = 100;
+    let mut host = Host::open(config, imported()).unwrap();
+    host.add_topic("orders", 2, &[]);
+    let eager =
+        [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    host.add_topic("table", 1, &eager);
     for round in 0..4 {
         if round == 3 {
             host.config.checkpoint_writes = 1_000;
@@ -56,7 +79,14 @@ static STORE: LazyLock<Store> = LazyLock::new(|| {
         host.produce("other", 1, batch(&["b"])).unwrap();
         host.remove_records("orders", 0, round);
         host.remove_topic("other");
+        for key in [b"k", b"k", b"l"] {
+            let update = encode_records(BatchHeader::new(NOW), [(&key[..], Some(&b"v"[..]))]);
+            host.produce("table", 0, update.unwrap().into()).unwrap();
+        }
+        host.advance(host.config.retention_check_interval_ms);
     }
+    assert_eq!(host.read_committed("table", 0).len(), 2, "the table is compacted");
+    assert!(host.store.keys().any(|it| it.starts_with("index/")));
     host.store
 });
 
@@ -107,7 +137,7 @@ fn edit(store: &mut Store, input: &mut &[u8]) -> Option<()> {
 
 /// Any response will do, and so will none yet.
 fn send_requests(host: &mut Host) {
-    let clients = [(); 7].map(|()| host.connect());
+    let clients = [(); 9].map(|()| host.connect());
     host.send(clients[0], FETCH, fetch("orders", &[(0, 3), (1, 0)]).with_isolation_level(1));
     host.send(clients[1], LIST_OFFSETS, list_offsets("orders", 0, 0));
     host.send(clients[2], LIST_OFFSETS, list_offsets("orders", 0, MAX_TIMESTAMP));
@@ -115,6 +145,8 @@ fn send_requests(host: &mut Host) {
     host.send(clients[4], TRANSACTIONS, init_producer_id(Some("id")));
     host.send(clients[5], PRODUCE, produce("orders", 0, batch(&["c"])));
     host.send(clients[6], topic_client::DELETE_TOPICS, topic_client::delete_topics("orders"));
+    host.send(clients[7], FETCH, fetch("table", &[(0, 0)]));
+    host.send(clients[8], FETCH, fetch("imported", &[(0, 0)]));
     host.advance(1_000_000);
 }
 
