@@ -247,7 +247,9 @@ pub(super) fn check_shrinking(store: &FaultyStore, ledger: &Ledger) {
     let checkpoints: Vec<_> =
         host.store.keys().filter(|it| it.starts_with("checkpoints/")).collect();
     let intact = checkpoints.iter().filter(|it| Some(**it) != store.damaged.as_ref());
-    let older_checkpoint = number(intact.rev().nth(1).unwrap());
+    let Some(older_checkpoint) = intact.rev().nth(1).map(|it| number(it)) else {
+        panic!("no checkpoint is left to replace a damaged one: {checkpoints:?}");
+    };
     let released = released_store(VERSION_1);
     let is_needed = |name: &String, object: &[u8]| {
         let has_records = object.windows(3).any(|it| it == b"key");

@@ -245,12 +245,10 @@ impl Ledger {
         })
     }
 
-    /// Whether retention by time may have deleted the record. It holds both for a broker that judges by the
-    /// timestamp alone, and for one that also waits until the write is old enough.
+    /// Whether retention by time may have deleted the record. Both its timestamp and its write must be old.
     fn may_have_expired(&self, record: &Record, sent: &Sent, retention_ms: i64) -> bool {
         let (earliest, latest) = self.times(sent);
-        let since = if record.timestamp < 0 { earliest } else { earliest.min(record.timestamp) };
-        latest - since > retention_ms
+        latest - earliest.max(record.timestamp) > retention_ms
     }
 
     /// A response has this log start offset. Only an audit can judge retention by size.

@@ -28,7 +28,7 @@ use link::Link;
 use producers::{DeliveryTimeout, PARTITIONS, Pipelined};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::catch_unwind;
 use std::pin::Pin;
 use std::task::{Context, Waker};
 use store::FaultyStore;
@@ -38,10 +38,36 @@ use world::{Faults, World};
 const FAULTY_MS: i64 = 15_000;
 /// Without faults, the clients need less than a minute.
 const MAX_MS: i64 = 1_000_000;
+/// This many seeds miss a state that one in 20 reaches less than once in a billion runs.
+const ENOUGH_SEEDS: u64 = 500;
 
 type Task<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 /// The rare steps and states that a run has had.
 type Reached = BTreeSet<String>;
+
+/// What the clients of a run do beside the [`pipeline`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Workload {
+    Busy,
+    /// Each write is soon almost dead, and leaves a small copy to merge.
+    Merging,
+    /// Also has thousands of partitions.
+    Wide,
+    /// Has a large state, and little traffic.
+    Quiet,
+}
+
+impl Workload {
+    /// The seeds take turns, so that a few of them have each workload.
+    fn of(seed: u64) -> Self {
+        match seed % 12 {
+            2 => Self::Wide,
+            5 | 11 => Self::Quiet,
+            0 | 3 | 6 => Self::Merging,
+            _ => Self::Busy,
+        }
+    }
+}
 
 /// The config of one start. Each limit is small enough to be reached.
 fn small_config(dice: &Dice) -> BrokerConfig {
@@ -63,6 +89,7 @@ fn small_config(dice: &Dice) -> BrokerConfig {
 /// Makes many small copies, so that they are merged.
 fn copying_config(dice: &Dice) -> BrokerConfig {
     let mut config = small_config(dice);
+    config.response_bytes_max = 100_000;
     config.queued_bytes_max = 100_000;
     config.write_bytes_max = 100_000;
     config.write_interval_ms = 25;
@@ -89,12 +116,13 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     let dice = &Dice::new(seed);
     let mut ledger = Ledger::new(START_MS);
     let is_upgrade = dice.one_in(5);
-    let has_merges = dice.one_in(3);
-    let is_wide = dice.one_in(12);
+    let workload = Workload::of(seed);
+    let is_merging = workload == Workload::Merging;
+    let retention_ms = if is_merging { 300 } else { dice.pick(&[300, 1_500]) };
     let objects = if is_upgrade { audit::adopt_released_store(&mut ledger) } else { Store::new() };
     let topics = [
         ledger.add_topic("input", 2, Policy::Keep),
-        ledger.add_topic("busy", 2, Policy::RetentionMs(dice.pick(&[300, 1_500]))),
+        ledger.add_topic("busy", 2, Policy::RetentionMs(retention_ms)),
         ledger.add_topic("trickle", 2, Policy::Keep),
         ledger.add_topic("table", 2, Policy::Compact),
         ledger.add_topic("output", 2, Policy::Keep),
@@ -112,18 +140,26 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
             for topic in topics {
                 admin.send_create(topic).await;
             }
-            traffic::administer(admin).await;
+            if workload == Workload::Quiet {
+                traffic::write_rarely(admin).await;
+            } else {
+                traffic::administer(admin).await;
+            }
         }),
         Box::pin(pipeline::process(client())),
         Box::pin(pipeline::consume(client(), &mut consumed)),
-        Box::pin(traffic::write_busy(client(), 0)),
-        Box::pin(traffic::write_busy(client(), 1)),
-        Box::pin(traffic::write_trickle(client())),
-        Box::pin(traffic::write_table(client())),
-        Box::pin(traffic::transact(client())),
-        Box::pin(traffic::write_scratch(client())),
         Box::pin(traffic::sample(client())),
     ];
+    if workload != Workload::Quiet {
+        for partition in 0..2 {
+            let value_bytes = if is_merging { 3_000 } else { dice.pick(&[300, 1_500]) };
+            tasks.push(Box::pin(traffic::write_busy(client(), partition, value_bytes)));
+        }
+        tasks.push(Box::pin(traffic::write_trickle(client(), if is_merging { 50 } else { 300 })));
+        tasks.push(Box::pin(traffic::write_table(client())));
+        tasks.push(Box::pin(traffic::transact(client())));
+        tasks.push(Box::pin(traffic::write_scratch(client())));
+    }
     for producer in &mut producers {
         let timeout = DeliveryTimeout::Seconds(MAX_MS / 1_000);
         tasks.push(Box::pin(producer.write(
@@ -133,13 +169,12 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
             timeout,
         )));
     }
-    if is_wide {
+    if workload == Workload::Wide {
         tasks.push(Box::pin(traffic::write_wide(client())));
-    } else if has_merges {
-        tasks.push(Box::pin(traffic::write_scattered(client())));
     }
-    let configs = if has_merges { copying_config } else { small_config };
-    let mut world = World::new(configs, Faults::All, dice, &links, ledger, objects);
+    let configs = if is_merging { copying_config } else { small_config };
+    let faults = if is_merging { Faults::AtMerges } else { Faults::All };
+    let mut world = World::new(configs, faults, dice, &links, ledger, objects);
     run_clients(&mut world, tasks);
     let (mut reached, store) = world.finish();
 
@@ -210,31 +245,35 @@ fn run_overload(seed: u64) -> Reached {
     reached
 }
 
-/// Runs `count` seeds by default. None may make the crate report a mistake of its host.
-fn run_seeds(count: u64, run: impl Fn(u64) -> Reached, expected: &[&str]) {
+/// Returns the states that a seed has reached. It must not make the crate report a mistake of its host.
+fn run_seed(seed: u64, run: fn(u64) -> Reached, is_replay: bool) -> Reached {
+    let mut result = None;
+    let mut judge = || result = catch_unwind(|| without_host_mistakes(|| run(seed))).ok();
+    if is_replay {
+        println!("{}", events(judge).join("\n"));
+    } else {
+        judge();
+    }
+    result.unwrap_or_else(|| panic!("STORAGE_SEED={seed}"))
+}
+
+/// Runs `count` seeds by default. So few can miss an `expected` state by chance, so further seeds follow
+/// until each is reached. With fewer seeds than the default, no state is expected.
+fn run_seeds(count: u64, run: fn(u64) -> Reached, expected: &[&str]) {
     let seeds = storage_seeds(count);
-    let is_replay = seeds.end - seeds.start == 1;
+    let least_count = seeds.end - seeds.start;
+    let mut missed = if least_count < count { Vec::new() } else { expected.to_vec() };
     let mut reached = BTreeMap::<_, u64>::new();
-    for seed in seeds.clone() {
-        let mut result = None;
-        let mut judge =
-            || result = catch_unwind(AssertUnwindSafe(|| without_host_mistakes(|| run(seed)))).ok();
-        if is_replay {
-            println!("{}", events(judge).join("\n"));
-        } else {
-            judge();
-        }
-        let Some(states) = result else { panic!("STORAGE_SEED={seed}") };
-        for state in states {
+    let mut done = 0;
+    while done < least_count || !missed.is_empty() && done < ENOUGH_SEEDS {
+        for state in run_seed(seeds.start + done, run, least_count == 1) {
+            missed.retain(|it| *it != state);
             *reached.entry(state).or_default() += 1;
         }
+        done += 1;
     }
-    println!("the seeds that have reached each state: {reached:?}");
-    // A few fresh seeds may miss one.
-    if seeds == (0..count) || seeds.count() >= 200 {
-        let missed: Vec<_> = expected.iter().filter(|it| !reached.contains_key(**it)).collect();
-        assert!(missed.is_empty(), "no seed has reached {missed:?}");
-    }
+    println!("of {done} seeds, this many have reached each state: {reached:?}");
+    assert!(missed.is_empty(), "no seed has reached {missed:?}");
 }
 
 #[test]
@@ -250,16 +289,19 @@ fn what_clients_report_is_what_is_stored() {
         "damage",
         "kill at a request",
         "kill at a compaction",
+        "kill at a merge",
         "kill at a move",
-        "merge",
+        "kill at a rebuild",
         "outage",
         "pause at a compaction",
+        "pause at a merge",
         "pause at a move",
-        "rebuild",
         "takeover at a compaction",
+        "takeover at a merge",
         "takeover at a move",
         "paused owner",
         "paused starter",
+        "unreadable write",
         "upgrade",
     ];
     run_seeds(20, |seed| run_workload(seed).0, &expected);

@@ -5,10 +5,10 @@
 //! | `busy` | a short retention | [`write_busy`], [`transact`] |
 //! | `trickle` | kept | [`write_trickle`], [`transact`] |
 //! | `table` | compacted | [`write_table`], [`transact`] |
-//! | `scattered` | compacted | [`write_scattered`] |
 //! | `temporary` | kept, until its client trims it or deletes it | [`transact`] |
 //! | `scratch` | a retention by size, until it is deleted | [`administer`], [`write_scratch`] |
 //! | `wide-1`, `wide-2` | kept | [`write_wide`] |
+//! | `quiet` | kept, until its client trims it | [`write_rarely`] |
 
 use super::FAULTY_MS;
 use super::client::{BY_TOPIC_ID, Client, Writer, assert_done, assert_timed_out};
@@ -18,7 +18,7 @@ use crate::host::START_MS;
 use crate::topic_client::{CREATE_PARTITIONS, create_partitions};
 use kafka_coordination::ErrorCode;
 
-/// The keys of `table`.
+/// How many keys of `table` are in use at a time.
 const KEYS: u32 = 5;
 /// More than one step of a checkpoint has.
 const WIDE_PARTITIONS: i32 = 1_030;
@@ -29,10 +29,10 @@ fn is_over(client: Client<'_>) -> bool {
 
 /// Its records take most of each write. Some in partition 0 have no timestamp, and some in partition 1
 /// have one in the past or in the future.
-pub(super) async fn write_busy(client: Client<'_>, partition: i32) {
+pub(super) async fn write_busy(client: Client<'_>, partition: i32, value_bytes: usize) {
     let log = (client.topic("busy").await, partition);
     let mut writer = client.start_writer(None).await;
-    let value = "b".repeat(client.dice.pick(&[300, 1_500]));
+    let value = "b".repeat(value_bytes);
     while !is_over(client) {
         let mut record = client.record(&value);
         if client.dice.one_in(8) {
@@ -41,11 +41,9 @@ pub(super) async fn write_busy(client: Client<'_>, partition: i32) {
         }
         client.write(&mut writer, log, &[record]).await.unwrap();
     }
-    // A broker may judge the batches without a timestamp by a later one.
-    client.write(&mut writer, log, &[client.record(&value)]).await.unwrap();
 }
 
-pub(super) async fn write_trickle(client: Client<'_>) {
+pub(super) async fn write_trickle(client: Client<'_>, longest_pause_ms: u32) {
     let topic = client.topic("trickle").await;
     let mut writer = client.start_writer(None).await;
     while !is_over(client) {
@@ -54,19 +52,21 @@ pub(super) async fn write_trickle(client: Client<'_>) {
         if log.1 == 1 && client.dice.one_in(8) {
             client.delete_records(log, end_offset / 2).await;
         }
-        client.pause(300).await;
+        client.pause(longest_pause_ms).await;
     }
 }
 
-/// Updates and tombstones for a few keys.
+/// Updates and tombstones for a few keys. Each half second, one key is replaced by a new one. A later update
+/// would otherwise hide that compaction has lost a value, or revived one.
 fn updates(client: Client<'_>) -> Vec<Record> {
     let dice = client.dice;
     // Only this tells the tombstones of a key apart.
     let timestamp = START_MS + client.ledger().next_number();
+    let oldest = client.link.now_ms.get() / 500;
     let first = dice.below(KEYS);
     let record = |key| {
         let value = (!dice.one_in(4)).then(|| "v".into());
-        Record { key: format!("key {}", key % KEYS).into(), timestamp, value }
+        Record { key: format!("key {}", oldest + i64::from(key % KEYS)).into(), timestamp, value }
     };
     (first..=first + dice.below(3)).map(record).collect()
 }
@@ -79,18 +79,6 @@ pub(super) async fn write_table(client: Client<'_>) {
         let log = (topic, client.dice.pick(&[0, 0, 1]));
         client.write(&mut writer, log, &updates(client)).await.unwrap();
         client.pause(if client.dice.one_in(15) { 3_000 } else { 100 }).await;
-    }
-}
-
-/// Writes to each partition once. The round of each leaves a small copy that stays, until these are merged.
-pub(super) async fn write_scattered(client: Client<'_>) {
-    const PARTITIONS: i32 = 40;
-    let topic = client.create("scattered", PARTITIONS, Policy::Compact).await;
-    let mut writer = client.start_writer(None).await;
-    for partition in 0..PARTITIONS {
-        client.write(&mut writer, (topic, partition), &updates(client)).await.unwrap();
-        // Partitions that are due together would share a copy.
-        client.link.sleep(500).await;
     }
 }
 
@@ -204,6 +192,22 @@ pub(super) async fn write_wide(client: Client<'_>) {
         for partition in large_commits.by_ref().take(20) {
             client.commit("large", (first, partition), offset, 4_000).await;
         }
+    }
+}
+
+/// Makes the checkpoints large, and then writes a record now and then and deletes it, as Kafka Streams does.
+/// The journal hardly grows, so the broker takes its checkpoints for the deletions.
+pub(super) async fn write_rarely(client: Client<'_>) {
+    const PARTITIONS: i32 = 20;
+    let topic = client.create("quiet", PARTITIONS, Policy::Keep).await;
+    let mut writer = client.start_writer(None).await;
+    for partition in 0..PARTITIONS {
+        client.commit("large", (topic, partition), 0, 4_000).await;
+    }
+    while !is_over(client) {
+        let offset = client.write(&mut writer, (topic, 0), &[client.record("q")]).await.unwrap();
+        client.delete_records((topic, 0), offset).await;
+        client.pause(2_000).await;
     }
 }
 

@@ -25,12 +25,17 @@ const TICK_MS: i64 = 10;
 const STALL_MS: u32 = 1_500;
 /// The longest pause of a broker. Another can meanwhile take several checkpoints.
 const PAUSE_MS: u32 = 5_000;
+/// For how long [`Faults::AtMerges`] last.
+const MERGE_FAULTS_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Faults {
     /// Those of the connections and the storage. One broker runs throughout.
     SpareBroker,
     All,
+    /// All, but only during a merge and for a while after it. Otherwise the storage has no delay, since
+    /// a broker would make too few copies to merge them.
+    AtMerges,
 }
 
 struct Node {
@@ -82,6 +87,10 @@ pub(super) struct World<'a> {
     operations: Vec<Operation>,
     /// All requests to the storage fail before this time.
     outage_end_ms: i64,
+    /// A write whose batches cannot be read, and until when.
+    unreadable: Option<(String, i64)>,
+    /// When [`Faults::AtMerges`] end, until the next merge.
+    merge_faults_end_ms: i64,
 }
 
 impl<'a> World<'a> {
@@ -109,6 +118,8 @@ impl<'a> World<'a> {
             store: FaultyStore::new(objects),
             operations: Vec::new(),
             outage_end_ms: 0,
+            unreadable: None,
+            merge_faults_end_ms: 0,
         }
     }
 
@@ -162,11 +173,15 @@ impl<'a> World<'a> {
     }
 
     fn has_fault(&self, one_in: u32) -> bool {
-        self.has_faults() && self.dice.one_in(one_in)
+        self.has_faults() && !self.awaits_merge() && self.dice.one_in(one_in)
+    }
+
+    fn awaits_merge(&self) -> bool {
+        self.faults == Faults::AtMerges && self.now_ms() >= self.merge_faults_end_ms
     }
 
     fn has_broker_fault(&self, one_in: u32) -> bool {
-        self.faults == Faults::All && self.has_fault(one_in)
+        self.faults != Faults::SpareBroker && self.has_fault(one_in)
     }
 
     fn reach(&mut self, step: &str) {
@@ -219,13 +234,17 @@ impl<'a> World<'a> {
         let task = copies::kind_of(request)
             .or_else(|| self.store.is_rebuilt_by(request).then_some("rebuild"));
         self.reached.extend(task.map(String::from));
-        let one_in = match request {
-            _ if matches!(task, Some("merge" | "rebuild")) => 3,
-            _ if task == Some("move") => 4,
-            _ if task.is_some() => 12,
+        if task == Some("merge") {
+            self.merge_faults_end_ms = self.now_ms() + MERGE_FAULTS_MS;
+        }
+        let one_in = match (task, request) {
+            (Some("merge"), _) if self.faults == Faults::AtMerges => 1,
+            (Some("merge" | "rebuild"), _) => 3,
+            (Some("move"), _) => 4,
+            (Some(_), _) => 6,
             // These are rare, and decide what a later load reads.
-            StorageRequest::Create { .. } if !is_ready => 6,
-            StorageRequest::Create { name, .. } if !name.starts_with("journal/") => {
+            (_, StorageRequest::Create { .. }) if !is_ready => 6,
+            (_, StorageRequest::Create { name, .. }) if !name.starts_with("journal/") => {
                 self.interruptions / 10
             }
             _ => self.interruptions,
@@ -238,7 +257,7 @@ impl<'a> World<'a> {
             self.reached.extend(at("takeover"));
             self.start();
         }
-        if self.dice.one_in(3) {
+        if self.dice.one_in(if task.is_some() { 2 } else { 3 }) {
             self.reach("kill at a request");
             self.reached.extend(at("kill"));
             self.stop(number);
@@ -321,9 +340,28 @@ impl<'a> World<'a> {
     }
 
     fn storage_deadline(&self, request: &StorageRequest) -> i64 {
+        if self.awaits_merge() {
+            return self.now_ms();
+        }
         let is_list = matches!(request, StorageRequest::List { .. });
         let stalls = self.has_fault(if is_list { 30 } else { 100 });
         self.now_ms() + i64::from(self.dice.below(if stalls { STALL_MS } else { 25 }))
+    }
+
+    /// Whether an attempt fails. Some failures outlast all attempts of a read.
+    fn fails(&mut self, request: &StorageRequest) -> bool {
+        let now_ms = self.now_ms();
+        self.unreadable.take_if(|(_, end_ms)| *end_ms <= now_ms);
+        if let StorageRequest::ReadRange { name, .. } = request {
+            if self.unreadable.is_none() && self.has_fault(100) {
+                self.reach("unreadable write");
+                self.unreadable = Some((name.clone(), now_ms + i64::from(self.dice.below(4_000))));
+            }
+            if self.unreadable.as_ref().is_some_and(|(it, _)| it == name) {
+                return true;
+            }
+        }
+        self.has_fault(25) || self.has_faults() && now_ms < self.outage_end_ms
     }
 
     fn run_storage(&mut self) {
@@ -331,7 +369,7 @@ impl<'a> World<'a> {
         let mut due: Vec<_> = self.operations.extract_if(.., |it| it.due_ms <= now_ms).collect();
         while !due.is_empty() {
             let mut operation = due.swap_remove(self.dice.index(due.len()));
-            if self.has_fault(25) || self.has_faults() && now_ms < self.outage_end_ms {
+            if self.fails(&operation.request) {
                 self.respond(operation.caller.take(), StorageResponse::Failed);
                 if operation.response.is_none() && self.dice.one_in(2) {
                     operation.due_ms = now_ms + i64::from(self.dice.below(STALL_MS));
@@ -480,7 +518,7 @@ impl<'a> World<'a> {
                 {
                     self.store.fences.insert(name.clone());
                 }
-                let due_ms = self.storage_deadline(&request) + self.interrupt(number, &request);
+                let due_ms = self.interrupt(number, &request) + self.storage_deadline(&request);
                 let caller = Some((number, id));
                 self.operations.push(Operation { caller, request, response: None, due_ms });
             }
