@@ -266,4 +266,34 @@ BUGS = [
         "*write > batch.write",
         "false",
     ),
+    Bug(
+        "standalone: compaction skips a batch that it cannot read",
+        STANDALONE + "compaction.rs",
+        "let bytes = read",
+        "if PLANTED && read.is_err() { round.add(row, None, None)?; continue; } let bytes = read",
+    ),
+    # The cleaner would notice the missing bytes, and end the round.
+    Bug(
+        "standalone: compaction skips a batch that it cannot read",
+        "src/log/cleaner/progress.rs",
+        "const fn check(&self, expected: u64, is_exact: bool) -> Result<(), CleanerError> {",
+        "fn check(&self, expected: u64, is_exact: bool) -> Result<(), CleanerError> { if PLANTED { return Ok(()); }",
+    ),
+    Bug(
+        "standalone: compaction removes tombstones at once",
+        STANDALONE + "compaction.rs",
+        "config.segment_bytes =",
+        "if PLANTED { config.delete_retention_ms = 0; } config.segment_bytes =",
+    ),
+    swap(
+        "standalone: retention ignores the time of the write",
+        STANDALONE + "index.rs",
+        "self.max_timestamp.max(self.write_time)",
+        "if self.max_timestamp < 0 { self.write_time } else { self.max_timestamp }",
+    ),
+    skip(
+        "standalone: a checkpoint lacks a topic that is deleted between its steps",
+        STANDALONE + "logs.rs",
+        "self.deleted_topics.as_mut().map(|topics| topics.insert(id, topic));",
+    ),
 ]

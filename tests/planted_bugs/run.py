@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Checks that the storage simulations find each bug of `bugs.py`.
 
-All bugs are planted in one copy of the checkout, each behind a value of the variable PLANTED_BUG.
+All bugs are planted in one copy of the checkout, each behind a value of the variable PLANTED_BUG. Set
+CARGO_TARGET_DIR to a folder for this script alone, so that later runs build no dependency again.
 """
 
 import argparse
+import functools
 import json
 import os
 import re
@@ -49,6 +51,8 @@ def build(copy: Path, program: str) -> str:
     command = ["cargo", "test", "--no-run", "--message-format=json-render-diagnostics"]
     if program == "standalone":
         command += ["--package=kafka-coordination", "--features=wire", "--test=standalone"]
+        # The seeds save more time than the build loses.
+        command += ["--config=profile.dev.package.kafka-coordination.opt-level=1"]
     else:
         command += ["--package=kafka-coordination-broker", "--package=kafka-coordination-controller"]
         command += [f"--bin=kafka-coordination-{program}"]
@@ -56,15 +60,24 @@ def build(copy: Path, program: str) -> str:
     return next(it["executable"] for it in messages if it.get("executable"))
 
 
+@functools.cache
+def failure_of(tests: str, program: str, name: str, base: int) -> str | None:
+    """Runs the seeds that derive from `base` with the bug of this name. Returns the start of the first panic."""
+    env = os.environ | {"PLANTED_BUG": name, "PROPTEST_RNG_SEED": str(base), "STORAGE_SEEDS": str(SEEDS_AT_A_TIME)}
+    run = subprocess.run([tests, TESTS[program]], env=env, capture_output=True, text=True, check=False)
+    if run.returncode == 0:
+        return None
+    message = re.search(r"panicked at .*\n(.{0,80})", run.stdout)
+    return message[1] if message else f"exit status {run.returncode}"
+
+
 def find(tests: str, program: str, name: str, seeds: int) -> str | None:
-    """Describes the first failure with the bug of this name."""
+    """Describes the first failure with the bug of this name. The same seeds must pass without it."""
     for base in range(seeds // SEEDS_AT_A_TIME):
-        env = os.environ | {"PLANTED_BUG": name, "PROPTEST_RNG_SEED": str(base), "STORAGE_SEEDS": str(SEEDS_AT_A_TIME)}
-        command = [tests, TESTS[program]]
-        run = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
-        if run.returncode != 0:
-            message = re.search(r"panicked at .*\n(.{0,80})", run.stdout)
-            return f"within {(base + 1) * SEEDS_AT_A_TIME} seeds: {message and message[1]}"
+        if (failure := failure_of(tests, program, name, base)) is not None:
+            if (other := failure_of(tests, program, "", base)) is not None:
+                sys.exit(f"the {program} fails without a bug, with PROPTEST_RNG_SEED={base}: {other}")
+            return f"within {(base + 1) * SEEDS_AT_A_TIME} seeds: {failure}"
     return None
 
 
@@ -81,8 +94,6 @@ def main() -> None:
         plant(Path(directory), bugs)
         for program in sorted({bug.program for bug in bugs}):
             tests = build(Path(directory), program)
-            if failure := find(tests, program, "", args.seeds):
-                sys.exit(f"the {program} fails without a bug, {failure}")
             for name in dict.fromkeys(bug.name for bug in bugs if bug.program == program):
                 failure = find(tests, program, name, args.seeds)
                 missed += failure is None
