@@ -128,7 +128,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
         ledger.add_topic("output", 2, Policy::Keep),
     ];
     let ledger = &RefCell::new(ledger);
-    let links = <[Link; 13]>::default();
+    let links = <[Link; 14]>::default();
     let mut clients = links.iter().map(|link| Client { link, dice, ledger });
     let mut client = || clients.next().unwrap();
 
@@ -171,6 +171,7 @@ fn run_workload(seed: u64) -> (Reached, FaultyStore) {
     }
     if workload == Workload::Wide {
         tasks.push(Box::pin(traffic::write_wide(client())));
+        tasks.push(Box::pin(traffic::create_and_delete(client())));
     }
     let configs = if is_merging { copying_config } else { small_config };
     let faults = if is_merging { Faults::AtMerges } else { Faults::All };

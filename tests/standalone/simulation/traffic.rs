@@ -8,6 +8,7 @@
 //! | `temporary` | kept, until its client trims it or deletes it | [`transact`] |
 //! | `scratch` | a retention by size, until it is deleted | [`administer`], [`write_scratch`] |
 //! | `wide-1`, `wide-2` | kept | [`write_wide`] |
+//! | `brief` | deleted at once | [`create_and_delete`] |
 //! | `quiet` | kept, until its client trims it | [`write_rarely`] |
 
 use super::FAULTY_MS;
@@ -192,6 +193,14 @@ pub(super) async fn write_wide(client: Client<'_>) {
         for partition in large_commits.by_ref().take(20) {
             client.commit("large", (first, partition), offset, 4_000).await;
         }
+    }
+}
+
+/// Some of its deletions are stored between the steps of a checkpoint that has begun with the topic.
+pub(super) async fn create_and_delete(client: Client<'_>) {
+    while !is_over(client) {
+        let topic = client.create("brief", 1, Policy::Keep).await;
+        client.delete(topic).await;
     }
 }
 
