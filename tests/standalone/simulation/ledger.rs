@@ -12,7 +12,7 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 /// That of the compacted topics.
-pub(super) const DELETE_RETENTION_MS: i64 = 1_000;
+pub(super) const DELETE_RETENTION_MS: i64 = 3_000;
 
 /// No two records of a log are equal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
