@@ -327,6 +327,7 @@ PROVOKED_BY_CLIENTS = {
     "host-objects": LOST_CONNECTIONS,
     "diskless-directory": LATE_LEASE,
     "diskless-retention": [*LOST_CONNECTIONS, *LATE_LEASE],
+    "diskless-compaction": [*KILLED_STREAMS, *LATE_LEASE],
     "diskless-s3": FAILED_PUTS,
     "refusals-node": [*LOST_CONNECTIONS, r"new records are refused, for there is no more room"],
     "refusals-cluster": [

@@ -35,6 +35,7 @@ import streams_groups
 import table
 import tools
 import transform
+import word_count
 from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
@@ -246,8 +247,8 @@ def with_files(run_scenario, kinds, options, program):
                 run_scenario(f"host-exactly-once-restart-{kind.name}", restart.restart, kind, data, start=durable)
             run_scenario("host-exactly-once-released", released.serves_all, transformers[-1], start=released.start)
 
-            def on_directory(log: Path) -> diskless.Brokers:
-                return diskless.Brokers(build("diskless", "s3"), log, *diskless.QUICK_PUTS, on_s3=False)
+            def on_directory(log: Path, *flags: str) -> diskless.Brokers:
+                return diskless.Brokers(build("diskless", "s3"), log, *diskless.QUICK_PUTS, *flags, on_s3=False)
 
             def on_s3(log: Path, proxy: hosts.LossyProxy | None = None) -> diskless.Brokers:
                 return diskless.Brokers(build("diskless", "s3"), log, *diskless.QUICK_PUTS, on_s3=True, proxy=proxy)
@@ -258,6 +259,7 @@ def with_files(run_scenario, kinds, options, program):
             run_scenario("diskless-directory", transform.transform, transformers, start=on_directory)
             if JAVA in kinds:
                 run_scenario("diskless-retention", operator_tools.retention, start=on_directory)
+                run_scenario("diskless-compaction", word_count.compaction, flags=["--compact"], start=on_directory)
             run_scenario("diskless-s3", diskless.takeovers, transformers, start=on_s3)
             run_scenario("refusals-diskless", refusals.of_diskless, transformers, start=holding)
 

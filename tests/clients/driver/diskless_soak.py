@@ -6,6 +6,8 @@ import shutil
 import sys
 import threading
 import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +15,7 @@ from statistics import mean
 from typing import NamedTuple
 
 import expected
+from applications import Variant
 from client import Failed
 from diskless import TAKEOVERS, Brokers
 from hosts import directory
@@ -24,10 +27,16 @@ from programs import Missing, build, limit
 from report import Report
 from restart import INPUTS, PARTITIONS, Pipeline, output
 from scenarios import MAX_POLLS
+from tools import Tools
+from word_count import WordCount, create_topic
 
 # Each client writes twice this many records in a round, and copies them.
 RECORDS = 600
 ROUND_SECONDS = 10
+# With `--streams`, the busy topic gets this many records of this size each second.
+BUSY_RECORDS, BUSY_BYTES = 100, 2000
+# The parts of the run after which the word count is restored. The second restore begins with a takeover.
+RESTORES = 0.4, 0.75
 SAMPLE_SECONDS = 2
 # The time for the installation, the start and the last round.
 SPARE_SECONDS = 600
@@ -42,13 +51,33 @@ class Sample(NamedTuple):
     bytes: int
 
 
-class Load:
+class Load(ABC):
+    """Clients that work in rounds, on a thread of their own."""
+
+    # By how many seconds a round has begun late, at most.
+    delay = 0.0
+
+    @abstractmethod
+    def run(self, start: float, seconds: float, stopped: threading.Event) -> None: ...
+
+    @abstractmethod
+    def finish(self, report: Report) -> None:
+        """Reads what is left, and checks the whole run."""
+
+    def _rounds(self, interval: int, start: float, seconds: float, stopped: threading.Event) -> Iterator[int]:
+        """Yields each round's second when it is due. A delayed round is made up for, so the rate stays the same."""
+        for second in range(0, int(seconds), interval):
+            if stopped.wait(start + second - time.monotonic()):
+                return
+            self.delay = max(self.delay, time.monotonic() - start - second)
+            yield second
+
+
+class PipelineLoad(Load):
     """A pipeline of one client, and a consumer of its inputs and its committed outputs."""
 
     def __init__(self, launcher: Launcher, kind: Kind) -> None:
         self.kind, self.read = kind, 0
-        # By how many seconds a round has begun late, at most.
-        self.delay = 0.0
         self._pipeline, self._reader = Pipeline(launcher, kind, f"{kind.name}-", RECORDS), launcher(kind)
         inputs = [self._pipeline.prefix + topic for topic in INPUTS]
         topics = [*inputs, *map(output, inputs)]
@@ -62,18 +91,17 @@ class Load:
         return sum(self._pipeline.written.values()) + sum(batch.count for batch in self._pipeline.committed)
 
     def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
-        """A round that a takeover has delayed is made up for, so the rate stays the same."""
-        for number in range(int(seconds // ROUND_SECONDS)):
-            due = start + number * ROUND_SECONDS
-            if stopped.wait(due - time.monotonic()):
-                return
-            self.delay = max(self.delay, time.monotonic() - due)
+        for _ in self._rounds(ROUND_SECONDS, start, seconds, stopped):
             self._pipeline.run_round()
             self._poll(MAX_POLLS, self.written - self.read)
+
+    def finish(self, report: Report) -> None:
         # No further record may come.
         self._poll(200, 0)
         for client in (self._reader, self._pipeline.writer, self._pipeline.copier):
             client.quit()
+        what = f"{self.kind.name}: has read each of {self.written} records once and in order"
+        report.check(what, self.read == self.written, self.read)
 
     def _poll(self, polls: int, enough: int) -> None:
         for record in self._reader.do("poll", polls, enough):
@@ -82,6 +110,53 @@ class Load:
                 raise Failed(f"{self.kind.name} has read {record} instead of record-{number}")
             self._next[record.topic, record.partition] += PARTITIONS
             self.read += 1
+
+
+class WordLoad(Load):
+    """The word count, with a step each second."""
+
+    def __init__(self, words: WordCount) -> None:
+        self._words = words
+
+    def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
+        restores = [int(seconds * part) for part in RESTORES]
+        for second in self._rounds(1, start, seconds, stopped):
+            if second in restores:
+                self._words.restore()
+            self._words.write()
+            self._words.poll()
+
+    def finish(self, report: Report) -> None:
+        records, written = self._words.finish(report), self._words.written
+        report.check(f"the output is compacted: it has {records} of {written} updates", records < written)
+
+
+class BusyLoad(Load):
+    """A producer and a group with the Java client's defaults, on a topic that has most of each put's bytes."""
+
+    def __init__(self, launcher: Launcher, tools: Tools, retention_ms: int) -> None:
+        self._application = launcher.application(variant := Variant(JAVA))
+        create_topic(tools, variant.topic, f"retention.ms={retention_ms}")
+        self._application.subscribe()
+
+    def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
+        busy = self._application
+        for _ in self._rounds(1, start, seconds, stopped):
+            busy.send(BUSY_RECORDS, BUSY_BYTES)
+            busy.require("sends", lambda: busy.is_idle)
+
+    def finish(self, report: Report) -> None:
+        busy = self._application
+        busy.require("reads the busy topic", lambda: not busy.unreported and busy.delivered <= set(busy.read))
+        errors = [*busy.failed.values(), *busy.errors]
+        what = f"the busy topic: each of {busy.sent} records is delivered, and read once"
+        report.check(what, not errors and len(busy.read) == busy.sent, (len(busy.read), errors[:3]))
+
+
+def streams_loads(launcher: Launcher, retention_seconds: int) -> list[Load]:
+    """The busy topic expires first, so the broker has to copy the other batches out of its puts."""
+    words = WordCount(launcher, retention_seconds)
+    return [WordLoad(words), BusyLoad(launcher, words.tools, retention_seconds * 1000 // 2)]
 
 
 def measure(bucket: Path, seconds: float) -> Sample:
@@ -128,8 +203,7 @@ def soak(report: Report, brokers: Brokers, loads: list[Load], seconds: float) ->
     ended = takeovers.result()
     report.check(f"{TAKEOVERS} takeovers: each fenced broker has exited", ended == [True] * TAKEOVERS, ended)
     for load in loads:
-        what = f"{load.kind.name}: has read each of {load.written} records once and in order"
-        report.check(what, load.read == load.written, load.read)
+        load.finish(report)
     # On an overloaded machine the rate is not steady, and then neither is the store.
     print(f"the rounds were at most {max(load.delay for load in loads):.0f} s late")
     return samples.result()
@@ -150,6 +224,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/clients/diskless-soak", description=__doc__)
     parser.add_argument("minutes", type=int, nargs="?", default=30, metavar="MINUTES", help="of the load (30)")
     parser.add_argument("--retention", type=int, default=120, metavar="SECONDS", help="of the records (120)")
+    parser.add_argument("--streams", action="store_true", help="Kafka Streams on compacted topics, and a busy topic")
     parser.add_argument("--program", type=Path, metavar="PATH", help="a broker that is built already")
     options = parser.parse_args()
     seconds, warm_up = options.minutes * 60, WARM_UP * options.retention
@@ -163,16 +238,21 @@ def main() -> int:
     # Each takeover starts the program again, so a build in the meantime must not replace it.
     program = Path(shutil.copy(program, logs))
     try:
-        commands = {kind: kind.install() for kind in (JAVA, CONFLUENT)}
-        brokers = Brokers(program, logs / "broker.log", "--retention-ms", f"{options.retention * 1000}", on_s3=True)
+        commands = {kind: kind.install() for kind in ([JAVA] if options.streams else [JAVA, CONFLUENT])}
+        flags = ["--compact"] if options.streams else ["--retention-ms", f"{options.retention * 1000}"]
+        brokers = Brokers(program, logs / "broker.log", *flags, on_s3=True)
         launcher = Launcher("soak", commands, brokers.address, logs)
-        samples = soak(report, brokers, [Load(launcher, kind) for kind in commands], seconds)
+        if options.streams:
+            loads = streams_loads(launcher, options.retention)
+        else:
+            loads = [PipelineLoad(launcher, kind) for kind in commands]
+        samples = soak(report, brokers, loads, seconds)
         (logs / "sizes.txt").write_text("".join(f"{it.seconds:.0f} {it.objects} {it.bytes}\n" for it in samples))
         check_level(report, [it for it in samples if it.seconds >= warm_up])
         print(f"requests to the store: {dict(brokers.s3.requests)}; lost responses: {brokers.proxy.lost}")
     except (Died, Failed, Missing) as error:
         report.fail("the run", error)
-    check_logs(report, expected.of_clients("diskless-s3"))
+    check_logs(report, [*expected.of_clients("diskless-s3"), *(expected.KILLED_STREAMS if options.streams else [])])
     kill_all()
     report.close()
     return 1 if report.failed else 0

@@ -20,6 +20,12 @@ def sizes(tools: Tools, topic: str) -> list[int]:
     return [it["size"] for it in sorted(directory["partitions"], key=lambda it: it["partition"])]
 
 
+def producers(tools: Tools, topic: str, partition: int) -> list[dict[str, str]]:
+    """The rows that `kafka-transactions describe-producers` prints, by the names of their columns."""
+    header, *rows = tools.run(f"kafka-transactions describe-producers --topic {topic} --partition {partition}")
+    return [dict(zip(header.split(), row.split(), strict=True)) for row in rows]
+
+
 def transactions(report: Report, example: Example, launcher: Launcher) -> None:
     """An open transaction is described, is not taken for a hanging one, and can be aborted."""
     tools, client = Tools(launcher), launcher(JAVA)
@@ -31,19 +37,16 @@ def transactions(report: Report, example: Example, launcher: Launcher) -> None:
     found = sizes(tools, "paid")
     report.check("kafka-log-dirs has bytes only for the written partition", found[0] > 0 and found[1:] == [0], found)
 
-    def producers() -> list[dict[str, str]]:
-        header, *rows = tools.run("kafka-transactions describe-producers --topic paid --partition 0")
-        return [dict(zip(header.split(), row.split(), strict=True)) for row in rows]
-
     producer_id = tools.run("kafka-transactions list")[1].split()[2]
-    described = [(it["ProducerId"], it["LastSequence"], it["CurrentTransactionStartOffset"]) for it in producers()]
+    rows = producers(tools, "paid", 0)
+    described = [(it["ProducerId"], it["LastSequence"], it["CurrentTransactionStartOffset"]) for it in rows]
     report.check("describe-producers has the open transaction", described == [(producer_id, "2", "0")], described)
     # With this timeout the tool asks the coordinator about each open transaction.
     printed = tools.run("kafka-transactions find-hanging --broker-id 1 --max-transaction-timeout 0")
     header = "Topic Partition ProducerId ProducerEpoch CoordinatorEpoch StartOffset LastTimestamp Duration(min)"
     report.check("find-hanging finds none", printed == [header], printed)
     printed = tools.run("kafka-transactions abort --topic paid --partition 0 --start-offset 0")
-    starts = [it["CurrentTransactionStartOffset"] for it in producers()]
+    starts = [it["CurrentTransactionStartOffset"] for it in producers(tools, "paid", 0)]
     report.check("abort ends the transaction in its partition", not printed and starts == ["None"], (printed, starts))
     client.do("abort")
     client.quit()

@@ -4,6 +4,7 @@ import shutil
 import time
 from collections import defaultdict
 from pathlib import Path
+from typing import NamedTuple
 
 from client import Failed
 from kinds import JAVA
@@ -17,13 +18,23 @@ SECONDS = 90
 GUARANTEES = EXACTLY_ONCE, AT_LEAST_ONCE = "exactly_once_v2", "at_least_once"
 
 
+class Restored(NamedTuple):
+    """The offsets of a changelog's partition that an instance has read, and the records in them."""
+
+    start: int
+    end: int
+    records: int
+
+
 class Instance:
     """A process with one application per guarantee. A restart with the same number reuses its state directory."""
 
-    def __init__(self, launcher, number, protocol, guarantees):
-        self.process = launcher.java("Words", launcher.address, state(launcher) / str(number), protocol, *guarantees)
+    def __init__(self, launcher, number, protocol, guarantees, configs=()):
+        directory = state(launcher) / str(number)
+        self.process = launcher.java("Words", launcher.address, directory, protocol, *guarantees, *configs)
         self._starting = set(guarantees)
         self.topology = []
+        self.restored: dict[str, Restored] = {}
 
     def await_running(self):
         deadline = time.monotonic() + SECONDS
@@ -31,6 +42,9 @@ class Instance:
             word, _, rest = self.process.until(deadline).partition(" ")
             if word == "topology":
                 self.topology.append(rest)
+            elif word == "restored":
+                partition, *numbers = rest.split()
+                self.restored[partition] = Restored(*map(int, numbers))
             else:
                 self._starting.discard(rest)
 

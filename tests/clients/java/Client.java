@@ -240,7 +240,8 @@ public final class Client {
     }
 
     private static void print(ConsumerRecord<String, String> record) {
-        System.out.printf("record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), record.value());
+        String value = record.value() == null ? record.key() + "=" : record.value();
+        System.out.printf("record %s %d %d %s%n", record.topic(), record.partition(), record.offset(), value);
     }
 
     public static void main(String[] arguments) throws IOException {

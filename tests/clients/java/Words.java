@@ -1,28 +1,57 @@
-// Words BROKER DIRECTORY PROTOCOL GUARANTEE...: counts words with Kafka Streams, in one application for each processing
-// guarantee. Each update of a count is a record WORD=COUNT of its own. Prints `topology LINE` for each line of the
-// topology's description, and `running GUARANTEE` after each rebalance. A line on standard input closes the applications.
+// Words BROKER DIRECTORY PROTOCOL GUARANTEE... [CONFIG=VALUE...]: counts words with Kafka Streams, in one application for
+// each processing guarantee. Each update of a count is a record WORD=COUNT of its own. The line `forget-WORD` deletes a
+// count, and its update is a tombstone. Prints `topology LINE` for each line of the topology's description,
+// `restored PARTITION START END RECORDS` after reading these offsets of a changelog, and `running GUARANTEE` after each
+// rebalance. A line on standard input closes the applications.
 
 import java.io.IOException;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import java.util.Properties;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Collectors;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.Topology;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
+import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.processor.StateRestoreListener;
 import org.slf4j.LoggerFactory;
 
 public final class Words {
-    private static KafkaStreams count(String broker, Path directory, String protocol, String guarantee) {
+    private static final String FORGET = "forget-";
+
+    private static final class Restores implements StateRestoreListener {
+        private final Map<TopicPartition, String> offsets = new ConcurrentHashMap<>();
+
+        @Override
+        public void onRestoreStart(TopicPartition partition, String store, long start, long end) {
+            offsets.put(partition, start + " " + end);
+        }
+
+        @Override
+        public void onBatchRestored(TopicPartition partition, String store, long end, long records) { }
+
+        @Override
+        public void onRestoreEnd(TopicPartition partition, String store, long records) {
+            System.out.println("restored " + partition + " " + offsets.get(partition) + " " + records);
+        }
+    }
+
+    private static KafkaStreams count(
+            String broker, Path directory, String protocol, String guarantee, List<String> moreConfigs) {
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream("lines")
-            .flatMapValues(line -> List.of(line.split("-")))
-            .groupBy((none, word) -> word)
-            .count()
+            .flatMapValues(line -> line.startsWith(FORGET) ? List.of(line) : List.of(line.split("-")))
+            .groupBy((none, word) -> word.replace(FORGET, ""))
+            .aggregate(() -> 0L, (key, word, count) -> word.startsWith(FORGET) ? null : count + 1,
+                Materialized.with(Serdes.String(), Serdes.Long()))
             .toStream()
-            .mapValues((word, count) -> word + "=" + count)
+            .mapValues((word, count) -> count == null ? null : word + "=" + count)
             .to("counts-" + guarantee);
         Properties configs = new Properties();
         configs.put("bootstrap.servers", broker);
@@ -42,9 +71,11 @@ public final class Words {
             // The broker passes this endpoint to the other members; nothing connects to it.
             configs.put("application.server", "127.0.0.1:" + (1 + ProcessHandle.current().pid() % 65535));
         }
+        moreConfigs.stream().map(config -> config.split("=", 2)).forEach(config -> configs.put(config[0], config[1]));
         Topology topology = builder.build();
         KafkaStreams streams = new KafkaStreams(topology, configs);
         topology.describe().toString().lines().forEach(line -> System.out.println("topology " + line));
+        streams.setGlobalStateRestoreListener(new Restores());
         streams.setStateListener((now, before) -> {
             if (now == KafkaStreams.State.RUNNING) {
                 System.out.println("running " + guarantee);
@@ -58,8 +89,10 @@ public final class Words {
     }
 
     public static void main(String[] arguments) throws IOException {
-        List<KafkaStreams> applications = Arrays.stream(arguments).skip(3)
-            .map(guarantee -> count(arguments[0], Path.of(arguments[1]), arguments[2], guarantee))
+        Map<Boolean, List<String>> isConfig =
+            Arrays.stream(arguments).skip(3).collect(Collectors.partitioningBy(argument -> argument.contains("=")));
+        List<KafkaStreams> applications = isConfig.get(false).stream()
+            .map(guarantee -> count(arguments[0], Path.of(arguments[1]), arguments[2], guarantee, isConfig.get(true)))
             .toList();
         applications.forEach(KafkaStreams::start);
         System.in.read();
