@@ -35,6 +35,10 @@ RECORDS = 600
 ROUND_SECONDS = 10
 # With `--streams`, the busy topic gets this many records of this size each second.
 BUSY_RECORDS, BUSY_BYTES = 100, 2000
+# A request has one batch of 16 kB for each partition, so with this many one request a second keeps the rate.
+BUSY_PARTITIONS = 16
+# The Java consumer's default.
+AUTO_COMMIT_SECONDS = 5
 # The parts of the run after which the word count is restored. The second restore begins with a takeover.
 RESTORES = 0.4, 0.75
 SAMPLE_SECONDS = 2
@@ -119,12 +123,15 @@ class WordLoad(Load):
         self._words = words
 
     def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
-        restores = [int(seconds * part) for part in RESTORES]
+        restores, steps = [int(seconds * part) for part in RESTORES], 0
         for second in self._rounds(1, start, seconds, stopped):
             if second in restores:
                 self._words.restore()
-            self._words.write()
-            self._words.poll()
+            # A late round writes all steps that are due at once. One flush for each would not catch up.
+            if due := min(int(time.monotonic() - start) + 1, int(seconds)) - steps:
+                self._words.write(due)
+                self._words.poll()
+                steps += due
 
     def finish(self, report: Report) -> None:
         records, written = self._words.finish(report), self._words.written
@@ -136,7 +143,7 @@ class BusyLoad(Load):
 
     def __init__(self, launcher: Launcher, tools: Tools, retention_ms: int) -> None:
         self._application = launcher.application(variant := Variant(JAVA))
-        create_topic(tools, variant.topic, f"retention.ms={retention_ms}")
+        create_topic(tools, variant.topic, BUSY_PARTITIONS, f"retention.ms={retention_ms}")
         self._application.subscribe()
 
     def run(self, start: float, seconds: float, stopped: threading.Event) -> None:
@@ -144,13 +151,16 @@ class BusyLoad(Load):
         for _ in self._rounds(1, start, seconds, stopped):
             busy.send(BUSY_RECORDS, BUSY_BYTES)
             busy.require("sends", lambda: busy.is_idle)
+            self.delay = max(self.delay, busy.unreported / BUSY_RECORDS)
 
     def finish(self, report: Report) -> None:
         busy = self._application
         busy.require("reads the busy topic", lambda: not busy.unreported and busy.delivered <= set(busy.read))
-        errors = [*busy.failed.values(), *busy.errors]
-        what = f"the busy topic: each of {busy.sent} records is delivered, and read once"
-        report.check(what, not errors and len(busy.read) == busy.sent, (len(busy.read), errors[:3]))
+        errors, again = [*busy.failed.values(), *busy.errors], len(busy.read) - len(busy.delivered)
+        report.check(f"the busy topic: each of {busy.sent} records is delivered and read", not errors, errors[:3])
+        # A consumer that finds no broker drops its metadata, and then rejoins its group at its last committed offsets.
+        limit = TAKEOVERS * 2 * AUTO_COMMIT_SECONDS * BUSY_RECORDS
+        report.check(f"its consumer has read {again} of them again, of at most {limit}", again <= limit)
 
 
 def streams_loads(launcher: Launcher, retention_seconds: int) -> list[Load]:

@@ -57,10 +57,10 @@ class WordCount:
         self._offsets: dict[int, int] = {}
         self._restores: list[Restore] = []
         retention = f"retention.ms={self._retention_ms}"
-        create_topic(self.tools, INPUT, retention)
+        create_topic(self.tools, INPUT, PARTITIONS, retention)
         # The consumer must get each update before compaction removes it.
         lag = f"min.compaction.lag.ms={self._retention_ms}"
-        create_topic(self.tools, OUTPUT, "cleanup.policy=compact", DELETE_RETENTION, lag)
+        create_topic(self.tools, OUTPUT, PARTITIONS, "cleanup.policy=compact", DELETE_RETENTION, lag)
         self._configs = [f"topic.{config}" for config in (retention, DELETE_RETENTION, *configs)]
         self._client.do("open", "-")
         read_output(self._client)
@@ -156,7 +156,7 @@ class WordCount:
         printed = self.tools.run("kafka-topics --describe")
         topics = dict(re.findall(r"^Topic: (\S+) .* Configs: ?(.*)$", "\n".join(printed), re.MULTILINE))
         what = f"each of {len(topics)} topics has a retention, or is compacted with {DELETE_RETENTION}"
-        report.check(what, CHANGELOG in topics and all(map(is_bounded, topics.values())), topics or printed)
+        report.check(what, CHANGELOG in topics and all(map(is_bounded, topics.values())), [*topics.items()] or printed)
 
     def _check_output(self, report: Report) -> int:
         reader, records, offsets = self._launcher(JAVA), [], {}
@@ -191,9 +191,9 @@ def read_output(client: Client) -> None:
     client.do("assign", f"{OUTPUT}:{PARTITIONS}")
 
 
-def create_topic(tools: Tools, topic: str, *configs: str) -> None:
+def create_topic(tools: Tools, topic: str, partitions: int, *configs: str) -> None:
     options = " ".join(f"--config {config}" for config in configs)
-    printed = tools.run(f"kafka-topics --create --topic {topic} --partitions {PARTITIONS} {options}")
+    printed = tools.run(f"kafka-topics --create --topic {topic} --partitions {partitions} {options}")
     if printed[-1:] != [f"Created topic {topic}."]:
         raise Failed(f"{topic} is not created: {printed}")
 
