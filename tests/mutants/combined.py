@@ -13,7 +13,6 @@ from typing import Any
 
 from suite import Mutant, Suite
 
-OPTIONS = ["--config=profile.dev.package.kafka-coordination.opt-level=1"]
 SELECTOR = """
 fn selected_mutant() -> usize {
     static SELECTED: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
@@ -43,13 +42,14 @@ def combine_file(source: str, mutants: dict[int, Mutant]) -> str:
     combined, position = "", 0
     for (start, end), numbers in groupby(sorted(mutants, key=function_of), function_of):
         if start < position:
-            sys.exit(f"{mutants[next(numbers)].name}: a nested function cannot be combined")
+            sys.exit(f"a nested function cannot be combined:\n{source[start:end]}")
         body = start + re.search(r"^[^/\n]*\bfn [^{]*", source[start:end], flags=re.MULTILINE).end()
         combined += source[position:body] + "{ match crate::selected_mutant() {"
         for number in numbers:
             entry = mutants[number].entry
             left, right = to_range(source, entry["span"])
-            combined += f"\n// mutant {number}\n{number} => {source[body:left]}{entry['replacement']} {source[right:end]}"
+            mutated = f"{source[body:left]}{entry['replacement']} {source[right:end]}"
+            combined += f"\n// mutant {number}\n{number} => {mutated}"
         combined += f"\n// mutant \n_ => {source[body:end]} }} }}"
         position = end
     # The selector is no `const fn`.
@@ -60,7 +60,8 @@ def write_combined(suite: Suite, mutants: dict[int, Mutant]) -> None:
     suite.write_crate()
     for file in {it.file for it in mutants.values()}:
         path = suite.crate / file
-        path.write_text(combine_file(path.read_text(), {number: it for number, it in mutants.items() if it.file == file}))
+        of_file = {number: it for number, it in mutants.items() if it.file == file}
+        path.write_text(combine_file(path.read_text(), of_file))
     with (suite.crate / "src/lib.rs").open("a") as library:
         library.write(SELECTOR)
 

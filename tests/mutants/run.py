@@ -66,10 +66,9 @@ def load_survivors() -> Counter[str]:
     return listed
 
 
-def build_tests(suite: Suite, *options: str) -> str:
+def build_tests(suite: Suite) -> str:
     """Returns the path of the test program."""
-    command = ["cargo", "test", *suite.cargo_options, *options, "--no-run", "--quiet"]
-    command.append("--message-format=json-render-diagnostics")
+    command = ["cargo", "test", *suite.cargo_options, "--no-run", "--quiet", "--message-format=json-render-diagnostics"]
     build = subprocess.run(command, cwd=suite.crate, env=suite.environment, stdout=subprocess.PIPE)
     if build.returncode != 0:
         sys.exit(f"{suite.name}: the tests do not compile")
@@ -129,7 +128,7 @@ def test_combined(suite: Suite, selected: list[Mutant], outcomes: dict[str, str]
     viable = combined.combine(suite, selected)
     outcomes.update({it.key: "unviable" for it in set(selected) - set(viable.values())})
     save_outcomes(suite, outcomes)
-    program = build_tests(suite, *combined.OPTIONS)
+    program = build_tests(suite)
     time_tests(suite, program)
     for number, mutant in viable.items():
         environment = suite.environment | {"MUTANT": str(number)}

@@ -58,7 +58,9 @@ class Suite:
 
     @property
     def cargo_options(self) -> list[str]:
-        return ["--lib", "--features=" + ",".join(["serde", *self.features])]
+        # With few builds, most of the time goes into the tests.
+        optimised = ["--config=profile.dev.package.kafka-coordination.opt-level=1"] if self.combine else []
+        return ["--lib", "--features=" + ",".join(["serde", *self.features]), *optimised]
 
     @property
     def environment(self) -> dict[str, str]:
