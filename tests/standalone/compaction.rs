@@ -1,12 +1,16 @@
 //! Compaction. The tests of `log` check the cleaner's own rules.
 
-use crate::client::{FETCH, PRODUCE, batches, committed_batches, error, fetch, next_offset};
+use crate::client::{
+    FETCH, PRODUCE, batch, batches, committed_batches, error, fetch, metadata, next_offset,
+};
 use crate::copies::{
-    CHECK_INTERVAL_MS, REST_MS, damage_value, is_get, objects_with, quick_config, stores_during,
+    CHECK_INTERVAL_MS, REST_MS, damage_value, is_get, objects_with, produce_all, quick_config,
+    stores_during, write_mixed,
 };
 use crate::events::events;
 use crate::growth::read_cost;
 use crate::host::{Host, START_MS};
+use crate::rebuilds::without_index;
 use crate::topic_client::set_configs;
 use kafka_coordination::producer::{BatchHeader, encode_records};
 use kafka_coordination::wire::bytes::Bytes;
@@ -353,6 +357,33 @@ fn a_damaged_batch_ends_the_round_so_no_deleted_key_returns() {
 }
 
 #[test]
+fn after_half_a_round_a_compacted_batch_does_not_return_for_its_lost_replacement() {
+    let mut config = compacting_config();
+    config.write_bytes_max = 3_000;
+    let mut host = start(config, &EAGER);
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    // This batch is a group of its own.
+    update(&mut host, &[&format!("first={}", "v".repeat(3_000))]);
+    // The other topic keeps this write.
+    let old = keyed(BatchHeader::new(host.clock.timestamp()), &["a=deleted", "b=replacement"]);
+    let other = batch(&[&"k".repeat(1_000)]);
+    host.request(PRODUCE, produce_all([("orders", 0, old), ("kept", 0, other)]));
+    update(&mut host, &["a"]);
+    host.advance(CHECK_INTERVAL_MS);
+    let [source, copy] = objects_with(&host.store, "replacement").try_into().unwrap();
+    host.store.remove(&copy);
+
+    // The next round replaces the first group, and fails at the second.
+    update(&mut host, &["c=1"]);
+    host.advance(CHECK_INTERVAL_MS);
+    write_mixed(&mut host, 0..60);
+    assert!(host.store.contains_key(&source));
+    let mut host = Host::open(quick_config(), without_index(&host.store)).unwrap();
+    assert_eq!(host.fetch("orders", 0, 1), Err(ErrorCode::KafkaStorageError));
+}
+
+#[test]
 fn records_that_are_deleted_during_a_round_do_not_return() {
     for gets in 0.. {
         let mut host = with_long_round();
@@ -409,6 +440,72 @@ fn retention_applies_beside_compaction() {
     assert_eq!(host.log_range("orders", 0), 5..5);
 }
 
+#[test]
+fn steady_retention_does_not_end_each_round_that_outlasts_a_check() {
+    let configs =
+        [("cleanup.policy", "compact,delete"), EAGER[1], EAGER[2], ("retention.ms", "3000")];
+    let mut host = start(compacting_config(), &configs);
+    host.holds = is_get;
+    let mut has_compacted = false;
+    for second in 0..20 {
+        update(&mut host, &[&format!("key {second}=1"), "a=1", "a=2"]);
+        host.advance(CHECK_INTERVAL_MS);
+        // Each pass of a round over its batches takes until the next check.
+        for _ in 0..host.held.len() {
+            host.release_one(0);
+        }
+        let offsets = host.log_range("orders", 0);
+        has_compacted |=
+            offsets.start > 30 && host.broker.stats().indexed_batches < offsets.count();
+    }
+    assert!(has_compacted);
+}
+
+#[test]
+fn a_round_reads_each_batch_twice_and_none_of_an_open_transaction() {
+    let mut host = start(compacting_config(), &EAGER);
+    update(&mut host, &["a=1", "a=2", "b=1"]);
+    let producer = host.start_producer(Some("open"));
+    host.produce_as(producer, 0, "new").unwrap();
+    host.requests.clear();
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(read_cost(&host, &host.store).0, 2 * 3);
+}
+
+#[test]
+fn removed_batches_take_no_room_in_the_store() {
+    let [short, long] = [10, 200].map(|records| {
+        let mut host = start(compacting_config(), &EAGER);
+        update(&mut host, &vec!["a=old"; records]);
+        update(&mut host, &["a=latest"]);
+        host.advance(REST_MS);
+        let [copy] = objects_with(&host.store, "latest").try_into().unwrap();
+        host.store[&copy].len()
+    });
+    // Larger offsets take more bytes.
+    assert!(long <= short + 20, "{short} {long}");
+}
+
+#[test]
+fn later_checkpoints_have_nothing_of_a_compacted_topic_that_is_deleted() {
+    let mut host = start(compacting_config(), &EAGER);
+    let id = host.request(12, metadata("orders")).topics[0].topic_id;
+    let has_topic = |host: &Host| {
+        let mut checkpoints = host.store.iter().filter(|it| it.0.starts_with("checkpoints/"));
+        checkpoints.any(|it| it.1.windows(16).any(|bytes| bytes == id.as_bytes()))
+    };
+    update(&mut host, &["a=1", "a=2"]);
+    host.advance(REST_MS);
+    assert!(has_topic(&host));
+    host.remove_topic("orders");
+    // These writes cause further checkpoints.
+    host.add_topic("other", 1, &[]);
+    for _ in 0..10 {
+        host.produce("other", 0, batch(&[&"v".repeat(5_000)])).unwrap();
+    }
+    assert!(!has_topic(&host));
+}
+
 #[cfg(feature = "codecs")]
 #[test]
 fn a_compressed_batch_is_compressed_anew() {
@@ -422,4 +519,16 @@ fn a_compressed_batch_is_compressed_anew() {
     let headers = batches(&records).map(|it| *it.header());
     let found: Vec<_> = headers.map(|it| (it.last_offset(), it.count, it.compression)).collect();
     assert_eq!(found, [(5, 1, Compression::Gzip)]);
+}
+
+#[cfg(feature = "codecs")]
+#[test]
+fn a_round_that_needs_several_turns_at_the_codec_does_not_wait_between_them() {
+    let configs = [("compression.type", "gzip"), ("max.message.bytes", "20000000")];
+    let mut host = start(compacting_config(), &[&EAGER[..], &configs].concat());
+    // Two of these take a turn.
+    let large = format!("a={}", "v".repeat(16 << 20));
+    update(&mut host, &[&large, &large, "a=1"]);
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.broker.stats().indexed_batches, 1);
 }

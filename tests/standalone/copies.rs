@@ -7,7 +7,10 @@ use crate::host::{Host, Store, config, execute};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
-use kafka_coordination::wire::standalone::{BrokerConfig, BrokerError, StorageRequest};
+use kafka_coordination::wire::standalone::{
+    BrokerConfig, BrokerError, StorageRequest, StorageResponse,
+};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(crate) const CHECK_INTERVAL_MS: i64 = 1_000;
@@ -139,6 +142,21 @@ fn live_batches_move_unchanged_and_side_by_side_and_the_old_writes_go() {
 }
 
 #[test]
+fn a_copy_keeps_partitions_apart_whose_offsets_follow_each_other() {
+    let mut host = Host::new(quick_config());
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    host.produce("kept", 1, batch(&["a", "b"])).unwrap();
+    host.remove_records("kept", 1, 2);
+    write_mixed(&mut host, 0..2);
+    host.remove_topic("busy");
+    host.advance(REST_MS);
+    assert_eq!(objects_with(&host.store, "expired"), [""; 0]);
+    assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..2));
+    assert_eq!(host.fetch("kept", 1, 2).unwrap(), ["other 000", "other 001"]);
+}
+
+#[test]
 fn a_crash_at_any_request_of_the_copies_loses_nothing() {
     let mut config = quick_config();
     config.write_bytes_max = 5_000;
@@ -182,11 +200,13 @@ fn what_is_deleted_during_a_copy_does_not_return() {
             host.remove_topic("kept");
             host.add_topic("kept", 2, &[]);
         } else {
-            host.remove_records("kept", 0, 20);
+            // The copy has read the last deleted batch of the first partition, but not that of the second.
+            host.remove_records("kept", 0, 10);
+            host.remove_records("kept", 1, 20);
         }
         host.release();
         for _ in 0..2 {
-            let (offsets, batches) = if deletes_topic { (0..0, 0) } else { (20..RECORDS, 60) };
+            let (offsets, batches) = if deletes_topic { (0..0, 0) } else { (10..RECORDS, 50) };
             let start_offset = host.log_range("kept", 0).start;
             assert_eq!(host.fetch("kept", 0, start_offset).unwrap(), kept(offsets));
             assert_eq!(host.broker.stats().indexed_batches, batches);
@@ -326,16 +346,33 @@ fn missing_writes_do_not_hold_up_the_copy_of_another() {
 }
 
 #[test]
-fn a_failure_of_the_storage_ends_the_pass() {
-    let mut host = with_dead_writes(quick_config());
-    host.holds = is_get;
-    host.advance(CHECK_INTERVAL_MS);
-    assert!(!host.held.is_empty());
-    host.fail_held().unwrap();
-    assert!(host.held.is_empty());
-    host.release();
-    host.advance(10 * REST_MS);
-    assert_eq!(objects_with(&host.store, "expired"), [""; 0]);
+fn a_failure_of_the_storage_ends_the_pass_unless_other_reads_succeed() {
+    for (failing, expected) in [(RECORDS, 16), (1, RECORDS)] {
+        let mut host = with_dead_writes(quick_config());
+        let names = kept(0..failing).into_iter().flat_map(|it| objects_with(&host.store, &it));
+        let failing: Vec<_> = names.collect();
+        let mut read = BTreeSet::new();
+        host.holds = is_get;
+        host.advance(CHECK_INTERVAL_MS);
+        // The reads are repeated, and fail for good before the next check.
+        for _ in 0..9 {
+            while let Some((_, StorageRequest::ReadRange { name, .. })) = host.held.front() {
+                read.insert(name.clone());
+                if failing.contains(name) {
+                    let (id, _) = host.held.pop_front().unwrap();
+                    host.broker.complete(id, StorageResponse::Failed).unwrap();
+                    host.poll();
+                } else {
+                    host.release_one(0);
+                }
+            }
+            host.advance(CHECK_INTERVAL_MS / 10);
+        }
+        assert_eq!(read.len(), expected);
+        host.release();
+        host.advance(10 * REST_MS);
+        assert_eq!(objects_with(&host.store, "expired"), [""; 0]);
+    }
 }
 
 #[test]
@@ -360,26 +397,45 @@ fn the_dead_bytes_between_batches_count_towards_what_a_copy_reads_at_a_time() {
     assert_eq!(objects_with(&host.store, "vvvvvvvv"), [""; 0]);
 }
 
-/// Repeats the only row of a copy, and its batch, under a valid checksum.
-fn with_row_twice(copy: &[u8]) -> Bytes {
-    let length = u32::from_be_bytes(copy[10..14].try_into().unwrap());
-    let (header, body) = copy[14..].split_at(length as usize);
-    let after_numbers = |start: usize, count: usize| {
-        (start..header.len()).filter(|at| header[*at] < 0x80).nth(count - 1).unwrap() + 1
-    };
-    let rows = after_numbers(0, 5);
-    assert_eq!(header[rows - 1..=rows], [2, 2], "it is a copy with one row");
-    let times = after_numbers(rows + 18, 7);
-    let ranges = after_numbers(times, 1);
-    // A row and its time are stored as differences from those before.
-    let (row, time, rest) = (&header[rows + 1..times], &header[times..ranges], &header[ranges..]);
-    let header = [&header[..rows], &[3], row, &[0; 8], time, &[0], rest].concat();
-    let checked = [&u32::try_from(header.len()).unwrap().to_be_bytes()[..], &header].concat();
-    [&copy[..6], &crc32c::crc32c(&checked).to_be_bytes(), &checked, body, body].concat().into()
+/// The parts of a copy with one row that a test changes.
+struct Forgery {
+    rows: u8,
+    /// The seven varints of the row, its write time, and the rest of the header.
+    numbers: Vec<Vec<u8>>,
+    body: Vec<u8>,
 }
 
-#[test]
-fn a_load_refuses_a_copy_that_has_a_batch_twice() {
+impl Forgery {
+    const SIZE: usize = 3;
+    const BASE_OFFSET: usize = 4;
+    const OFFSET_COUNT: usize = 5;
+    const WRITE_TIME: usize = 7;
+
+    /// Changes a copy, under a valid checksum.
+    fn apply(copy: &[u8], change: fn(&mut Self)) -> Bytes {
+        let length = u32::from_be_bytes(copy[10..14].try_into().unwrap());
+        let (header, body) = copy[14..].split_at(length as usize);
+        let is_last_byte = |byte: &u8| *byte < 0x80;
+        let count_at = header.split_inclusive(is_last_byte).take(5).map(<[u8]>::len).sum();
+        let (start, rest) = header.split_at(count_at);
+        assert_eq!(header[count_at - 1..=count_at], [2, 2], "it is a copy with one row");
+        let (topic, numbers) = rest[1..].split_at(17);
+        let numbers = numbers.split_inclusive(is_last_byte).map(Vec::from).collect();
+        let mut forgery = Self { rows: 1, numbers, body: body.into() };
+        change(&mut forgery);
+        let header = [start, &[forgery.rows + 1], topic, &forgery.numbers.concat()].concat();
+        let checked = [&u32::try_from(header.len()).unwrap().to_be_bytes()[..], &header].concat();
+        let checksum = crc32c::crc32c(&checked).to_be_bytes();
+        [&copy[..6], &checksum, &checked, &forgery.body].concat().into()
+    }
+
+    fn set(&mut self, field: usize, value: u8) {
+        self.numbers[field] = vec![2 * value];
+    }
+}
+
+/// A store whose last write is a changed copy of the only batch of `kept`, and the name of that write.
+fn with_forged_copy(change: fn(&mut Forgery)) -> (Store, String) {
     let mut host = Host::new(quick_config());
     host.add_topic("busy", 1, &[]);
     host.add_topic("kept", 1, &[]);
@@ -389,9 +445,49 @@ fn a_load_refuses_a_copy_that_has_a_batch_twice() {
     let has_copy = |store: &Store| objects_with(store, "kept 000").len() == 2;
     let mut store = stores_during(&mut host, CHECK_INTERVAL_MS).into_iter().find(has_copy).unwrap();
     let [_, copy] = objects_with(&store, "kept 000").try_into().unwrap();
-    store.insert(copy.clone(), with_row_twice(&store[&copy]));
+    store.insert(copy.clone(), Forgery::apply(&store[&copy], change));
+    (store, copy)
+}
+
+/// Why a load refuses a changed copy.
+fn refusal_of(change: fn(&mut Forgery)) -> String {
+    let (store, copy) = with_forged_copy(change);
     let Err(BrokerError::Damaged { name, reason, .. }) = Host::open(quick_config(), store) else {
         panic!("the load does not find the damage")
     };
-    assert_eq!((name, reason.as_str()), (copy, "it has an offset twice"));
+    assert_eq!(name, copy);
+    reason.as_str().into()
+}
+
+#[test]
+fn a_load_refuses_a_copy_that_has_a_batch_twice() {
+    let reason = refusal_of(|copy| {
+        // A row and its time are stored as differences from those before.
+        copy.rows = 2;
+        copy.numbers.insert(Forgery::WRITE_TIME + 1, vec![0]);
+        copy.numbers.insert(Forgery::WRITE_TIME, vec![0; 8]);
+        copy.body.extend_from_within(..);
+    });
+    assert_eq!(reason, "it has an offset twice");
+}
+
+#[test]
+fn a_load_refuses_a_copy_with_a_batch_beyond_the_log_end_or_without_offsets() {
+    let beyond = refusal_of(|copy| copy.set(Forgery::BASE_OFFSET, 1));
+    let empty = refusal_of(|copy| {
+        copy.set(Forgery::BASE_OFFSET, 1);
+        copy.set(Forgery::OFFSET_COUNT, 0);
+    });
+    assert_eq!([beyond, empty], ["it has offsets that its log lacks"; 2]);
+}
+
+#[test]
+fn a_gap_in_a_partition_that_was_never_compacted_is_not_skipped() {
+    let (store, _) = with_forged_copy(|copy| {
+        copy.set(Forgery::SIZE, 0);
+        copy.body.clear();
+    });
+    let mut host = Host::open(quick_config(), store).unwrap();
+    host.produce("kept", 0, batch(&["later"])).unwrap();
+    assert_eq!(host.fetch("kept", 0, 0), Err(ErrorCode::KafkaStorageError));
 }

@@ -149,6 +149,41 @@ fn a_missing_object_is_reported_at_once_and_is_seldom_read_again() {
     assert_eq!(host.fetch("orders", 0, 0).unwrap(), ["0"]);
 }
 
+/// The reads of a fetch from this offset fail, and its pause passes.
+fn fail_once(host: &mut Host, offset: i64) {
+    host.holds = is_read;
+    let response = call(host, fetch("orders", &[(0, offset)]), i64::MAX);
+    assert_eq!(fetched(&response), Ok(Vec::new()));
+    host.release();
+    host.advance(1_000);
+}
+
+/// How many records each of some fetches gets, which go on from this offset.
+fn fetch_sizes<const COUNT: usize>(host: &mut Host, mut offset: i64) -> [usize; COUNT] {
+    [(); COUNT].map(|()| {
+        let size = host.fetch("orders", 0, offset).unwrap().len();
+        offset += i64::try_from(size).unwrap();
+        size
+    })
+}
+
+#[test]
+fn after_each_failure_a_fetch_reads_one_object_and_each_further_one_twice_as_many() {
+    let mut host = cold_topic();
+    fail_once(&mut host, 0);
+    assert_eq!(fetch_sizes(&mut host, 0), [1, 2, 4]);
+    fail_once(&mut host, 7);
+    assert_eq!(fetch_sizes(&mut host, 7), [1, 2, 4, 8, 16, 32, 64, 128]);
+}
+
+#[test]
+fn a_failure_that_was_minutes_ago_limits_no_fetch() {
+    let mut host = cold_topic();
+    fail_once(&mut host, 200);
+    host.advance(120_000);
+    assert_eq!(fetch_sizes(&mut host, 200), [OBJECTS - 200]);
+}
+
 #[test]
 fn a_failing_partition_holds_up_no_other_and_stays_in_its_session() {
     let mut host = cold_topic();

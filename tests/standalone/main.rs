@@ -19,6 +19,7 @@ mod compaction;
 mod connections;
 mod coordinator_client;
 mod copies;
+mod copy_limits;
 mod costs;
 mod damage;
 mod dice;

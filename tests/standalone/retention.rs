@@ -1,13 +1,18 @@
 //! Retention by time and by size, and the deletion of objects.
 
 use crate::client::{FETCH, batch, fetch, fetched};
+use crate::copies::is_get;
 use crate::host::{Host, START_MS, config};
 use crate::lookups::timed_batch;
+use crate::topic_client::describe_producers;
+use crate::upgrades::{VERSION_1, released_store};
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::standalone::StorageRequest;
 use kafka_coordination::{ErrorCode, Timestamp};
 
 const CHECK_INTERVAL_MS: i64 = 1_000;
+/// Within this time the expiration of producers visits each partition, whatever its config.
+const ALL_VISITED_MS: i64 = 600_000;
 
 /// A broker with the topic `orders`, of one partition.
 fn start(configs: &[(&str, &str)]) -> Host {
@@ -114,6 +119,65 @@ fn a_start_does_not_count_anew_from_a_write_time_in_the_future() {
         }
         assert_eq!(host.log_range("orders", 0), 40..40);
     }
+}
+
+#[test]
+fn a_write_time_in_the_future_costs_nothing_while_no_limit_counts_from_it() {
+    // This host compacts no topic.
+    for policy in ["compact", "delete"] {
+        let mut host = start(&[("cleanup.policy", policy)]);
+        host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
+        produce_at(&mut host, &[START_MS]);
+        host.clock.set_timestamp(Timestamp::from_millis(START_MS));
+        host.requests.clear();
+        host.advance(ALL_VISITED_MS);
+        assert_eq!(host.requests, [], "{policy}");
+    }
+}
+
+#[test]
+fn without_a_retention_by_time_no_batch_of_0_1_2_is_read_for_its_time() {
+    let mut host = Host::open(config(), released_store(VERSION_1)).unwrap();
+    host.requests.clear();
+    host.advance(ALL_VISITED_MS);
+    assert!(!host.requests.iter().any(is_get));
+}
+
+#[test]
+fn the_batches_of_0_1_2_are_read_for_their_times_up_to_the_first_that_stays() {
+    for (retention_ms, has_expired) in [(1, true), (2 * START_MS, false)] {
+        let mut config = config();
+        config.topic_defaults.insert("retention.ms".into(), retention_ms.to_string());
+        // So they are read one at a time.
+        config.response_bytes_max = 400;
+        let mut host = Host::unloaded(config, released_store(VERSION_1));
+        host.clock.set_timestamp(Timestamp::from_millis(2 * START_MS));
+        host.poll();
+        let before = host.broker.stats();
+        host.advance(host.config.retention_check_interval_ms);
+        if has_expired {
+            assert_eq!(host.broker.stats().indexed_batches, 0);
+        } else {
+            assert_eq!(host.broker.stats().indexed_batches, before.indexed_batches);
+            let gets = host.requests.iter().filter(|it| is_get(it)).count();
+            assert!((1..=before.partitions).contains(&gets), "{gets}");
+        }
+    }
+}
+
+#[test]
+fn a_batch_of_0_1_2_that_the_load_has_replayed_is_not_read_for_its_time() {
+    let store = released_store(VERSION_1);
+    let checkpoint = store.keys().find(|it| it.starts_with("checkpoints/")).unwrap();
+    let first_replayed = checkpoint.replace("checkpoints/", "journal/");
+    let mut config = config();
+    config.topic_defaults.insert("retention.ms".into(), "1".into());
+    let host = Host::open(config, store).unwrap();
+    let names = host.requests.iter().filter_map(|request| match request {
+        StorageRequest::ReadRange { name, .. } => Some(name),
+        _ => None,
+    });
+    assert!(*names.max().unwrap() < first_replayed);
 }
 
 /// A write as 0.1.3 has stored it, whose header does not end with a time.
@@ -246,4 +310,30 @@ fn an_object_stays_while_it_is_being_read() {
     host.release();
     assert!(!is_stored(&host, "a secret"));
     assert!(fetched(&host.response(pending)).unwrap().is_empty());
+}
+
+#[test]
+fn a_broker_with_new_records_takes_no_checkpoints_for_deleted_ones() {
+    let mut host = start(&[("retention.ms", "1")]);
+    for _ in 0..10 {
+        produce_at(&mut host, &[START_MS]);
+        host.advance(CHECK_INTERVAL_MS);
+    }
+    assert_eq!(host.log_range("orders", 0), 10..10);
+    assert_eq!(host.created("checkpoints/"), [""; 0]);
+}
+
+#[test]
+fn a_producer_expires_after_a_day_however_seldom_retention_is_checked() {
+    const DAY_MS: i64 = 24 * 3_600_000;
+    let mut config = config();
+    config.retention_check_interval_ms = 7 * DAY_MS;
+    let mut host = Host::with_orders(config);
+    let producer = host.start_producer(None);
+    host.produce_as(producer, 0, "a").unwrap();
+    for (ms, count) in [(DAY_MS - 1, 1), (ALL_VISITED_MS + 1, 0)] {
+        host.advance(ms);
+        let response = host.request(0, describe_producers("orders", &[0]));
+        assert_eq!(response.topics[0].partitions[0].active_producers.len(), count);
+    }
 }
