@@ -5,6 +5,7 @@ use crate::compaction::{EAGER, compacting_config, keyed, read_from};
 use crate::copies::{CHECK_INTERVAL_MS, kept, objects_with, produce_all, quick_config};
 use crate::growth::read_cost;
 use crate::host::Host;
+use crate::merges::delete_later_batch;
 use kafka_coordination::Clock as _;
 use kafka_coordination::producer::BatchHeader;
 use kafka_coordination::wire::standalone::BrokerConfig;
@@ -67,9 +68,7 @@ fn in_a_store_that_is_mostly_dead_a_write_is_copied_if_less_than_half_of_it_is_l
 
 /// Deletes a batch that is newer than all others, and waits for the merges of the next check.
 fn merge(host: &mut Host) {
-    host.clock.advance(1);
-    host.produce("busy", 0, batch(&["deleted"])).unwrap();
-    host.remove_records("busy", 0, 1);
+    delete_later_batch(host);
     host.advance(host.config.retention_check_interval_ms);
 }
 

@@ -249,6 +249,30 @@ fn a_start_reads_no_more_after_ten_times_as_many_batches_have_expired() {
     assert!(long.0 <= short.0 + 2 && 4 * long.1 <= 5 * short.1, "{short:?} {long:?}");
 }
 
+#[test]
+fn a_busy_topic_is_not_merged_because_others_differ_from_it() {
+    for (retention, is_purged) in
+        [(("retention.bytes", "100000"), false), (("retention.ms", "20000"), true)]
+    {
+        let mut traffic = Traffic::new(retention, UNLIMITED);
+        for count in 0..1_500 {
+            traffic.write(&[("busy", count % PARTITIONS, BUSY_BYTES)]);
+            // Until its first batches expire, it looks like a topic that is kept.
+            if count == 600 {
+                traffic.produced_bytes = 0;
+                traffic.copied_bytes = 0;
+            }
+            // Kafka Streams does this to its repartition topics.
+            if is_purged && count % 100 == 0 {
+                traffic.write(&[TRICKLE]);
+                traffic.host.remove_records("trickle", 0, -1);
+            }
+        }
+        let Traffic { produced_bytes, copied_bytes, .. } = traffic;
+        assert!(10 * copied_bytes <= produced_bytes, "{copied_bytes} for {produced_bytes}");
+    }
+}
+
 /// Checks the store, and that copies add at most one in `parts` bytes to the journal.
 fn check_one_retention(retention: Retention, parts: usize, write: impl Fn(&mut Traffic)) {
     let mut traffic = Traffic::new(retention, retention);

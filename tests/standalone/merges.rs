@@ -25,9 +25,9 @@ fn with_scattered_batches(config: BrokerConfig) -> Host {
     host
 }
 
-/// Deletes a batch that is newer than all others.
-fn delete_later_batch(host: &mut Host) {
-    host.clock.advance(1);
+/// Deletes a batch that will be less than half as old as all others at the next check.
+pub(crate) fn delete_later_batch(host: &mut Host) {
+    host.advance(2 * host.config.retention_check_interval_ms);
     let offset = host.produce("busy", 0, batch(&["deleted"])).unwrap();
     host.remove_records("busy", 0, offset + 1);
     host.requests.clear();

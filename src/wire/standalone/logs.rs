@@ -15,6 +15,7 @@ use super::format::{
 };
 use super::index::{BatchIndex, NO_WRITE_TIME, StoredBatch};
 use super::live_writes::LiveWrite;
+use super::merges::DeletedBatches;
 use super::objects::Objects;
 use super::rows::{Row, WriteSize};
 use crate::broker::{GroupShard, LogValidator, PartitionLog, Shard as _, TransactionShard};
@@ -80,8 +81,7 @@ pub(super) struct Logs {
     pub(super) transactions: PartitionLog,
     pub(super) objects: Objects,
     pub(super) cleaned: Cleaned,
-    /// The latest write time of the batches that new start offsets have deleted, until merges take it.
-    pub(super) deleted_write_time: Option<i64>,
+    pub(super) deleted_batches: DeletedBatches,
     /// Empty until the first fence.
     pub(super) cluster_id: String,
     /// The epoch of the last fence.
@@ -113,7 +113,7 @@ impl Logs {
             transactions: coordinator_log(TransactionShard::TOPIC),
             objects: Objects::default(),
             cleaned: Cleaned::default(),
-            deleted_write_time: None,
+            deleted_batches: DeletedBatches::default(),
             cluster_id: String::new(),
             epoch: 0,
             fences: Vec::new(),
@@ -193,7 +193,7 @@ impl Logs {
                 ensure(offset <= log.end_offset(), "a start offset is beyond its log")?;
                 log.advance_start_offset(offset);
                 index.remove_below(offset, |it| {
-                    self.deleted_write_time = self.deleted_write_time.max(Some(it.write_time));
+                    self.deleted_batches.add(&it);
                     self.objects.remove_batch(&it, self.next_write);
                 });
                 return Ok(ImageChanges::default());

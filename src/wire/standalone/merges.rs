@@ -12,6 +12,7 @@ use super::index::{BatchIndex, StoredBatch};
 use super::live_writes::{cost, step_bytes};
 use super::logs::{Logs, Topic, Topics};
 use super::rows::Row;
+use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
 const SHORT_RUN_ROWS: usize = 16;
@@ -30,10 +31,32 @@ pub(super) struct MergedOffsets {
     long: i64,
 }
 
+/// The batches that new start offsets have deleted since the last check of retention.
+#[derive(Debug, Default)]
+pub(super) struct DeletedBatches {
+    bytes: i128,
+    /// The sum of the write times of all these bytes.
+    write_times: i128,
+}
+
+impl DeletedBatches {
+    pub(super) fn add(&mut self, batch: &StoredBatch) {
+        let size = i128::from(batch.size);
+        self.bytes += size;
+        self.write_times = self.write_times.saturating_add(size * i128::from(batch.write_time));
+    }
+
+    /// The write time of a batch that is twice as old as these bytes are on average.
+    fn time_of_twice_the_age(&self, now: Timestamp) -> Option<i64> {
+        let mean = self.write_times.checked_div(self.bytes)?;
+        (2 * mean - i128::from(now.as_millis())).try_into().ok()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Merges {
-    /// The latest write time of the batches that were deleted between the last two checks of retention.
-    deleted_write_time: Option<i64>,
+    /// This check takes the partitions with a batch that was written before this time.
+    written_before: Option<i64>,
     /// The partitions that have a further run, each after the mean size of its batches. The smallest save the
     /// most gets for their cost.
     due: BTreeSet<(u64, TopicIdPartition)>,
@@ -42,24 +65,25 @@ pub(super) struct Merges {
 }
 
 impl Merges {
-    pub(super) fn begin_check(&mut self, logs: &mut Logs) {
+    pub(super) fn begin_check(&mut self, logs: &mut Logs, now: Timestamp) {
         // This check finds those that are left again, with their new sizes.
         self.due.clear();
+        let deleted = core::mem::take(&mut logs.deleted_batches);
         // A slow partition outlives a fast one under one limit of the size too. Merges could then copy a large
         // part of all records, which nothing else would copy.
-        self.deleted_write_time =
-            logs.deleted_write_time.take().filter(|_| !have_one_limit(&logs.topics));
+        self.written_before =
+            deleted.time_of_twice_the_age(now).filter(|_| !have_one_limit(&logs.topics));
     }
 
     /// Whether the check has to [`visit`](Self::visit) all partitions.
     pub(super) const fn needs_visits(&self) -> bool {
-        self.deleted_write_time.is_some()
+        self.written_before.is_some()
     }
 
-    /// Takes only a partition that has outlived a later batch. The others may expire before they are read.
+    /// Takes only a partition that outlives the deleted batches by far. The others may expire before they are read.
     pub(super) fn visit(&mut self, partition: TopicIdPartition, index: &BatchIndex) {
         let oldest = index.rows_from(0).next();
-        if oldest.zip(self.deleted_write_time).is_some_and(|(it, deleted)| it.write_time < deleted)
+        if oldest.zip(self.written_before).is_some_and(|(it, time)| it.write_time < time)
             && let (rows @ SHORT_RUN_ROWS.., bytes) = index.measure(&(index.merged.short..i64::MAX))
         {
             self.due.insert((bytes / rows as u64, partition));

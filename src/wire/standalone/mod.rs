@@ -171,11 +171,12 @@
 //! | --- | --- |
 //! | each write of which less than a twelfth is live | deleted records leave the store, at little cost |
 //! | writes of which less than half is, until all have at most 2.5 times their live bytes | the store has at most three times the live bytes, plus the newest writes |
-//! | each 16 small batches of a partition that outlives later batches, and then each 512 | a slow topic is read with few requests |
+//! | each 16 small batches of a partition that outlives others, and then each 512 | a slow topic is read with few requests |
 //!
 //! The third kind is a *merge*. It takes batches of up to 4 KiB on average, the smallest first, and about
-//! 500 kB for each second, where a batch counts as 200 bytes more. There are merges only while records are
-//! being deleted, and none if all topics have the same limit of retention.
+//! 500 kB for each second, where a batch counts as 200 bytes more. The partition's oldest batch must be twice
+//! as old as the bytes that were deleted since the last check are on average. So there are merges only while
+//! records are being deleted. There are none if all topics have the same limit of retention.
 //!
 //! A copy is a write of the journal, so it counts only once it is committed, and that of a fenced broker is
 //! never read. It has at most 4 MiB or one larger batch. That of compaction can grow by up to 128 MiB when its

@@ -84,7 +84,7 @@ impl Broker {
             self.logs.upgrade_time = Some(self.time);
             self.checkpoints.is_requested = true;
         }
-        self.copier.merges.begin_check(&mut self.logs);
+        self.copier.merges.begin_check(&mut self.logs, self.time);
         self.sweep.expires_producers =
             self.sweep.deadline.is_none() || self.now >= self.sweep.next_expiration;
         if self.sweep.expires_producers {
