@@ -18,15 +18,24 @@ fn selected_mutant() -> usize {
     static SELECTED: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
     *SELECTED.get_or_init(|| std::env::var("MUTANT").map_or(usize::MAX, |it| it.parse().unwrap()))
 }
+
+enum Either<A, B> { Mutant(A), Others(B) }
+
+impl<A: Iterator, B: Iterator<Item = A::Item>> Iterator for Either<A, B> {
+    type Item = A::Item;
+
+    fn next(&mut self) -> Option<A::Item> {
+        match self { Self::Mutant(it) => it.next(), Self::Others(it) => it.next() }
+    }
+}
 """
 # The line before each copy of a body, with the number of its mutant if it has one.
 LABEL = re.compile(r"// mutant (\d*)$")
 
 
 def can_combine(mutant: Mutant) -> bool:
-    """A constant has no body, and the copies of one that returns `impl Trait` would differ in their types."""
-    function = mutant.entry["function"]
-    return function is not None and "impl" not in function["return_type"]
+    """A constant has no body. A leaked item is a mutable reference, and so differs from those of the other copies."""
+    return mutant.entry["function"] is not None and not re.search(r"iter::once.*Box::leak", mutant.entry["replacement"])
 
 
 def to_range(source: str, span: dict[str, dict[str, int]]) -> tuple[int, int]:
@@ -44,21 +53,25 @@ def combine_file(source: str, mutants: dict[int, Mutant]) -> str:
         if start < position:
             sys.exit(f"a nested function cannot be combined:\n{source[start:end]}")
         body = start + re.search(r"^[^/\n]*\bfn [^{]*", source[start:end], flags=re.MULTILINE).end()
-        combined += source[position:body] + "{ match crate::selected_mutant() {"
+        # Each copy of such a function returns another type.
+        is_iterator = "-> impl Iterator" in source[start:body]
+        selected, others = ("crate::Either::Mutant", "crate::Either::Others") if is_iterator else ("", "")
+        copies = f"\n// mutant \n{source[body:end]}"
         for number in numbers:
             entry = mutants[number].entry
             left, right = to_range(source, entry["span"])
-            mutated = f"{source[body:left]}{entry['replacement']} {source[right:end]}"
-            combined += f"\n// mutant {number}\n{number} => {mutated}"
-        combined += f"\n// mutant \n_ => {source[body:end]} }} }}"
+            mutated = f"{selected}({source[body:left]}{entry['replacement']} {source[right:end]})"
+            condition = f"crate::selected_mutant() == {number}"
+            copies = f"\n// mutant {number}\nif {condition} {{ {mutated} }} else {{ {others}({copies}) }}"
+        combined += f"{source[position:body]}{{{copies}}}"
         position = end
-    # The selector is no `const fn`.
+    # The selector is no `const fn`, and so neither are its callers.
     return (combined + source[position:]).replace("const fn ", "fn ")
 
 
-def write_combined(suite: Suite, mutants: dict[int, Mutant]) -> None:
+def write_combined(suite: Suite, files: set[str], mutants: dict[int, Mutant]) -> None:
     suite.write_crate()
-    for file in {it.file for it in mutants.values()}:
+    for file in files:
         path = suite.crate / file
         of_file = {number: it for number, it in mutants.items() if it.file == file}
         path.write_text(combine_file(path.read_text(), of_file))
@@ -90,11 +103,11 @@ def find_unviable(suite: Suite) -> set[int]:
     return unviable
 
 
-def combine(suite: Suite, mutants: list[Mutant]) -> dict[int, Mutant]:
+def combine(suite: Suite, files: set[str], mutants: list[Mutant]) -> dict[int, Mutant]:
     """Writes the suite's crate with those of the mutants that compile, and returns them by their values of MUTANT."""
     viable = dict(enumerate(mutants))
     while True:
-        write_combined(suite, viable)
+        write_combined(suite, files, viable)
         unviable = find_unviable(suite)
         if not unviable:
             return viable

@@ -123,9 +123,9 @@ def test_mutants(suite: Suite, selected: list[Mutant], mutants: list[Mutant], ou
         save_outcomes(suite, outcomes)
 
 
-def test_combined(suite: Suite, selected: list[Mutant], outcomes: dict[str, str]) -> None:
+def test_combined(suite: Suite, selected: list[Mutant], mutants: list[Mutant], outcomes: dict[str, str]) -> None:
     """Like `test_mutants`, with one build for all."""
-    viable = combined.combine(suite, selected)
+    viable = combined.combine(suite, {it.file for it in mutants}, selected)
     outcomes.update({it.key: "unviable" for it in set(selected) - set(viable.values())})
     save_outcomes(suite, outcomes)
     program = build_tests(suite)
@@ -206,7 +206,7 @@ def run_suite(suite: Suite, arguments: argparse.Namespace) -> bool:
         pending = []
     together = [it for it in pending if suite.combine and combined.can_combine(it)]
     if together:
-        test_combined(suite, together, outcomes)
+        test_combined(suite, together, mutants, outcomes)
     if alone := [it for it in pending if it not in together]:
         time_tests(suite, build_tests(suite))
         for start in range(0, len(alone), MUTANTS_PER_RUN):
