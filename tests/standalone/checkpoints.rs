@@ -1,7 +1,7 @@
 //! When checkpoints are taken, and changes between their steps.
 
 use crate::client::{PRODUCE, batch, produce, text};
-use crate::coordinator_client::{OFFSET_COMMIT, offset_commit};
+use crate::coordinator_client::{OFFSET_COMMIT, init_producer_id, offset_commit};
 use crate::events::events;
 use crate::host::{Host, config, execute};
 use crate::topic_client::{
@@ -188,6 +188,34 @@ fn no_poll_copies_more_than_a_part_of_a_coordinator() {
 }
 
 #[test]
+fn a_checkpoint_has_both_coordinators_if_the_transactions_take_several_steps() {
+    const PRODUCERS: u64 = 30;
+    let mut host = with_checkpoint_writes(PRODUCERS + 2);
+    host.store_offset("g", "orders", 7);
+    let start_all = |host: &mut Host| -> Vec<_> {
+        let ids = (0..PRODUCERS).map(|id| format!("{id:020000}"));
+        let responses = ids.map(|id| host.request(4, init_producer_id(Some(&id))));
+        responses.map(|it| (it.producer_id, it.producer_epoch)).collect()
+    };
+    let bumped: Vec<_> = start_all(&mut host).iter().map(|&(id, epoch)| (id, epoch + 1)).collect();
+    assert!(written_bytes(&host, "checkpoints/") > 512 << 10);
+    let events = events(|| host.reload());
+    assert!(!events.iter().any(|it| it.starts_with("WARN")), "{events:?}");
+    assert_eq!(host.stored_offset("g", "orders", 0), 7);
+    assert_eq!(start_all(&mut host), bumped);
+}
+
+#[test]
+fn empty_partitions_add_nothing_to_a_checkpoint() {
+    let [few, many] = [1, 50].map(|partitions| {
+        let mut host = with_checkpoint_writes(2);
+        host.add_topic("empty", partitions, &[]);
+        written_bytes(&host, "checkpoints/")
+    });
+    assert!(few > 0 && few == many, "{few} {many}");
+}
+
+#[test]
 fn the_objects_of_a_large_index_take_a_step_each() {
     const PARTITIONS: i32 = 1_000;
     const WRITES: usize = 67;
@@ -256,8 +284,8 @@ fn a_load_reads_few_large_writes_at_a_time() {
     host.config.checkpoint_writes = 200;
     host.reload();
     host.produce("orders", 0, batch(&["a"])).unwrap();
-    let large = batch(&[&"a".repeat(1_000_000)]);
-    for _ in 0..40 {
+    let large = batch(&[&"a".repeat(500_000)]);
+    for _ in 0..80 {
         host.produce("orders", 0, large.clone()).unwrap();
     }
     assert_eq!(count_round_trips(&host).1, 16);
@@ -277,6 +305,9 @@ fn a_trickle_of_deletions_causes_few_checkpoints_of_a_large_state() {
         host.advance(if offset == 1 { 60_000 } else { 30_000 });
         // One deletion does not wait.
         assert!(offset > 1 || !has_secret(&host));
+        if offset == 10 {
+            assert_eq!(host.created("checkpoints/").len(), 4, "before the first wait has ended");
+        }
     }
     let count = host.created("checkpoints/").len();
     assert!(count <= 10, "{count} in an hour");

@@ -1,6 +1,7 @@
 //! Objects that are damaged, cut, missing or misplaced.
 
-use crate::client::batch;
+use crate::client::{PRODUCE, batch, produce};
+use crate::copies::{produce_all, quick_config};
 use crate::host::{Host, Store, config};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::standalone::{BrokerError, StorageRequest};
@@ -26,7 +27,7 @@ fn intact_store() -> Store {
     host.store
 }
 
-fn names(store: &Store, folder: &str) -> Vec<String> {
+pub(crate) fn names(store: &Store, folder: &str) -> Vec<String> {
     store.keys().filter(|name| name.starts_with(folder)).cloned().collect()
 }
 
@@ -135,6 +136,68 @@ fn either_checkpoint_is_enough() {
     // The writes that these replace are deleted.
     assert!(refused_object(without(&cut, older)).starts_with("journal/"));
     assert!(refused_object(without(&without(&store, older), newer)).starts_with("journal/"));
+}
+
+#[test]
+fn a_load_replaces_a_damaged_checkpoint_or_object_of_the_index_at_once() {
+    let store = intact_store();
+    assert_eq!(Host::open(config(), store.clone()).unwrap().created("checkpoints/").len(), 0);
+    for folder in ["checkpoints/", "index/"] {
+        let name = names(&store, folder).pop().unwrap();
+        let host = Host::open(config(), with_change(&store, &name, Vec::clear)).unwrap();
+        assert_eq!(host.created("checkpoints/").len(), 1, "{name}");
+    }
+}
+
+#[test]
+fn a_damaged_checkpoint_shows_that_the_writes_before_it_have_existed() {
+    let mut host = Host::with_orders(quick_config());
+    host.produce("orders", 0, batch(&[&value(0)])).unwrap();
+    let [checkpoint] = names(&host.store, "checkpoints/").try_into().unwrap();
+    let store = with_change(&host.store, &checkpoint, Vec::clear);
+    let last_write = names(&store, "journal/").pop().unwrap();
+    assert_eq!(refused_object(without(&store, &last_write)), checkpoint);
+    assert_eq!(consume(store), (1, None));
+}
+
+#[test]
+fn a_load_misses_the_last_write_if_the_checkpoint_has_its_batches() {
+    let mut host = Host::with_orders(quick_config());
+    host.hold_writes();
+    let client = host.connect();
+    for offset in 0..2 {
+        host.send(client, PRODUCE, produce("orders", 0, batch(&[&value(offset)])));
+    }
+    host.release();
+    let [last_write] = split_journal(&host.store).1.try_into().unwrap();
+    assert_eq!(refused_object(without(&host.store, &last_write)), last_write);
+}
+
+#[test]
+fn a_load_refuses_an_index_that_does_not_fit_its_logs() {
+    let [short, long] = [&["a"][..], &["a", "b"]].map(|values| {
+        let mut host = Host::new(quick_config());
+        host.add_topic("orders", 16, &[]);
+        host.request(PRODUCE, produce_all((0..16).map(|it| ("orders", it, batch(values)))));
+        host.store
+    });
+    let [part] = names(&short, "index/").try_into().unwrap();
+    for (store, other) in [(&short, &long), (&long, &short)] {
+        let mixed = with_change(store, &part, |it| *it = other[&part].to_vec());
+        assert!(refused_object(mixed).starts_with("checkpoints/"));
+    }
+}
+
+#[test]
+fn a_load_ignores_damage_in_the_writes_of_a_fenced_broker() {
+    let mut host = Host::with_orders(config());
+    host.reload();
+    let fence = number(host.created("journal/")[0]);
+    host.produce("orders", 0, batch(&[&value(0)])).unwrap();
+    for write in [fence + 1, fence + 15] {
+        host.store.insert(format!("journal/{write:020}"), "damaged".into());
+    }
+    assert_eq!(consume(host.store), (1, None));
 }
 
 #[test]

@@ -22,6 +22,7 @@ mod copies;
 mod copy_limits;
 mod costs;
 mod damage;
+mod deletions;
 mod dice;
 mod epochs;
 #[path = "../support/events.rs"]

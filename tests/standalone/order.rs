@@ -1,11 +1,12 @@
 //! The order of a connection's requests and responses, and of the writes.
 
 use crate::client::{FETCH, PRODUCE, batch, fetch, fetched, metadata, produce, produced};
+use crate::copies::{CHECK_INTERVAL_MS, objects_with, quick_config, write_mixed};
 use crate::host::{Host, Store, config, frame};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::kafka_protocol::messages::ProduceRequest;
-use kafka_coordination::wire::standalone::Broker;
+use kafka_coordination::wire::standalone::{Broker, BrokerConfig};
 
 fn order(value: &str) -> ProduceRequest {
     produce("orders", 0, batch(&[value]))
@@ -187,4 +188,44 @@ fn a_write_counts_only_once_all_earlier_ones_are_stored() {
         host.reload();
         assert_eq!(host.log_range("orders", 1).end, i64::from(!crashes));
     }
+}
+
+/// A broker whose next check finds enough for several copies.
+fn with_copies_due(mut config: BrokerConfig) -> Host {
+    config.write_bytes_max = 500;
+    config.checkpoint_writes = 1_000;
+    let mut host = Host::with_orders(quick_config());
+    host.add_topic("busy", 1, &[]);
+    host.add_topic("kept", 2, &[]);
+    write_mixed(&mut host, 0..20);
+    host.config = config;
+    host.reload();
+    host.remove_topic("busy");
+    host.requests.clear();
+    host
+}
+
+#[test]
+fn a_copy_counts_towards_the_writes_in_flight() {
+    let mut host = with_copies_due(quick_config());
+    host.hold_writes();
+    let client = host.connect();
+    host.send(client, PRODUCE, order("a"));
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!(host.created("journal/").len(), 1);
+    host.release();
+    assert_eq!(objects_with(&host.store, "kept 000").len(), 2);
+}
+
+#[test]
+fn only_one_copy_overtakes_a_write_that_waits_for_the_interval() {
+    let mut config = quick_config();
+    config.write_interval_ms = 2 * CHECK_INTERVAL_MS;
+    let mut host = with_copies_due(config);
+    let client = host.connect();
+    host.send(client, PRODUCE, order("a"));
+    host.advance(CHECK_INTERVAL_MS);
+    assert_eq!((host.created("journal/").len(), host.has_response(client)), (1, false));
+    host.advance(CHECK_INTERVAL_MS);
+    assert!(host.has_response(client) && host.created("journal/").len() > 2);
 }

@@ -8,8 +8,9 @@ use crate::copies::{
 };
 use crate::events::events;
 use crate::host::{Host, START_MS, Store, config, execute};
-use crate::upgrades::{VERSION_2, released_store};
+use crate::upgrades::{VERSION_2, contents, released_store, topics};
 use kafka_coordination::producer::BatchHeader;
+use kafka_coordination::wire::bytes::Bytes;
 use kafka_coordination::wire::standalone::StorageRequest;
 use kafka_coordination::{Clock as _, ErrorCode};
 
@@ -173,6 +174,7 @@ fn the_source_of_a_lost_copy_stays_until_its_records_are_deleted() {
         assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
         host.advance(REST_MS);
         assert!(host.store.contains_key(&source));
+        assert!(host.broker.stats().obsolete_objects >= objects_with(&host.store, "expired").len());
         host.reload();
     }
     host.remove_topic("kept");
@@ -211,9 +213,56 @@ fn a_compacted_batch_does_not_return_when_its_replacement_is_lost() {
 #[test]
 fn the_index_of_a_store_of_0_1_3_is_rebuilt() {
     let store = released_store(VERSION_2);
-    let mut intact = Host::open(config(), store.clone()).unwrap();
+    let mut intact = Host::unloaded(config(), store.clone());
+    assert_eq!(warnings(|| intact.poll()), [""; 0]);
     let mut rebuilt = rebuild(without_index(&store));
     assert_eq!(rebuilt.broker.stats().indexed_batches, intact.broker.stats().indexed_batches);
     assert_eq!(rebuilt.fetch("orders", 0, 1).unwrap().len(), 6);
     assert_eq!(rebuilt.read_committed("payments", 0), intact.read_committed("payments", 0));
+}
+
+fn write_name(number: u8) -> String {
+    format!("journal/{number:020}")
+}
+
+/// A write as it would be with another number, which must be below 64.
+fn renumbered(write: &[u8], number: u8) -> Bytes {
+    const NUMBER_POSITION: usize = 15;
+    let old_len = write[NUMBER_POSITION..].iter().position(|it| *it < 0x80).unwrap() + 1;
+    let header_len = u32::from_be_bytes(write[10..14].try_into().unwrap()) as usize - old_len + 1;
+    let mut bytes = write.to_vec();
+    bytes.splice(NUMBER_POSITION..NUMBER_POSITION + old_len, [2 * number]);
+    bytes[10..14].copy_from_slice(&u32::try_from(header_len).unwrap().to_be_bytes());
+    let checksum = crc32c::crc32c(&bytes[10..14 + header_len]);
+    bytes[6..10].copy_from_slice(&checksum.to_be_bytes());
+    bytes.into()
+}
+
+#[test]
+fn a_rebuild_lists_no_write_that_a_fence_of_0_1_3_has_stopped() {
+    const FENCE: u8 = 1;
+    for (number, counts) in [(FENCE + 1, false), (FENCE + 15, false), (FENCE + 16, true)] {
+        let mut store = without_index(&released_store(VERSION_2));
+        // No later write has the same offsets, and so takes its place.
+        let write = store.remove(&write_name(24)).unwrap();
+        let moved = write_name(number);
+        store.insert(moved.clone(), renumbered(&write, number));
+        let mut host = rebuild(store);
+        let topics = topics(&mut host);
+        contents(&mut host, &topics);
+        let is_fetch =
+            |it: &_| matches!(it, StorageRequest::ReadRange { name, .. } if *name == moved);
+        assert_eq!(host.requests.iter().any(is_fetch), counts, "{moved}");
+    }
+}
+
+#[test]
+fn the_stray_fence_of_a_slow_load_hides_no_write_of_0_1_3_from_a_rebuild() {
+    let store = released_store(VERSION_2);
+    let mut intact = Host::open(config(), store.clone()).unwrap();
+    let stray = renumbered(&intact.store[intact.created("journal/")[0]], 19);
+    let mut store = without_index(&store);
+    store.insert(write_name(19), stray);
+    let topics = topics(&mut intact);
+    assert_eq!(contents(&mut rebuild(store), &topics), contents(&mut intact, &topics));
 }

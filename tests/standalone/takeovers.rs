@@ -2,8 +2,10 @@
 
 use crate::client::{PRODUCE, batch, metadata, produce, produced};
 use crate::events::events;
-use crate::host::{Host, Store, config, execute};
-use kafka_coordination::wire::standalone::{BrokerError, StorageRequest, StorageResponse};
+use crate::host::{Host, START_MS, Store, config, execute};
+use kafka_coordination::wire::standalone::{Broker, BrokerError, StorageRequest, StorageResponse};
+use kafka_coordination::{ManualClock, SeededRandom, Timestamp};
+use std::collections::BTreeSet;
 
 #[test]
 fn a_former_broker_acknowledges_nothing_however_long_it_was_paused() {
@@ -56,8 +58,36 @@ fn a_load_starts_again_if_the_running_broker_has_deleted_the_name_of_its_fence()
     }
     assert!(!old.store.contains_key(new.created("journal/")[0]));
     new.store = old.store;
+    assert_eq!(new.broker.stats().load_restarts, 0);
+    new.release_one(0);
+    assert_eq!(new.broker.stats().load_restarts, 1);
     new.release();
     assert_eq!(new.stored_offset("g", "orders", 0), 49);
+}
+
+/// A few writes after a fence look like those of a fenced broker. Only the checkpoints show that they count.
+#[test]
+fn a_load_has_all_writes_however_few_have_followed_the_name_of_its_fence() {
+    let value = "a".repeat(3_000);
+    for checkpoint_writes in [1, 2] {
+        for records in 0..20 {
+            let mut config = config();
+            config.checkpoint_writes = checkpoint_writes;
+            let mut old = Host::with_orders(config.clone());
+            let mut new = Host::unloaded(config, old.store.clone());
+            new.hold_writes();
+            new.poll();
+            old.store_offset("g", "orders", 7);
+            for _ in 0..records {
+                old.produce("orders", 0, batch(&[&value])).unwrap();
+            }
+            assert!(records < 2 || !old.store.contains_key(new.created("journal/")[0]));
+            new.store = old.store;
+            new.release();
+            let loaded = (new.stored_offset("g", "orders", 0), new.log_range("orders", 0));
+            assert_eq!(loaded, (7, 0..records), "{checkpoint_writes}");
+        }
+    }
 }
 
 #[test]
@@ -80,16 +110,20 @@ fn two_brokers_with_one_seed_and_one_clock_get_different_epochs() {
 }
 
 #[test]
-fn the_fences_of_one_seed_differ_by_the_time_of_the_start() {
+fn fences_differ_by_the_seed_and_by_either_clock() {
     let store = Host::with_orders(config()).store;
-    let [first, second] = [0, 1].map(|delay_ms| {
+    let mut fences = BTreeSet::new();
+    let starts = (1..=16).flat_map(|it| [(it, 0, 0), (0, it, 0), (0, 0, it)]);
+    for (seed, wall_ms, monotonic_ms) in starts {
         let mut host = Host::unloaded(config(), store.clone());
-        host.clock.advance(delay_ms);
-        host.hold_writes();
+        host.broker =
+            Broker::new(config(), SeededRandom::new(u64::try_from(seed).unwrap())).unwrap();
+        host.clock = ManualClock::new(Timestamp::from_millis(START_MS + wall_ms - monotonic_ms));
+        host.clock.advance(monotonic_ms);
         host.poll();
-        host.held.pop_front().unwrap().1
-    });
-    assert_ne!(first, second);
+        let fence = host.store[host.created("journal/")[0]].clone();
+        assert!(fences.insert(fence), "{seed} {wall_ms} {monotonic_ms}");
+    }
 }
 
 #[test]

@@ -29,13 +29,13 @@ fn version(object: &[u8]) -> u16 {
     u16::from_be_bytes([object[4], object[5]])
 }
 
-fn topics(host: &mut Host) -> Vec<(String, usize)> {
+pub(crate) fn topics(host: &mut Host) -> Vec<(String, usize)> {
     let topics = host.request(12, MetadataRequest::default().with_topics(None)).topics;
     topics.into_iter().map(|it| (it.name.unwrap().to_string(), it.partitions.len())).collect()
 }
 
 /// The batches and transactions of these topics, and the offsets that each group has for them.
-fn contents(host: &mut Host, topics: &[(String, usize)]) -> Vec<String> {
+pub(crate) fn contents(host: &mut Host, topics: &[(String, usize)]) -> Vec<String> {
     let mut groups = host.request(5, ListGroupsRequest::default()).groups;
     groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     let mut contents = Vec::new();
