@@ -93,18 +93,30 @@ fn small_objects_of_the_index_are_joined_if_they_are_neighbours() {
 
 #[test]
 fn a_fenced_broker_deletes_no_object_of_the_index_that_its_successor_has_loaded() {
-    let mut old = with_index(1);
-    let [part] = names(&old.store, "index/").try_into().unwrap();
-    old.holds = |it| matches!(it, StorageRequest::Create { name, .. } if name.starts_with("check"));
-    old.remove_records("orders", 0, ROWS - 1);
-    // The first checkpoint without the object is held, and a further write makes the second possible.
-    old.advance(3 * CHECK_INTERVAL_MS);
-    write(&mut old, 1);
-    old.advance(3 * CHECK_INTERVAL_MS);
-    old.store = Host::open(config(), old.store.clone()).unwrap().store;
-    old.release();
-    assert_eq!(old.created("checkpoints/").len(), 2);
-    assert!(old.store.contains_key(&part));
+    for stored_during_load in [0, 1] {
+        let mut old = with_index(1);
+        let [part] = names(&old.store, "index/").try_into().unwrap();
+        old.holds =
+            |it| matches!(it, StorageRequest::Create { name, .. } if name.starts_with("check"));
+        old.remove_records("orders", 0, ROWS - 1);
+        // The first checkpoint without the object is held, so the load begins with the one before.
+        old.advance(3 * CHECK_INTERVAL_MS);
+        let mut new = Host::unloaded(config(), old.store.clone());
+        new.hold_writes();
+        new.poll();
+        for _ in 0..stored_during_load {
+            old.release_one(0);
+        }
+        // This makes a further checkpoint possible after the held one.
+        write(&mut old, 1);
+        old.advance(3 * CHECK_INTERVAL_MS);
+        new.store = old.store;
+        new.release();
+        old.store = new.store;
+        old.release();
+        assert_eq!(old.created("checkpoints/").len(), stored_during_load + 2);
+        assert!(old.store.contains_key(&part));
+    }
 }
 
 #[test]
