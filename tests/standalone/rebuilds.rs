@@ -151,7 +151,9 @@ fn an_intact_object_keeps_the_rows_of_missing_writes_until_the_damaged_one_is_ba
     let mut host = rebuild(store);
     for _ in 0..2 {
         host.advance(REST_MS);
-        host.reload();
+        // The damaged object may list their copies, so each load tries again.
+        let warnings = warnings(|| host.reload());
+        assert!(warnings.iter().any(|it| it.contains("cannot be rebuilt")), "{warnings:?}");
     }
     host.store.insert(name, intact);
     assert_eq!(warnings(|| host.reload()), [""; 0]);
