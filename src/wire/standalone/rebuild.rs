@@ -16,7 +16,7 @@
 //! moved. The writes that were obsolete at the load stay too, since the lost write may be their copy.
 //!
 //! A store of an earlier release or of an import does not list its earlier fences. There, a write whose
-//! header is damaged may be a fence, so the writes with the next seven names are left out with it.
+//! header is damaged may be a fence, so the writes with the next fifteen names are left out with it.
 
 use alloc::vec::Vec;
 use core::ops::Range;
