@@ -86,7 +86,7 @@ fn small_config(dice: &Dice) -> BrokerConfig {
     config
 }
 
-/// Makes many small copies, so that they are merged.
+/// Checks retention often and has room for large writes, so that there are many copies.
 fn copying_config(dice: &Dice) -> BrokerConfig {
     let mut config = small_config(dice);
     config.response_bytes_max = 100_000;
