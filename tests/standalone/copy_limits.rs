@@ -3,9 +3,8 @@
 use crate::client::{PRODUCE, batch, produce};
 use crate::compaction::{EAGER, compacting_config, keyed, read_from};
 use crate::copies::{CHECK_INTERVAL_MS, kept, objects_with, produce_all, quick_config};
-use crate::growth::read_cost;
 use crate::host::Host;
-use crate::merges::delete_later_batch;
+use crate::merges::{delete_later_batch, gets_of_fetch};
 use kafka_coordination::Clock as _;
 use kafka_coordination::producer::BatchHeader;
 use kafka_coordination::wire::standalone::BrokerConfig;
@@ -72,12 +71,6 @@ fn merge(host: &mut Host) {
     host.advance(host.config.retention_check_interval_ms);
 }
 
-fn gets_of_fetch(host: &mut Host, partition: i32) -> usize {
-    host.requests.clear();
-    host.fetch("kept", partition, 0).unwrap();
-    read_cost(host, &host.store).0
-}
-
 #[test]
 fn a_run_is_merged_if_it_is_in_more_than_two_writes_and_fits_into_a_copy() {
     let cost = RUN * (ROW_BYTES + batch(&["kept 000"]).len());
@@ -92,9 +85,9 @@ fn a_run_is_merged_if_it_is_in_more_than_two_writes_and_fits_into_a_copy() {
             }
             host.poll();
         }
-        assert_eq!(gets_of_fetch(&mut host, 0), writes);
+        assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), writes);
         merge(&mut host);
-        assert_eq!(gets_of_fetch(&mut host, 0), gets, "{writes} {write_bytes_max}");
+        assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), gets, "{writes} {write_bytes_max}");
     }
 }
 
@@ -110,7 +103,10 @@ fn the_smallest_batches_are_merged_first_however_many_they_are() {
         }
     }
     merge(&mut host);
-    assert_eq!([0, 1].map(|partition| gets_of_fetch(&mut host, partition)), [RUN, 3 * RUN + 1]);
+    assert_eq!(
+        [0, 1].map(|partition| gets_of_fetch(&mut host, "kept", partition, 0)),
+        [RUN, 3 * RUN + 1]
+    );
 }
 
 #[test]

@@ -33,9 +33,9 @@ pub(crate) fn delete_later_batch(host: &mut Host) {
     host.requests.clear();
 }
 
-fn gets_of_fetch(host: &mut Host, topic: &str, offset: i64) -> usize {
+pub(crate) fn gets_of_fetch(host: &mut Host, topic: &str, partition: i32, offset: i64) -> usize {
     host.requests.clear();
-    host.fetch(topic, 0, offset).unwrap();
+    host.fetch(topic, partition, offset).unwrap();
     host.requests.iter().filter(|it| is_get(it)).count()
 }
 
@@ -43,17 +43,17 @@ fn gets_of_fetch(host: &mut Host, topic: &str, offset: i64) -> usize {
 fn small_batches_are_merged_once_they_outlive_a_later_one_and_not_again_after_a_load() {
     let mut host = with_scattered_batches(quick_config());
     host.advance(3 * CHECK_INTERVAL_MS);
-    assert_eq!(gets_of_fetch(&mut host, "kept", 0), RECORDS);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), RECORDS);
     delete_later_batch(&mut host);
     host.advance(CHECK_INTERVAL_MS);
-    assert_eq!(gets_of_fetch(&mut host, "kept", 0), 1);
-    assert_eq!(gets_of_fetch(&mut host, "large", 0), RECORDS);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), 1);
+    assert_eq!(gets_of_fetch(&mut host, "large", 0, 0), RECORDS);
 
     host.reload();
     delete_later_batch(&mut host);
     host.advance(3 * CHECK_INTERVAL_MS);
     assert!(!host.requests.iter().any(is_get));
-    assert_eq!(gets_of_fetch(&mut host, "kept", 0), 1);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), 1);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_crash_at_any_request_of_a_merge_loses_nothing() {
     let mut host = with_scattered_batches(config.clone());
     delete_later_batch(&mut host);
     let stores = stores_during(&mut host, 5 * CHECK_INTERVAL_MS);
-    assert_eq!(gets_of_fetch(&mut host, "kept", 0), 2);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), 2);
     for store in stores {
         let mut host = Host::open(config.clone(), store).unwrap();
         assert_eq!(host.fetch("kept", 0, 0).unwrap(), kept(0..RECORDS));
@@ -78,7 +78,7 @@ fn a_merge_leaves_a_damaged_batch_where_it_is() {
     let (name, intact) = damage_value(&mut host.store, "kept 003");
     delete_later_batch(&mut host);
     host.advance(CHECK_INTERVAL_MS);
-    assert_eq!(gets_of_fetch(&mut host, "kept", 4), 1);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 4), 1);
     assert_eq!(host.fetch("kept", 0, 3), Err(ErrorCode::KafkaStorageError));
     host.store.insert(name, intact);
     host.advance(CHECK_INTERVAL_MS);
@@ -101,5 +101,5 @@ fn the_merges_of_a_pass_are_limited_and_take_the_smallest_batches_first() {
     host.advance(10);
     assert_eq!(objects_with(&host.store, "kept 031").len(), 2);
     assert_eq!(objects_with(&host.store, "kept 032").len(), 1);
-    assert_eq!(gets_of_fetch(&mut host, "kept", 0), 2 * RECORDS);
+    assert_eq!(gets_of_fetch(&mut host, "kept", 0, 0), 2 * RECORDS);
 }
