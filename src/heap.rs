@@ -1,6 +1,11 @@
-//! Upper estimates of heap memory, for the statistics and limits of coordinators.
+//! Heap memory: upper estimates for the statistics and limits of coordinators, and the release of
+//! what a burst has left unused.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::hash::{BuildHasher, Hash};
+
+use hashbrown::{HashMap, HashSet};
 
 /// A value that can estimate the heap memory that it keeps alive.
 pub(crate) trait HeapSize {
@@ -49,11 +54,47 @@ pub(crate) fn spare<T>(items: &VecDeque<T>) -> usize {
     array::<T>(items.capacity()).saturating_sub(queue::<T>(items.len()))
 }
 
-/// Shrinks a queue whose capacity is more than four times its length. Amortized O(1).
-pub(crate) fn trim<T>(queue: &mut VecDeque<T>) {
-    /// The capacity that is always kept, so that a steady load allocates nothing.
-    const MIN_CAPACITY: usize = 1024;
-    if queue.capacity() > MIN_CAPACITY && queue.capacity() / 4 > queue.len() {
-        queue.shrink_to(MIN_CAPACITY.max(2 * queue.len()));
+/// A collection that keeps its capacity when its items are removed.
+pub(crate) trait Shrink {
+    fn len(&self) -> usize;
+    fn capacity(&self) -> usize;
+    fn shrink_to(&mut self, capacity: usize);
+}
+
+macro_rules! impl_shrink {
+    ([$($generics:tt)+] $collection:ty) => {
+        impl<$($generics)+> Shrink for $collection {
+            fn len(&self) -> usize {
+                self.len()
+            }
+
+            fn capacity(&self) -> usize {
+                self.capacity()
+            }
+
+            fn shrink_to(&mut self, capacity: usize) {
+                self.shrink_to(capacity);
+            }
+        }
+    };
+}
+
+impl_shrink!([T] Vec<T>);
+impl_shrink!([T] VecDeque<T>);
+impl_shrink!([T: Eq + Hash, S: BuildHasher] HashSet<T, S>);
+impl_shrink!([K: Eq + Hash, V, S: BuildHasher] HashMap<K, V, S>);
+
+/// Shrinks a collection whose capacity is more than four times its length. Amortized O(1). It keeps
+/// room for 1,024 items, so that a steady load allocates nothing.
+#[inline]
+pub(crate) fn trim(items: &mut impl Shrink) {
+    trim_to(items, 1024);
+}
+
+/// Like [`trim`], but keeps room for `min_capacity` items.
+#[inline]
+pub(crate) fn trim_to(items: &mut impl Shrink, min_capacity: usize) {
+    if items.capacity() > min_capacity && items.capacity() / 4 > items.len() {
+        items.shrink_to(min_capacity.max(2 * items.len()));
     }
 }
