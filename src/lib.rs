@@ -262,4 +262,9 @@ struct WholeBrokerGuide;
 /// The hosts in the guide to one module compile.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/one-module.md")]
+#[doc = include_str!("../docs/modules/producer.md")]
+#[doc = include_str!("../docs/modules/fetch.md")]
+#[doc = include_str!("../docs/modules/group.md")]
+#[doc = include_str!("../docs/modules/topology.md")]
+#[doc = include_str!("../docs/modules/kraft.md")]
 struct OneModuleGuide;
