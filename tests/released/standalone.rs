@@ -27,7 +27,7 @@ const ROUNDS: usize = 3;
 const FIRST_TIMESTAMP: i64 = 1_700_000_000_000;
 const BATCH_HEADER_BYTES: usize = 61;
 
-fn batches(mut bytes: &[u8]) -> Vec<RecordBatch<'_>> {
+pub(crate) fn batches(mut bytes: &[u8]) -> Vec<RecordBatch<'_>> {
     let mut batches = Vec::new();
     while !bytes.is_empty() {
         let (batch, rest) = RecordBatch::read_first(bytes).unwrap();

@@ -10,6 +10,7 @@ mod dispatch;
 mod docs;
 mod fetches;
 pub(crate) mod host;
+mod hosts;
 mod sql_rows;
 mod standalone;
 mod storage;

@@ -12,3 +12,13 @@ mod faults;
 mod lifecycle;
 mod login;
 mod mistakes;
+#[allow(
+    deprecated,
+    unused,
+    unused_qualifications,
+    clippy::all,
+    clippy::pedantic,
+    clippy::restriction,
+    reason = "it stays as it is, whatever has changed since"
+)]
+mod released;
