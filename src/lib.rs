@@ -266,5 +266,4 @@ struct WholeBrokerGuide;
 #[doc = include_str!("../docs/modules/fetch.md")]
 #[doc = include_str!("../docs/modules/group.md")]
 #[doc = include_str!("../docs/modules/topology.md")]
-#[doc = include_str!("../docs/modules/kraft.md")]
 struct OneModuleGuide;

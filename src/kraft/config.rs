@@ -17,6 +17,10 @@ pub struct QuorumConfig {
     /// `node.id`, at least 0. `None` for a tool that is only an observer.
     pub local_id: Option<i32>,
     /// The `directory.id` of the directory that holds the metadata log.
+    ///
+    /// A voter that has lost its disk and keeps its id votes as if it still had its records, and
+    /// committed records can be lost. So create the id with [`DirectoryId::random`] when you format
+    /// the directory, and store it there and nowhere else.
     pub local_directory_id: DirectoryId,
     /// The endpoints of the replica's controller listeners.
     pub local_endpoints: Endpoints,
@@ -77,9 +81,13 @@ pub struct ReplicaConfig {
     pub cluster_id: Box<str>,
     /// The default controller listener, which replicas use to connect to each other: the first of
     /// `controller.listener.names`.
+    ///
+    /// Write the name in upper case. The names in a stored voter set are read in upper case, so with
+    /// any other name the replica finds no address for a voter. It then logs a warning.
     pub listener: ListenerName,
     /// `controller.quorum.bootstrap.servers`: the nodes used to discover the leader, with ids from
-    /// -2 downwards. If this is empty, the static voters are used.
+    /// -2 downwards. List all nodes that may become voters, the local one too. If this is empty, the
+    /// static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
     /// flushes fetched records before it acknowledges them.
@@ -155,7 +163,7 @@ impl ReplicaConfig {
         at_least("fetch_snapshot_max_bytes", self.fetch_snapshot_max_bytes.into(), 1)?;
         at_least("max_batch_bytes", size(self.max_batch_bytes), MIN_BATCH_BYTES)?;
         at_least("max_batches", size(self.max_batches), 1)?;
-        let may_vote = self.can_become_voter && quorum.local_id.is_some();
+        let may_vote = self.may_vote();
         if may_vote && quorum.local_endpoints.get(&self.listener).is_none() {
             return Err(ReplicaConfigError::NoEndpoint);
         }
@@ -163,6 +171,11 @@ impl ReplicaConfig {
             return Err(ReplicaConfigError::AutoJoin);
         }
         Ok(())
+    }
+
+    /// Whether the replica is a voter, or may become one.
+    pub(super) const fn may_vote(&self) -> bool {
+        self.can_become_voter && self.quorum.local_id.is_some()
     }
 }
 

@@ -3,7 +3,9 @@
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::log::OffsetAndEpoch;
-use crate::kraft::message::{Answer, FetchedRecords, FetchedSnapshot, LogBatch, Node, Request};
+use crate::kraft::message::{
+    Answer, FetchedRecords, FetchedSnapshot, LogBatch, Node, Request, Response,
+};
 use crate::kraft::voter_changes::{ChangeError, CurrentLeader};
 use crate::kraft::voters::KRaftVersion;
 use crate::request_id::RequestId;
@@ -58,7 +60,9 @@ pub struct Correlation {
     pub(super) fingerprint: u64,
 }
 
-/// The response that the replica sends to an inbound request.
+/// The response that the replica sends to an inbound request, still without the records or the
+/// snapshot bytes. The host reads those, and passes them to [`into_response`](Self::into_response),
+/// or to `wire::kraft::ReplyTo::encode_reply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reply {
@@ -79,10 +83,13 @@ pub enum Reply {
         /// The current leader. Only for `UpdateRaftVoter`.
         leader: Option<CurrentLeader>,
     },
+    /// An `ApiVersions` response. Only
+    /// [`Replica::handle_request`](crate::kraft::Replica::handle_request) gives it.
+    ApiVersions(Response),
 }
 
-/// An action that the host executes for the replica. Each effect must be complete before the next
-/// one is executed.
+/// An action that the host executes for the replica, in the order in which it polls them. If an
+/// effect fails, drop the replica, and start a new one from a [`Recovery`](crate::kraft::Recovery).
 ///
 /// The host has to report the completion of the effects in this table. While such an effect is
 /// outstanding, [`Replica::waits_for`](crate::kraft::Replica::waits_for) returns it, and the
@@ -95,12 +102,18 @@ pub enum Reply {
 /// | [`InstallSnapshot`](Self::InstallSnapshot) | [`snapshot_installed`](crate::kraft::Replica::snapshot_installed) |
 /// | [`Deliver`](Self::Deliver), [`LoadSnapshot`](Self::LoadSnapshot) | [`applied`](crate::kraft::Replica::applied) |
 ///
-/// Report each completion once, in the order of the effects, and to the replica that has requested
-/// it. The reports carry no id: a `flushed` from before a truncation or a restart would count for
-/// the records that have taken those offsets since.
+/// Report each completion once, and to the replica that has requested it. The reports carry no id:
+/// a `flushed` from before a truncation or a restart would count for the records that have taken
+/// those offsets since.
 ///
-/// Pass the response to a [`Send`](Self::Send), or the request's failure, to
-/// [`handle_response`](crate::kraft::Replica::handle_response).
+/// The simplest host completes each effect before it polls the next one. Only these may go on in the
+/// background while the host executes later effects:
+///
+/// - A `Send` or a `Reply`, once the bytes of the reply are read.
+/// - A `Flush`. Report flushes in their order, and all of them before you execute a `Truncate` or an
+///   `InstallSnapshot`.
+/// - A `Deliver` or a `LoadSnapshot`, once its bytes are read. The state machine must get these and
+///   `LeaderChanged` in their order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "an effect is to be carried out"]
 #[non_exhaustive]
@@ -125,8 +138,10 @@ pub enum ReplicaEffect {
         reply: Reply,
     },
     /// Append a batch at the end of the log.
+    /// [`encode_log_batch`](crate::kraft::log::encode_log_batch) gives its bytes.
     Append(LogBatch),
-    /// Record in the log's leader epoch cache that this epoch starts at the log end offset.
+    /// This replica leads an epoch that starts at the log end offset. Nothing has to be stored,
+    /// since each batch has its epoch. A log that has a leader epoch cache adds the epoch to it.
     StartEpoch {
         /// The epoch.
         epoch: i32,
@@ -136,7 +151,8 @@ pub enum ReplicaEffect {
         /// The offset up to which the log must be durable, exclusive.
         end_offset: i64,
     },
-    /// Truncate the log, then call [`Replica::truncated`](crate::kraft::Replica::truncated).
+    /// Delete each batch that has an offset at or above `end_offset`, durably. Then call
+    /// [`Replica::truncated`](crate::kraft::Replica::truncated) with the log's new end offset.
     Truncate {
         /// The new log end offset. A log that drops whole batches may end earlier.
         end_offset: i64,
@@ -150,14 +166,21 @@ pub enum ReplicaEffect {
     /// Install the downloaded snapshot, which is complete and is ahead of the whole local log.
     ///
     /// Read the whole snapshot first, since a corrupt one must not replace the log. Make it
-    /// durable, replace the log by an empty one that starts at the snapshot's end offset, then call
+    /// durable. Then delete the older snapshots and **all** batches, also those beyond the
+    /// snapshot's end offset, durably. Then call
     /// [`Replica::snapshot_installed`](crate::kraft::Replica::snapshot_installed) with the
-    /// snapshot's control records.
+    /// snapshot's control records. The next `Append` starts at the snapshot's end offset.
+    ///
+    /// After a crash between these steps, a [`Recovery`](crate::kraft::Recovery) tells the host to
+    /// finish them.
     InstallSnapshot(OffsetAndEpoch),
     /// Discard the partially downloaded snapshot.
     DropSnapshot,
     /// Apply committed records to the state machine, then call
-    /// [`Replica::applied`](crate::kraft::Replica::applied).
+    /// [`Replica::applied`](crate::kraft::Replica::applied) with `to`.
+    ///
+    /// The range consists of whole batches of the log, and [`LogBatch::values`] gives their records.
+    /// The batch that starts at `to` is not committed, and must not be applied.
     Deliver {
         /// The first offset.
         from: i64,
@@ -173,6 +196,9 @@ pub enum ReplicaEffect {
     LoadSnapshot(OffsetAndEpoch),
     /// The leader has changed. If this replica is the new leader, the effect is delayed until the
     /// state machine has applied all records of earlier epochs.
+    ///
+    /// The outcome of each write that was not delivered yet is now unknown. A new leader passes this
+    /// epoch to [`Replica::prepare_append`](crate::kraft::Replica::prepare_append).
     LeaderChanged {
         /// The leader, if it is known.
         leader_id: Option<i32>,

@@ -1,8 +1,10 @@
 //! The metadata quorum (KIP-595, KIP-853): its voters, its elections, and its high watermark.
 //!
-//! Start at [`Replica`], one member of the quorum; the other types are its components. This example
-//! has two of them, the voter set and the leader's state. The repository's `examples/kraft.rs` has
-//! whole replicas, which elect a leader and add a voter.
+//! Start at [`Replica`], one member of the quorum. The repository's `docs/modules/kraft.md` has the
+//! steps of its host, and `examples/kraft.rs` is a host to copy.
+//!
+//! The other types are the replica's components. This example has two of them, the voter set and the
+//! leader's state.
 //!
 //! ```
 //! use kafka_coordination::Monotonic;
@@ -62,44 +64,69 @@
 //! | `kraft.version` | 0: voters are static; 1: they are in the log and can change |
 //! | bootstrap checkpoint | the snapshot that formatting writes, with id (0, 0); its records take effect at offset -1 |
 //!
-//! # Calls that a host leaves out
+//! # Mistakes of a host
 //!
-//! A [`Replica`] makes no progress without [`poll_effect`](Replica::poll_effect),
-//! [`handle_timeout`](Replica::handle_timeout), or the call that [reports an effect](ReplicaEffect).
-//! It logs a warning that names the call, once its inputs have found the same work undone three times,
-//! over at least five seconds. The warning has the field `host_must` for the first two calls. Slow I/O
-//! looks like a missing report, so that warning has the field `waits_for`, and is logged only until the
-//! first report of its kind.
+//! A [`Replica`] refuses a snapshot id with a wrong epoch, and a [`Recovery`] refuses a log with a gap.
+//! For the mistakes in the first table, the replica goes on, and logs a warning with the field
+//! `host_must`. Where a late call looks the same, it warns once its inputs have found the same work
+//! undone three times, over at least five seconds.
 //!
-//! A [`voter_changes::Leader`] or a [`log::ControlLog`] that has missed an append or a truncation
-//! returns an error for the next flush or batch. The crate does not see these mistakes:
-//!
-//! | the host leaves out | what happens |
+//! | `host_must` | the host |
 //! | --- | --- |
-//! | executing [`Persist`](ReplicaEffect::Persist), or the fsync before [`flushed`](Replica::flushed) | After a crash the replica can vote twice in one epoch, or lack committed records. |
-//! | advancing the monotonic clock, as with a new `SystemClock` for each reading | No timeout expires, so the replica starts no election. |
-//! | any call of a `Replica` that gets no input, such as the only voter without its timer | The replica does nothing, and has no call in which it could warn. |
-//! | `Leader`: [`flushed`](voter_changes::Leader::flushed) or [`fetched`](voter_changes::Leader::fetched) | The high watermark does not move. |
-//! | `VoterChanges`: [`probed`](voter_changes::VoterChanges::probed), [`appended`](voter_changes::VoterChanges::appended) or [`high_watermark_moved`](voter_changes::VoterChanges::high_watermark_moved) | Each change gets `REQUEST_TIMED_OUT`, even if its record is committed. |
-//! | `VoterChanges`: [`poll_effect`](voter_changes::VoterChanges::poll_effect) or [`close`](voter_changes::VoterChanges::close) | The request gets no response. |
-//! | `VoterChanges`: [`handle_timeout`](voter_changes::VoterChanges::handle_timeout) | A change that cannot complete gets its response only when the next one arrives. |
+//! | `Replica::poll_effect`, `Replica::handle_timeout`, `Replica::schedule_append` | leaves out that call |
+//! | `Replica::applied`, `Replica::flushed`, `Replica::truncated` | reports an offset above that of the effect, or stays below it |
+//! | `Replica::may_make_snapshot` | has stored a snapshot that this call refuses |
+//! | `Replica::snapshot_made` | has made a snapshot above the last delivered record |
+//! | `ControlLog::snapshot_header` | has stored or installed a snapshot without the voters |
+//! | `Replica::delete_before` | has no file for a snapshot that the replica offers |
+//! | `ReplicaEffect::Reply` | of the leader reads from a wrong offset, or has deleted records too early. The follower logs it |
+//! | `ReplicaEffect::Persist` | starts with records, but without the election state |
+//! | `ReplicaConfig::listener` | names a listener that a voter lacks, such as one in lower case |
 //!
-//! # From formatting to the log
+//! Slow I/O looks like a missing [report of an effect](ReplicaEffect). So that warning has the field
+//! `waits_for`, and is logged only until the first report of its kind. A [`voter_changes::Leader`] or a
+//! [`log::ControlLog`] that has missed an append or a truncation returns an error for the next flush or
+//! batch.
 //!
-//! What a host does before it calls [`Replica::start`]:
+//! **The crate cannot see these mistakes**, and most of them show only after a crash or an election:
+//!
+//! | the host | what happens |
+//! | --- | --- |
+//! | does not sync a [`Persist`](ReplicaEffect::Persist), or the log before [`flushed`](Replica::flushed), or a snapshot before it reports that | After a crash the replica can vote twice in one epoch, or lack committed records. |
+//! | executes a later effect before a `Persist` is durable | The same. |
+//! | starts an empty disk with its old directory id, or drops damaged records that were flushed | The node votes as if it had its records, and committed ones can be lost. |
+//! | gives a later node a bootstrap checkpoint with other voters | There can be two quorums. |
+//! | acknowledges a write by the high watermark, or by its offset without its epoch | It acknowledges a write whose offset another leader's record has taken. |
+//! | checks a request against its state before [`LeaderChanged`](ReplicaEffect::LeaderChanged), or without its open writes | It accepts a request twice. |
+//! | serves a read that must be current from its state | A leader that is cut off returns stale data. |
+//! | reports a [`Truncate`](ReplicaEffect::Truncate) that it has not executed | The replicas apply different records. |
+//! | applies the batch at the `to` of a [`Deliver`](ReplicaEffect::Deliver), or skips [encoded](message::BatchContent::Encoded) batches | The same. |
+//! | keeps batches after an [`InstallSnapshot`](ReplicaEffect::InstallSnapshot), or ignores a [`Discard`] | The same. |
+//! | keeps its state at a [`LoadSnapshot`](ReplicaEffect::LoadSnapshot), or makes a snapshot whose state is not that at its id | The same. |
+//! | builds a [`Storage`] by hand, with wrong epochs or with batches that a snapshot has replaced | Committed records can be lost, or the node never starts again. |
+//! | invents the version of a [`RequestHeader`](message::RequestHeader), in place of calling [`handle_request`](Replica::handle_request) | With too low a version, a new node never finds the leader. |
+//! | does not advance the monotonic clock, as with a new `SystemClock` for each reading | No timeout expires, so the replica starts no election. |
+//! | makes no call of a `Replica` that gets no input, such as the only voter without its timer | The replica does nothing, and has no call in which it could warn. |
+//! | leaves out [`flushed`](voter_changes::Leader::flushed) or [`fetched`](voter_changes::Leader::fetched) of a `Leader` | The high watermark does not move. |
+//! | leaves out [`probed`](voter_changes::VoterChanges::probed), [`appended`](voter_changes::VoterChanges::appended) or [`high_watermark_moved`](voter_changes::VoterChanges::high_watermark_moved) of `VoterChanges` | Each change gets `REQUEST_TIMED_OUT`, even if its record is committed. |
+//! | leaves out [`poll_effect`](voter_changes::VoterChanges::poll_effect) or [`close`](voter_changes::VoterChanges::close) of `VoterChanges` | The request gets no response. |
+//! | leaves out [`handle_timeout`](voter_changes::VoterChanges::handle_timeout) of `VoterChanges` | A change that cannot complete gets its response only when the next one arrives. |
+//!
+//! # From formatting to the first start
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use kafka_coordination::Timestamp;
 //! use kafka_coordination::kraft::format::DynamicVoters;
 //! use kafka_coordination::kraft::log::{
-//!     ControlLog, NextRead, OffsetAndEpoch, SnapshotHeader, SnapshotReader,
-//!     encode_snapshot_footer, encode_snapshot_header,
+//!     OffsetAndEpoch, SnapshotHeader, SnapshotReader, encode_snapshot_footer,
+//!     encode_snapshot_header,
 //! };
 //! use kafka_coordination::kraft::voters::{KRaftVersion, ListenerName, VoterSet};
+//! use kafka_coordination::kraft::{Discard, Recovery};
 //!
-//! // The operator formats the nodes of a new quorum with the initial voters.
-//! let cli_argument = "1@a:9093:AAAAAAAAAAcAAAAAAAAAZQ,2@b:9093:AAAAAAAAAAcAAAAAAAAAyQ";
+//! // The operator formats the nodes of a new quorum, each with a random directory id.
+//! let cli_argument = "1@a:9093:pVzDq8KkQ0mYxT3b7Lw1Hg,2@b:9093:Zr5nJc2WTfuB9sE4aK0mXQ";
 //! let initial_voters: DynamicVoters = cli_argument.parse()?;
 //! let voters = initial_voters.to_voter_set(&ListenerName::new("CONTROLLER"));
 //! let now = Timestamp::from_millis(1_000);
@@ -112,13 +139,12 @@
 //! let next_offset = encode_snapshot_header(&header, 0, now, &mut checkpoint)?;
 //! encode_snapshot_footer(next_offset, 0, now, &mut checkpoint)?;
 //!
-//! // A node starts: it reads the control records of its latest snapshot and of its log.
-//! let mut log = ControlLog::new(VoterSet::empty());
-//! let bootstrap = OffsetAndEpoch::BOOTSTRAP;
-//! assert_eq!(log.next_read(Some(bootstrap), 0, 0), NextRead::Snapshot(bootstrap));
-//! log.load_snapshot(0, SnapshotReader::open(&checkpoint)?.control_records()?)?;
-//! assert_eq!(log.next_read(Some(bootstrap), 0, 0), NextRead::Nothing);
-//! assert_eq!(log.voters(), &voters);
+//! // A node starts. Its disk has that checkpoint, no batches and no election state.
+//! let mut recovery = Recovery::new(VoterSet::empty());
+//! let records = SnapshotReader::open(&checkpoint)?.control_records()?;
+//! recovery.add_snapshot(OffsetAndEpoch::BOOTSTRAP, records)?;
+//! let (storage, discard) = recovery.finish(None);
+//! assert_eq!((storage.control.voters(), discard), (&voters, Discard::Nothing));
 //! # Ok(())
 //! # }
 //! ```
@@ -151,7 +177,8 @@ pub use quorum::{StartError, TransitionError};
 #[cfg(feature = "std")]
 pub use quorum_state_file::QuorumStateError;
 pub use replica::{
-    Fatal, Replica, ReplicaAppendError, ReplicaStats, ResignError, StartReplicaError, Storage,
+    Discard, Fatal, Recovery, Replica, ReplicaAppendError, ReplicaStats, ResignError,
+    StartReplicaError, Storage,
 };
 pub use voter_changes::{ChangeError, CurrentLeader, UpgradeError, UpgradeMode};
 

@@ -4,9 +4,11 @@
 use crate::host::{Host, header, key};
 use crate::random::ZeroRandom;
 use allocation_counter::measure;
-use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaEffect;
-use kafka_coordination::kraft::message::{FetchRecordsRequest, KnownHighWatermark, Response};
+use kafka_coordination::kraft::message::{
+    FetchRecordsRequest, KnownHighWatermark, Request, Response,
+};
+use kafka_coordination::{ErrorCode, RequestId};
 
 /// The memory allowed for a response, including its slot in the effect queue.
 const BYTES_PER_RESPONSE: u64 = 2_000;
@@ -73,4 +75,18 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
     add_voters(10..100);
     let memory = measure(|| add_voters(100..1_100));
     assert!(memory.bytes_current < 1_000, "{memory:?}");
+}
+
+#[test]
+fn a_burst_of_effects_leaves_little_memory() {
+    let mut host = Host::unattached();
+    let held = measure(|| {
+        for id in 0..100_000 {
+            let (request, random) = (Request::ApiVersions, &mut ZeroRandom);
+            host.replica.handle_request(RequestId(id), "", &request, |_| None, random, host.now);
+        }
+        while host.replica.poll_effect().is_some() {}
+    });
+    let limit = 1_024 * size_of::<ReplicaEffect>();
+    assert!(held.bytes_current <= limit.try_into().unwrap(), "{held:?}");
 }

@@ -4,7 +4,8 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `epoch_limit`, `stale_results`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
-//! | a host that leaves out a call; a peer that responds with any error | `mistakes`, `peer_errors` |
+//! | a host that leaves out a call, or makes a wrong one; a peer that responds with any error | `mistakes`, `wrong_calls`, `peer_errors` |
+//! | the calls that spare a host its own code; the example host through crashes | `recovery`, `requests`, `example_host` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `replica_changes`, `resignation` |
 //! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
@@ -62,9 +63,11 @@ mod peers;
 mod quorum;
 #[cfg(feature = "std")]
 mod records;
+mod recovery;
 mod rejected_changes;
 mod removing_voters;
 mod replica_changes;
+mod requests;
 mod resignation;
 #[path = "../support/seed.rs"]
 mod seed;
@@ -79,4 +82,5 @@ mod voter_invariants;
 mod voter_set_model;
 mod voters;
 mod votes;
+mod wrong_calls;
 mod zero_timeouts;

@@ -4,7 +4,7 @@ use crate::injected_bug::InjectedBug;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
-use kafka_coordination::kraft::{ElectionState, Persist, Storage};
+use kafka_coordination::kraft::{ElectionState, Persist, Recovery, Storage};
 use std::collections::BTreeMap;
 
 /// A snapshot: its control records and the state machine's digest.
@@ -180,7 +180,26 @@ impl Disk {
         for batch in &self.log {
             log.append(batch.last_offset, batch.epoch);
         }
-        Storage { election: self.stored_election(bug), control: self.control_log(bug), log }
+        let control = self.control_log(bug);
+        if bug.is_none() {
+            let recovered = self.recover();
+            assert_eq!(recovered.log, log);
+            assert!(recovered.control.voter_sets().eq(control.voter_sets()));
+            assert!(recovered.control.kraft_versions().eq(control.kraft_versions()));
+        }
+        Storage { election: self.stored_election(bug), control, log }
+    }
+
+    /// The same state, from the crate's own recovery.
+    fn recover(&self) -> Storage {
+        let mut recovery = Recovery::new(self.static_voters.clone());
+        for (id, snapshot) in &self.snapshots {
+            recovery.add_snapshot(*id, snapshot.control.clone()).expect("the snapshot is valid");
+        }
+        for batch in &self.log {
+            recovery.add_batch(batch).expect("the log is valid");
+        }
+        recovery.finish(None).0
     }
 
     /// The control records on the disk.

@@ -7,6 +7,7 @@ use crate::node::{Release, key};
 use crate::rng::Rng;
 use crate::scenario_config::ScenarioConfig;
 use crate::stuck::{StuckReason, stuck_reason};
+use crate::transitions::expect_mistake;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -146,7 +147,7 @@ fn lost_election_state() -> Scenario {
     let batch = LogBatch { base_offset: 0, last_offset: 0, epoch: 3, content };
     node.disk.append(batch).expect("it continues the log");
     node.disk.flush(1);
-    cluster.start(0).expect("it starts");
+    expect_mistake("ReplicaEffect::Persist", || cluster.start(0).expect("it starts"));
     assert_eq!(cluster.nodes[0].state.epoch, 3);
     Scenario { cluster, node: 0 }
 }

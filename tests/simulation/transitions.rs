@@ -6,7 +6,7 @@
 
 use kafka_coordination::kraft::ReplicaRole;
 use kafka_coordination::kraft::inside::EpochState;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::{Debug, Write};
 use std::sync::OnceLock;
 use tracing::field::{Field, Visit};
@@ -30,10 +30,11 @@ impl State {
 
 thread_local! {
     static ENTERED_STATES: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
+    static EXPECTED_MISTAKE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// A subscriber that records only transitions. The simulated hosts make all calls that they must, so it
-/// panics if the crate reports a mistake of a host.
+/// panics if the crate reports a mistake of a host, unless a scenario makes it on purpose.
 struct TransitionSubscriber;
 
 impl Subscriber for TransitionSubscriber {
@@ -53,6 +54,10 @@ impl Subscriber for TransitionSubscriber {
     fn event(&self, event: &Event<'_>) {
         let mut fields = EventFields::default();
         event.record(&mut fields);
+        if !fields.host_must.is_empty() {
+            let named = fields.host_must.trim_matches('"');
+            return assert_eq!(Some(named), EXPECTED_MISTAKE.take(), "a mistake of the host");
+        }
         ENTERED_STATES.with_borrow_mut(|entered| entered.push(fields.state()));
     }
 
@@ -65,6 +70,7 @@ impl Subscriber for TransitionSubscriber {
 struct EventFields {
     state: String,
     leader: String,
+    host_must: String,
     epoch: i32,
 }
 
@@ -93,7 +99,7 @@ impl Visit for EventFields {
         let string = match field.name() {
             "state" => &mut self.state,
             "leader" => &mut self.leader,
-            "host_must" => panic!("the crate reports that the host must call {value:?}"),
+            "host_must" => &mut self.host_must,
             _ => return,
         };
         write!(string, "{value:?}").expect("writing to a string cannot fail");
@@ -113,4 +119,11 @@ pub(crate) fn start_recording() {
 /// Returns the transitions since the last call.
 pub(crate) fn take() -> Vec<State> {
     ENTERED_STATES.with_borrow_mut(std::mem::take)
+}
+
+/// Runs a step in which the crate has to report exactly this mistake of the host.
+pub(crate) fn expect_mistake(host_must: &'static str, step: impl FnOnce()) {
+    EXPECTED_MISTAKE.set(Some(host_must));
+    step();
+    assert_eq!(EXPECTED_MISTAKE.take(), None, "the mistake is not reported");
 }

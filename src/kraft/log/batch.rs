@@ -1,6 +1,8 @@
 //! Record batches with magic 2, as stored in the metadata log and its snapshots.
 
-use super::control_record::{ControlMessage, ControlRecord, ControlRecordType};
+use super::control_record::{
+    ControlMessage, ControlRecord, ControlRecordType, InvalidControlRecord,
+};
 use super::record_error::{EncodeError, RecordError, write_or_roll_back};
 use crate::codec::{
     BATCH_HEADER_SIZE, BatchHeader, MAGIC, Malformed, Reader, RecordBatchError, checksums,
@@ -407,6 +409,12 @@ pub enum BatchError {
     /// or has bytes after its footer.
     #[error("a snapshot that does not end with its footer")]
     NoFooter,
+    /// A control record parses, but is invalid.
+    #[error(transparent)]
+    ControlRecord(InvalidControlRecord),
+    /// The records of a data batch cannot be read.
+    #[error(transparent)]
+    Values(RecordBatchError),
 }
 
 impl BatchError {

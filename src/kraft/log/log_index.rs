@@ -28,8 +28,8 @@ pub struct BelowHighWatermark {
     pub high_watermark: i64,
 }
 
-/// The start and end offsets of a log, its leader epoch cache, and its snapshot ids. The host
-/// reports every change. O(epochs + snapshots).
+/// The start and end offsets of a log, its leader epoch cache, and its snapshot ids. A replica keeps
+/// it up to date, and `Recovery` builds it at a start. O(epochs + snapshots).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogIndex {
     start_offset: i64,
@@ -134,6 +134,11 @@ impl LogIndex {
             return LogPosition::Diverging(end);
         }
         LogPosition::Valid
+    }
+
+    /// The epoch of the record before `end_offset`; 0 if the log has no such record.
+    pub(in crate::kraft) fn epoch_before(&self, end_offset: i64) -> i32 {
+        self.epochs.epoch_for_offset(end_offset.saturating_sub(1)).unwrap_or(0)
     }
 
     /// The offset to which to truncate this log, given the diverging epoch of the leader's `Fetch`

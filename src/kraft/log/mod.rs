@@ -5,14 +5,15 @@
 //! | [`LogIndex`] | the log's start and end offsets, epochs, snapshots and high watermark |
 //! | [`ControlLog`] | the history of the voter set and of `kraft.version` in the log |
 //! | [`ControlRecord`] | one control record |
-//! | `encode_log_batch`, `MetadataBatches` | encoding and decoding of batches, byte-identical to Kafka's |
-//! | `encode_snapshot_header`, `encode_snapshot_footer`, `SnapshotReader` | encoding and decoding of snapshots |
+//! | [`encode_log_batch`], [`decode_log_batches`] | encoding and decoding of batches, byte-identical to Kafka's |
+//! | [`encode_snapshot_header`], [`encode_snapshot_footer`], [`SnapshotReader`] | encoding and decoding of snapshots |
 //! | [`ControlMessage`], [`VotersRecord`] and others | control records as decoded, valid or not |
 
 mod batch;
 mod control_log;
 mod control_message;
 mod control_record;
+mod decode;
 mod history;
 mod log_index;
 mod record_error;
@@ -34,6 +35,7 @@ pub use control_record::{
     ControlMessage, ControlRecord, ControlRecordType, InvalidControlRecord, LeaderChange,
     SnapshotHeader,
 };
+pub use decode::decode_log_batches;
 pub use history::{HistoryError, LogHistory, VoterHistory};
 pub use log_index::{BelowHighWatermark, LogIndex, LogPosition};
 pub use record_error::{EncodeError, RecordError};

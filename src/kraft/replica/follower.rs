@@ -1,6 +1,7 @@
 //! The follower: how a replica discovers its leader, fetches from it, and handles its responses.
 
 use super::epoch_limit::EpochSource;
+use super::mistakes::Call;
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::debug;
@@ -408,7 +409,13 @@ impl Replica {
             }
             self.start_snapshot_download(snapshot);
         } else {
+            let old_end_offset = self.log.end_offset();
             made_progress = self.append_fetched(fetched.records);
+            if self.log.end_offset() > old_end_offset {
+                self.host_calls.made(Call::ReadForReply);
+            } else if !made_progress || fetched.high_watermark > Some(old_end_offset) {
+                self.report_check.has_unusable_response = true;
+            }
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {
                 self.commit_as_follower(high_watermark)?;
             }

@@ -6,14 +6,18 @@ use super::listener::ListenerContext;
 use super::mistakes::Call;
 use super::peers::Connections;
 use super::stats::Counters;
+use super::wrong_values::{ReportCheck, check_storage};
 use super::{Context, Fatal, Replica};
 use crate::error_code::ErrorCode;
 use crate::events::CallCheck;
+use crate::heap;
 use crate::kraft::config::ReplicaConfig;
 use crate::kraft::effect::ReplicaEffect;
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::epoch::{EpochState, ReplicaRole};
-use crate::kraft::log::{ControlLog, LogIndex, LogVoters, NextRead};
+use crate::kraft::log::{
+    ControlLog, ControlLogError, LogIndex, LogVoters, NextRead, OffsetAndEpoch,
+};
 use crate::kraft::message::Node;
 use crate::kraft::quorum::{QuorumState, StartError};
 use crate::random::Random;
@@ -22,7 +26,10 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use thiserror::Error;
 
-/// The persisted state that the host recovers from the replica's disk at startup.
+/// The persisted state from which a replica starts.
+///
+/// Build it with a [`Recovery`](super::Recovery). After a crash, the stored batches and snapshots
+/// can contradict each other, and a `Storage` that is assembled from all of them can lose records.
 #[derive(Clone, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Storage {
@@ -54,6 +61,32 @@ pub enum StartReplicaError {
         /// The log end offset.
         end_offset: i64,
     },
+    /// A recovery got a snapshot after a batch, or a snapshot with a negative offset or epoch.
+    #[error("the snapshot {snapshot} was added after a batch, or its id is negative")]
+    Snapshot {
+        /// The snapshot id.
+        snapshot: OffsetAndEpoch,
+    },
+    /// A stored batch does not continue the previous batch or the latest snapshot.
+    #[error(
+        "the stored batch {base_offset} to {last_offset} of epoch {epoch} does not continue a log \
+         or snapshot that ends at {} in epoch {}",
+        after.offset,
+        after.epoch
+    )]
+    Batch {
+        /// The batch's first offset.
+        base_offset: i64,
+        /// The batch's last offset.
+        last_offset: i64,
+        /// The batch's epoch.
+        epoch: i32,
+        /// The end offset and the epoch that the batch has to continue.
+        after: OffsetAndEpoch,
+    },
+    /// The control records of a stored snapshot or batch are invalid.
+    #[error(transparent)]
+    ControlRecords(#[from] ControlLogError),
 }
 
 /// A shutdown that is in progress.
@@ -96,6 +129,7 @@ impl Replica {
         mut random: &mut dyn Random,
         now: Monotonic,
     ) -> Result<Self, StartReplicaError> {
+        check_storage(&config, &storage);
         let Storage { election, log, mut control } = storage;
         let (read_offset, end_offset) = (control.next_offset(), log.end_offset());
         let next = control.next_read(log.latest_snapshot(), log.start_offset(), end_offset);
@@ -149,6 +183,7 @@ impl Replica {
             fatal: None,
             counters: Counters::default(),
             host_calls: CallCheck::default(),
+            report_check: ReportCheck::default(),
         };
         replica.run_handler(now, random, |replica, context: &mut Context<'_>| {
             let may_start_election = matches!(
@@ -166,6 +201,7 @@ impl Replica {
     /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ReplicaEffect> {
         self.host_calls.made(Call::PollEffect);
+        heap::trim(&mut self.effects);
         self.effects.pop_front()
     }
 
@@ -197,9 +233,10 @@ impl Replica {
         if self.is_idle(now) {
             return;
         }
+        // This call handles the deadline, so the check of the host's calls must not find it missed.
+        self.next_poll = None;
         self.run_handler(now, random, |replica, context| {
             if replica.complete_shutdown(context) {
-                replica.next_poll = None;
                 return Ok(());
             }
             replica.expire_delayed_fetches(context);

@@ -36,14 +36,34 @@ impl ListenerContext {
     pub(super) const fn pending_delivery(&self) -> Option<&ReplicaEffect> {
         self.pending_delivery.as_ref()
     }
+
+    /// The offset below which the state machine has applied all records.
+    pub(super) fn applied_offset(&self) -> i64 {
+        self.next_offset.unwrap_or(0)
+    }
+
+    /// The end offset of the last delivery.
+    pub(super) fn delivered_offset(&self) -> i64 {
+        match self.pending_delivery {
+            Some(ReplicaEffect::Deliver { to, .. }) => to,
+            Some(ReplicaEffect::LoadSnapshot(snapshot)) => snapshot.offset,
+            _ => self.applied_offset(),
+        }
+    }
 }
 
 impl Replica {
     /// Reports that the state machine has applied the last `Deliver` or `LoadSnapshot` effect.
-    /// `next_offset` is the first offset that it has not applied.
+    /// `next_offset` is the first offset that it has not applied: the `to` of a `Deliver`, or the
+    /// offset of a snapshot.
+    ///
+    /// After a lower offset, the rest is delivered again. After a higher one, the records in between
+    /// are never delivered, and the replica logs a warning. So a state machine that is durable, and
+    /// is ahead after a restart, skips what it has and reports the end of the effect.
     pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.host_calls.made(Call::Applied);
         self.run_handler(now, random, |replica, _| {
+            replica.check_applied(next_offset, now);
             let listener = &mut replica.listener_context;
             listener.next_offset = listener.next_offset.max(Some(next_offset));
             listener.pending_delivery = None;
@@ -67,7 +87,10 @@ impl Replica {
     }
 
     fn deliver(&mut self, high_watermark: i64) -> Result<(), Fatal> {
-        if self.listener_context.pending_delivery.is_some() {
+        // The host may already have deleted the log that a snapshot replaces.
+        let is_installing =
+            matches!(self.pending_log_change, Some(ReplicaEffect::InstallSnapshot(_)));
+        if self.listener_context.pending_delivery.is_some() || is_installing {
             return Ok(());
         }
         let log_start_offset = self.log.start_offset();

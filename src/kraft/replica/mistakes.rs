@@ -6,6 +6,7 @@
 use super::Replica;
 use crate::events::{HostCall, warn};
 use crate::kraft::effect::ReplicaEffect;
+use crate::kraft::voters::VoterNode;
 use crate::time::Monotonic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +18,13 @@ pub(super) enum Call {
     Applied,
     HandleResponse,
     HandleTimeout,
+    ScheduleAppend,
+    /// A `flushed` with the end offset of its effect.
+    FlushedToEnd,
+    /// The leader's host reads the bytes that a `Reply` asks for.
+    ReadForReply,
+    /// The config has a listener at which the voters have an address.
+    ConfigureListener,
 }
 
 impl HostCall for Call {
@@ -31,6 +39,7 @@ impl Replica {
     pub(super) fn check_host_calls(&mut self, now: Monotonic) {
         if self.host_calls.is_due(now) {
             let missing = self.missing_call(now);
+            self.report_check.has_unusable_response = false;
             self.host_calls.record(missing, now).inspect(|it| it.warn());
         }
     }
@@ -49,7 +58,27 @@ impl Replica {
         // A deadline has just passed in many calls of a correct host, so this comes last.
         let is_overdue = self.next_deadline().is_some_and(|deadline| deadline <= now);
         let timeout = is_overdue.then_some(Call::HandleTimeout);
-        awaited.find(|call| self.host_calls.was_never_made(*call)).or(timeout)
+        let never_made = awaited.find(|call| self.host_calls.was_never_made(*call));
+        never_made.or_else(|| self.cause_of_stall()).or(timeout)
+    }
+
+    /// What keeps the replica from making progress, though its host reports all kinds of effects.
+    fn cause_of_stall(&self) -> Option<Call> {
+        let waits_for_flush = self.waits_for().any(|it| matches!(it, ReplicaEffect::Flush { .. }));
+        if waits_for_flush && self.report_check.unreported_flushes == 0 {
+            return Some(Call::FlushedToEnd);
+        }
+        if self.leader_state.as_ref().is_some_and(|it| it.accumulator.has_unscheduled_records()) {
+            return Some(Call::ScheduleAppend);
+        }
+        if self.report_check.has_unusable_response {
+            return Some(Call::ReadForReply);
+        }
+        let local_id = self.config.quorum.local_id;
+        let mut peers = self.control_log.voters().iter().filter(|it| Some(it.key.id) != local_id);
+        let is_unreachable = |peer: &VoterNode| peer.endpoints.get(&self.config.listener).is_none();
+        // A replica that only observes gets its leader's address from the responses.
+        (self.config.may_vote() && peers.any(is_unreachable)).then_some(Call::ConfigureListener)
     }
 }
 
@@ -68,6 +97,34 @@ impl Call {
                     host_must = "Replica::handle_timeout",
                     "a deadline of the replica has passed and the host does not handle it, so the \
                      replica does not fetch, append or start an election"
+                );
+            }
+            Self::ScheduleAppend => {
+                return warn!(
+                    host_must = "Replica::schedule_append",
+                    "the host has prepared records and does not schedule them, so neither they nor \
+                     any later record is written"
+                );
+            }
+            Self::FlushedToEnd => {
+                return warn!(
+                    host_must = "Replica::flushed",
+                    "the host has reported a flush below the end offset of its effect, which is \
+                     exclusive, so the last records are not committed"
+                );
+            }
+            Self::ReadForReply => {
+                return warn!(
+                    host_must = "ReplicaEffect::Reply",
+                    "the leader's responses keep lacking the requested bytes: its host reads from \
+                     a wrong offset, or has deleted records without `Replica::delete_before`"
+                );
+            }
+            Self::ConfigureListener => {
+                return warn!(
+                    host_must = "ReplicaConfig::listener",
+                    "a voter has no endpoint for this replica's listener, and so gets no request \
+                     for a vote. The listener names of stored voters are in upper case"
                 );
             }
             Self::Flushed => "Replica::flushed",

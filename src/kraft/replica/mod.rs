@@ -4,6 +4,10 @@
 // them.
 mod lifecycle;
 
+mod recovery;
+
+mod requests;
+
 mod peers;
 
 mod election;
@@ -28,7 +32,10 @@ mod invariants;
 
 mod mistakes;
 
+mod wrong_values;
+
 pub use lifecycle::{ResignError, StartReplicaError, Storage};
+pub use recovery::{Discard, Recovery};
 pub use stats::ReplicaStats;
 pub use writes::ReplicaAppendError;
 
@@ -51,6 +58,7 @@ use snapshots::SnapshotDownload;
 use stats::Counters;
 use thiserror::Error;
 use voter_changes::LeaderOnlyState;
+use wrong_values::ReportCheck;
 
 /// Why a replica cannot continue: its own log or its peers contradict its state. It sends no
 /// responses and does nothing from then on, and the host drops it.
@@ -101,11 +109,16 @@ struct Context<'a> {
 /// One replica of the metadata quorum. Kafka: `KafkaRaftClient`.
 ///
 /// The host passes in requests, responses, the time and the outcomes of I/O. After each input, it
-/// executes the effects that [`poll_effect`](Self::poll_effect) returns, in order.
+/// executes the effects that [`poll_effect`](Self::poll_effect) returns, in order, and checks
+/// [`fatal`](Self::fatal).
 /// [`next_deadline`](Self::next_deadline) returns when to call
 /// [`handle_timeout`](Self::handle_timeout); calling it early or twice is harmless. Pass in all
 /// received messages before calling `handle_timeout`: a timeout that is due takes effect even if an
 /// unprocessed response would have prevented it.
+///
+/// Reads of the state machine are not linearizable. A leader that is cut off keeps its role for some
+/// seconds, while the next leader commits records. A read that must be current has to append a
+/// record, and wait for its delivery.
 ///
 /// # Epochs of peers
 ///
@@ -116,148 +129,75 @@ struct Context<'a> {
 ///
 /// # A host
 ///
-/// This example host runs the only voter of a quorum, and keeps its log in a vector. It handles
-/// every effect, and reports the completion of those that the replica [waits for](Self::waits_for).
-/// The repository's `examples/kraft.rs` has a quorum of three in one process, and
-/// `examples/controller` is a host with sockets and files. With the feature `wire`, `wire::kraft`
-/// converts the messages from and to bytes.
+/// **Copy the repository's `examples/kraft.rs`, and read `docs/modules/kraft.md`.** They have the
+/// messages, snapshots, restarts and voter changes. This example shows only the life of a write, on
+/// the only voter of a quorum, with a log in memory.
 ///
 /// ```
-/// use kafka_coordination::kraft::format::DynamicVoters;
-/// use kafka_coordination::kraft::log::{
-///     ControlLog, ControlRecord, LogIndex, OffsetAndEpoch, SnapshotReader,
-/// };
-/// use kafka_coordination::kraft::message::{LogBatch, Node, Response};
-/// use kafka_coordination::kraft::voters::{
-///     KRaftVersion, ListenerName, SupportedVersions, VoterSet,
-/// };
-/// use kafka_coordination::kraft::{QuorumConfig, Replica, ReplicaConfig, ReplicaEffect, Storage};
-/// use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
-///
-/// type Failure = Box<dyn std::error::Error>;
-///
-/// struct Host {
-///     replica: Replica,
-///     random: SeededRandom,
-///     now: Monotonic,
-///     /// The disk: the log, and the snapshot that is being received.
-///     log: Vec<LogBatch>,
-///     snapshot: Vec<u8>,
-///     /// The state machine: all committed batches.
-///     applied: Vec<LogBatch>,
-/// }
-///
-/// impl Host {
-///     /// Executes the effects in order. Reporting a completion may queue further effects.
-///     fn execute_effects(&mut self) -> Result<(), Failure> {
-///         let (replica, random, now) = (&mut self.replica, &mut self.random, self.now);
-///         while let Some(effect) = replica.poll_effect() {
-///             match effect {
-///                 // A real host writes the quorum-state file here, and syncs it.
-///                 ReplicaEffect::Persist(_election) => {}
-///                 // A real host encodes the batch with `encode_log_batch`.
-///                 ReplicaEffect::Append(batch) => self.log.push(batch),
-///                 // A real host syncs the log first.
-///                 ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
-///                 ReplicaEffect::Truncate { end_offset } => {
-///                     self.log.retain(|batch| batch.last_offset < end_offset);
-///                     let start = replica.log().start_offset();
-///                     let end = self.log.last().map_or(start, |batch| batch.last_offset + 1);
-///                     replica.truncated(end, random, now);
-///                 }
-///
-///                 ReplicaEffect::Deliver { from, to } => {
-///                     let is_new = |batch: &&LogBatch| (from..to).contains(&batch.base_offset);
-///                     self.applied.extend(self.log.iter().filter(is_new).cloned());
-///                     replica.applied(to, random, now);
-///                 }
-///                 // The snapshot replaces the state machine's content. The bootstrap checkpoint,
-///                 // which comes first, has nothing for this state machine.
-///                 ReplicaEffect::LoadSnapshot(id) => {
-///                     self.applied.clear();
-///                     replica.applied(id.offset, random, now);
-///                 }
-///
-///                 // A snapshot download: the leader has deleted the records to be fetched.
-///                 ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
-///                     self.snapshot.clear();
-///                 }
-///                 ReplicaEffect::WriteSnapshot(bytes) => self.snapshot.extend_from_slice(&bytes),
-///                 ReplicaEffect::InstallSnapshot(id) => {
-///                     let records = SnapshotReader::open(&self.snapshot)?.control_records()?;
-///                     self.log.clear();
-///                     replica.snapshot_installed(id, records, random, now);
-///                 }
-///
-///                 // A real host sends the request. Here no other node can be reached.
-///                 ReplicaEffect::Send { correlation, .. } => {
-///                     let failed = Response::Failed(ErrorCode::BrokerNotAvailable);
-///                     replica.handle_response(correlation, failed, random, now);
-///                 }
-///                 // A real host sends the response to the sender of the request.
-///                 ReplicaEffect::Reply { .. } => {}
-///
-///                 // Notifications that a host may use.
-///                 ReplicaEffect::StartEpoch { .. }
-///                 | ReplicaEffect::HighWatermark(_)
-///                 | ReplicaEffect::LeaderChanged { .. }
-///                 | ReplicaEffect::ShutdownCompleted { .. } => {}
-///                 effect => return Err(format!("this host is older than {effect:?}").into()),
-///             }
-///         }
-///         Ok(())
-///     }
-///
-///     /// Executes effects and due timeouts. Call it after each input, and at each deadline.
-///     fn run_due(&mut self) -> Result<(), Failure> {
-///         self.execute_effects()?;
-///         while self.replica.next_deadline().is_some_and(|deadline| deadline <= self.now) {
-///             self.replica.handle_timeout(&mut self.random, self.now);
-///             self.execute_effects()?;
-///         }
-///         Ok(())
-///     }
-/// }
+/// use kafka_coordination::kraft::message::LogBatch;
+/// use kafka_coordination::kraft::voters::{DirectoryId, ListenerName, SupportedVersions, VoterSet};
+/// use kafka_coordination::kraft::{QuorumConfig, Recovery, Replica, ReplicaConfig, ReplicaEffect};
+/// use kafka_coordination::{Monotonic, SeededRandom};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// // The disk of a new node: the bootstrap checkpoint, with the voters that it was formatted with.
+/// let (random, mut now) = (&mut SeededRandom::new(1), Monotonic::from_millis(0));
 /// let listener = ListenerName::new("CONTROLLER");
-/// let initial_voters: DynamicVoters = "1@localhost:9093:AAAAAAAAAAcAAAAAAAAAZQ".parse()?;
-/// let voters = initial_voters.to_voter_set(&listener);
-/// let local = voters.get(1).ok_or("not a voter")?.clone();
-/// let mut log = LogIndex::new();
-/// log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
-/// let mut control = ControlLog::new(VoterSet::empty());
-/// let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-/// control.load_snapshot(0, [level, ControlRecord::Voters(voters)])?;
-/// let storage = Storage { election: None, log, control };
-///
+/// let static_voters = VoterSet::from_addresses(&listener, [(1, "localhost", 9093)]);
 /// let quorum = QuorumConfig {
-///     local_id: Some(local.key.id),
-///     local_directory_id: local.key.directory_id.ok_or("no directory id")?,
-///     local_endpoints: local.endpoints,
+///     local_id: Some(1),
+///     // A real host creates the id once, and stores it with the log.
+///     local_directory_id: DirectoryId::random(random),
+///     local_endpoints: static_voters.endpoints(1),
 ///     supported_versions: SupportedVersions::ALL,
 ///     election_timeout_ms: 1_000,
 ///     fetch_timeout_ms: 2_000,
 /// };
-/// let mut config = ReplicaConfig::new(quorum, "cluster", listener);
-/// config.bootstrap = vec![Node { id: -2, host: "localhost".into(), port: 9093 }];
+/// // This disk is new, so there is nothing to add to the recovery, and nothing to discard.
+/// let (storage, _discard) = Recovery::new(static_voters).finish(None);
+/// let config = ReplicaConfig::new(quorum, "cluster", listener);
+/// let mut replica = Replica::start(config, storage, random, now)?;
 ///
-/// let (mut random, now) = (SeededRandom::new(1), Monotonic::from_millis(0));
-/// let replica = Replica::start(config, storage, &mut random, now)?;
-/// let (log, snapshot, applied) = (Vec::new(), Vec::new(), Vec::new());
-/// let mut host = Host { replica, random, now, log, snapshot, applied };
-/// host.run_due()?;
-///
-/// // The only voter is the leader. It writes a batch after the linger time of 25 ms.
-/// let epoch = host.replica.epoch();
-/// let last_offset = host.replica.prepare_append(epoch, vec!["a record".into()], host.now)?;
-/// host.replica.schedule_append(host.now)?;
-/// host.now = host.now.saturating_add(25);
-/// host.run_due()?;
-/// assert_eq!(host.replica.log().high_watermark(), last_offset + 1, "it is committed");
-/// assert_eq!(host.applied.last().map(|batch| batch.last_offset), Some(last_offset));
-/// assert_eq!(host.replica.waits_for().next(), None);
+/// let mut log: Vec<LogBatch> = Vec::new();
+/// let mut state = Vec::new();
+/// // The offset and the epoch of the write that is not acknowledged yet.
+/// let mut open_write = None;
+/// let mut is_committed = false;
+/// while !is_committed {
+///     let Some(effect) = replica.poll_effect() else {
+///         now = now.max(replica.next_deadline().ok_or("the replica has stopped")?);
+///         replica.handle_timeout(random, now);
+///         continue;
+///     };
+///     match effect {
+///         // A real host stores the election state durably.
+///         ReplicaEffect::Persist(_election) => {}
+///         ReplicaEffect::Append(batch) => log.push(batch),
+///         // A real host syncs the log first.
+///         ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
+///         // Only now does the state have all committed records.
+///         ReplicaEffect::LeaderChanged { leader_id: Some(1), epoch } => {
+///             let offset = replica.prepare_append(epoch, vec!["a record".into()], now)?;
+///             replica.schedule_append(now)?;
+///             open_write = Some((offset, epoch));
+///         }
+///         // The outcome of an open write is unknown.
+///         ReplicaEffect::LeaderChanged { .. } => open_write = None,
+///         ReplicaEffect::Deliver { from, to } => {
+///             for batch in log.iter().filter(|batch| (from..to).contains(&batch.base_offset)) {
+///                 state.extend(batch.values()?);
+///                 // With another epoch, a record of another leader has taken the offset.
+///                 is_committed |= open_write.is_some_and(|(offset, epoch)| {
+///                     (batch.base_offset..=batch.last_offset).contains(&offset)
+///                         && batch.epoch == epoch
+///                 });
+///             }
+///             replica.applied(to, random, now);
+///         }
+///         ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
+///         effect => return Err(format!("this host does not execute {effect:?}").into()),
+///     }
+/// }
+/// assert_eq!(state, ["a record"]);
 /// # Ok(())
 /// # }
 /// ```
@@ -288,6 +228,7 @@ pub struct Replica {
     fatal: Option<Fatal>,
     counters: Counters,
     host_calls: CallCheck<Call>,
+    report_check: ReportCheck,
 }
 
 impl Replica {

@@ -42,6 +42,7 @@ impl Replica {
                 replica.reply(id, Reply::FetchSnapshot(Answer::failed(error)));
                 return Ok(());
             }
+            replica.check_snapshot_size(request.snapshot, size, now);
             let (error, read) = match replica.serve_snapshot(request, size, now) {
                 Ok(read) => (ErrorCode::None, Some(read)),
                 Err(error) => (error, None),
@@ -68,9 +69,8 @@ impl Replica {
             return Err(error);
         }
         let snapshot = request.snapshot;
-        let is_known =
-            snapshot != OffsetAndEpoch::BOOTSTRAP && self.log.snapshots().contains(&snapshot);
-        let size = size.filter(|_| is_known).ok_or(ErrorCode::SnapshotNotFound)?;
+        let size =
+            size.filter(|_| self.serves_snapshot(snapshot)).ok_or(ErrorCode::SnapshotNotFound)?;
         let position =
             u64::try_from(request.position).map_err(|_| ErrorCode::PositionOutOfRange)?;
         let remaining_bytes = size
@@ -83,6 +83,10 @@ impl Replica {
             leader.heard_from(request.replica, now).map_err(|_| ErrorCode::InvalidRequest)?;
         }
         Ok(ReadSnapshot { snapshot, position: request.position, length })
+    }
+
+    pub(super) fn serves_snapshot(&self, snapshot: OffsetAndEpoch) -> bool {
+        snapshot != OffsetAndEpoch::BOOTSTRAP && self.log.snapshots().contains(&snapshot)
     }
 
     /// Starts the download of a snapshot, unless that snapshot exists locally.
@@ -136,12 +140,14 @@ impl Replica {
         let length = i64::try_from(bytes.len()).unwrap_or(i64::MAX);
         let Some(download) = &mut self.snapshot_download else { return false };
         let is_next = download.snapshot == snapshot && download.position == position;
+        self.report_check.has_unusable_response |= is_next && length == 0;
         let Some(end) =
             position.checked_add(length).filter(|end| is_next && *end <= size && length > 0)
         else {
             return false;
         };
         download.position = end;
+        self.host_calls.made(Call::ReadForReply);
         self.push_effect(ReplicaEffect::WriteSnapshot(bytes));
         if end == size {
             self.snapshot_download = None;
@@ -165,6 +171,7 @@ impl Replica {
             return debug!(?snapshot, "unexpected snapshot installation ignored");
         }
         self.run_handler(now, random, |replica, context| {
+            replica.check_installed_records(&control_records);
             replica.log.add_snapshot(snapshot);
             if !replica.log.truncate_to_latest_snapshot() {
                 replica.finish_log_change(context);
@@ -183,21 +190,33 @@ impl Replica {
         });
     }
 
-    /// Whether the state machine may create this snapshot: it covers only committed records, and
-    /// does not exist yet. The host must check that it ends on a batch boundary (KAFKA-14619).
+    /// Whether the state machine may create this snapshot: it covers only committed records, has the
+    /// epoch of the last of them, and does not exist yet.
+    ///
+    /// The id is the end offset and the epoch of the last batch that the state machine has applied.
+    /// The replica cannot check that the offset is the end of a batch (KAFKA-14619), nor that the
+    /// state is the one at that offset.
+    ///
+    /// `Deviation:` Kafka also accepts a later epoch of the log. After a restart, such an id makes a
+    /// short log look up to date, and its replica can be elected without committed records.
     pub fn may_make_snapshot(&self, snapshot: OffsetAndEpoch) -> bool {
         let OffsetAndEpoch { offset, epoch } = snapshot;
         (self.log.start_offset()..=self.log.high_watermark()).contains(&offset)
             && self.log.position(offset, epoch) == LogPosition::Valid
+            && self.log.epoch_before(offset) == epoch
             && !self.log.snapshots().contains(&snapshot)
     }
 
     /// Reports that the host has created this snapshot and made it durable. Returns `false`, and
     /// ignores the snapshot, unless [`may_make_snapshot`](Self::may_make_snapshot) allows it. If it
     /// is accepted, the history of control records before the snapshot is dropped.
+    ///
+    /// The snapshot must have the [`snapshot_header`](crate::kraft::log::ControlLog::snapshot_header)
+    /// of its offset, or the voters are lost when the log before it is deleted.
     #[doc(alias = "onSnapshotFrozen")]
     pub fn snapshot_made(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let is_allowed = self.may_make_snapshot(snapshot);
+        self.check_made_snapshot(snapshot, is_allowed);
         if is_allowed {
             let before = self.progress();
             self.log.add_snapshot(snapshot);
@@ -210,6 +229,8 @@ impl Replica {
     /// Returns whether the host may delete the records and the older snapshots before this
     /// snapshot. The snapshot must exist, and must not end above the high watermark. If the result
     /// is `true`, the replica treats those records and snapshots as deleted.
+    ///
+    /// Call it when all effects are executed, since an effect may still need those records.
     #[doc(alias = "deleteBeforeSnapshot")]
     pub fn delete_before(&mut self, snapshot: OffsetAndEpoch) -> bool {
         let before = self.progress();

@@ -113,6 +113,10 @@ impl Replica {
 
     /// Handles a `RemoveRaftVoter`. Responds at once if it is rejected, else when the voter is
     /// removed.
+    ///
+    /// A leader that crashes while it removes itself can leave the quorum without a leader until an
+    /// operator steps in: see [`is_observer`](Self::is_observer). So stop a leader with
+    /// [`shut_down`](Self::shut_down), and send the removal to its successor.
     pub fn handle_remove_voter(
         &mut self,
         id: RequestId,

@@ -165,6 +165,10 @@ impl Accumulator {
         self.drain_offset = None;
     }
 
+    pub(super) const fn has_unscheduled_records(&self) -> bool {
+        self.drain_offset.is_some()
+    }
+
     /// Queues a control batch, which is written as soon as all earlier batches are. Returns the
     /// offset of its last record.
     pub(super) fn append_control(
@@ -233,7 +237,15 @@ impl Accumulator {
 impl Replica {
     /// Accepts records of the state machine, to be written in one batch once
     /// [`schedule_append`](Self::schedule_append) is called. Returns the offset of the last record.
-    /// That offset is valid only if this replica is still the leader when the batch is written.
+    ///
+    /// If the leader changes, a record of the next leader may get that offset. So neither the high
+    /// watermark nor an applied offset shows that these records are committed. They are committed
+    /// when a [`Deliver`](ReplicaEffect::Deliver) has a batch with that offset **and this epoch**.
+    /// If [`LeaderChanged`](ReplicaEffect::LeaderChanged) comes first, their outcome is unknown.
+    ///
+    /// Take `epoch` from the `LeaderChanged` that names this replica. [`epoch`](Self::epoch) and
+    /// [`role`](Self::role) change earlier, while the state machine may still lack committed
+    /// records, so a request that is checked against it then can be accepted twice.
     ///
     /// # Errors
     ///
@@ -259,6 +271,7 @@ impl Replica {
     ///
     /// The replica does not lead.
     pub fn schedule_append(&mut self, now: Monotonic) -> Result<(), ReplicaAppendError> {
+        self.host_calls.made(Call::ScheduleAppend);
         let epoch = self.quorum.epoch();
         let leader_state =
             self.leader_state.as_mut().ok_or(ReplicaAppendError::NotLeader { epoch })?;
@@ -304,9 +317,8 @@ impl Replica {
     /// Updates the control log and the log end offset for an appended batch. Returns whether the
     /// batch is valid.
     pub(super) fn record_appended_batch(&mut self, batch: &LogBatch) -> bool {
-        let is_valid = match &batch.content {
-            BatchContent::Control(records)
-            | BatchContent::Encoded { control: Some(records), .. } => {
+        let is_valid = match batch.control_records() {
+            Some(records) => {
                 let count = batch.last_offset.saturating_sub(batch.base_offset).saturating_add(1);
                 let previous_voters = self.control_log.voters().clone();
                 let is_valid = i64::try_from(records.len()) == Ok(count)
@@ -314,9 +326,7 @@ impl Replica {
                 self.log_if_voters_changed(&previous_voters);
                 is_valid
             }
-            BatchContent::Records(_) | BatchContent::Encoded { control: None, .. } => {
-                self.control_log.on_data(batch.base_offset, batch.last_offset).is_ok()
-            }
+            None => self.control_log.on_data(batch.base_offset, batch.last_offset).is_ok(),
         };
         if is_valid {
             self.log.append(batch.last_offset, batch.epoch);
@@ -329,14 +339,17 @@ impl Replica {
         let end_offset = self.log.end_offset();
         if self.flushed_offset < end_offset {
             self.flush_requested_offset = end_offset;
+            self.report_check.unreported_flushes += 1;
             self.push_effect(ReplicaEffect::Flush { end_offset });
         }
     }
 
-    /// Reports that the log is durable up to `end_offset`, exclusive.
+    /// Reports that the log is durable up to `end_offset`, exclusive. Pass the offset of the
+    /// [`Flush`](ReplicaEffect::Flush) effect.
     pub fn flushed(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.host_calls.made(Call::Flushed);
         self.run_handler(now, random, |replica, context| {
+            replica.check_flushed(end_offset, now);
             replica.flushed_offset =
                 replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
             let flushed = replica.flushed_offset;
@@ -364,10 +377,12 @@ impl Replica {
     /// offset. Ignored unless the replica [waits for](Self::waits_for) a truncation.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.host_calls.made(Call::Truncated);
-        if !matches!(self.pending_log_change, Some(ReplicaEffect::Truncate { .. })) {
+        let Some(ReplicaEffect::Truncate { end_offset: requested }) = self.pending_log_change
+        else {
             return debug!(end_offset, "unexpected truncation ignored");
-        }
+        };
         self.run_handler(now, random, |replica, context| {
+            replica.check_truncated(end_offset, requested, now);
             let (old_end_offset, previous_voters) =
                 (replica.log.end_offset(), replica.control_log.voters().clone());
             if let Err(error) = replica.log.truncate_to(end_offset) {

@@ -9,6 +9,7 @@ use super::error::{ChangeError, UpgradeError};
 use super::pending::{ChangeHandler, EffectSink, LeaderView};
 use super::stats::ChangeStats;
 use crate::error_code::ErrorCode;
+use crate::heap;
 use crate::kraft::config::{ReplicaConfigError, at_least};
 use crate::kraft::leader::Leader;
 use crate::kraft::log::{ControlRecord, LogVoters};
@@ -319,6 +320,7 @@ impl VoterChanges {
 
     /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ChangeEffect> {
+        heap::trim(&mut self.effect_queue.effects);
         self.effect_queue.effects.pop_front()
     }
 

@@ -5,10 +5,9 @@
 
 use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, single_element};
 use crate::kraft::ReadRecords;
-use crate::kraft::log::{ControlMessage, MetadataBatch, MetadataBatches, OffsetAndEpoch};
+use crate::kraft::log::{BatchError, OffsetAndEpoch, decode_log_batches};
 use crate::kraft::message::{
-    Answer, BatchContent, FetchRecordsRequest, FetchedRecords, KnownHighWatermark, LogBatch, Node,
-    RequestHeader,
+    Answer, FetchRecordsRequest, FetchedRecords, KnownHighWatermark, LogBatch, Node, RequestHeader,
 };
 use crate::kraft::voters::{Host, ReplicaKey};
 use crate::wire::WireError;
@@ -198,28 +197,14 @@ fn node(endpoint: &NodeEndpoint) -> Option<Node> {
     Some(Node { id: endpoint.node_id.0, host: Host::from(endpoint.host.as_str()), port })
 }
 
-/// Splits bytes of the metadata log into record batches, and verifies their checksums. Each batch
-/// keeps its encoded bytes, and a control batch also has its decoded control records. Compressed
-/// batches, which can only be data batches, are not decompressed.
-///
-/// A truncated last batch is skipped. The batches share the buffer of `records`. O(bytes).
+/// Collects the batches of [`decode_log_batches`], as for a `Fetch` response. O(bytes).
 ///
 /// # Errors
 /// [`WireError::Batch`], [`WireError::ControlRecord`].
 pub fn log_batches(records: &Bytes) -> Result<Vec<LogBatch>, WireError> {
-    MetadataBatches::new(records).map(|batch| log_batch(records, batch?)).collect()
-}
-
-fn log_batch(records: &Bytes, batch: MetadataBatch<'_>) -> Result<LogBatch, WireError> {
-    let MetadataBatch { base_offset, last_offset, epoch, control_records, bytes, .. } = batch;
-    let control = control_records
-        .map(|messages| messages.iter().map(ControlMessage::to_record).collect())
-        .transpose()?;
-    let bytes = records.slice_ref(bytes);
-    Ok(LogBatch {
-        base_offset,
-        last_offset,
-        epoch,
-        content: BatchContent::Encoded { bytes, control },
+    let batches = decode_log_batches(records).collect::<Result<_, _>>();
+    batches.map_err(|error| match error {
+        BatchError::ControlRecord(error) => WireError::ControlRecord(error),
+        error => WireError::Batch(error),
     })
 }
