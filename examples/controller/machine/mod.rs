@@ -11,11 +11,10 @@ mod tests;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
-    EncodeError, MetadataBatch, OffsetAndEpoch, SnapshotHeader, SnapshotReader, encode_data_batch,
-    encode_snapshot_footer, encode_snapshot_header,
+    BatchError, EncodeError, MetadataSnapshotError, OffsetAndEpoch, SnapshotHeader, SnapshotReader,
+    decode_log_batches, encode_data_batch, encode_snapshot_footer, encode_snapshot_header,
 };
-use kafka_coordination::wire::producer::RecordBatch;
-use std::error::Error;
+use kafka_coordination::kraft::message::LogBatch;
 
 /// The maximum number of records in one batch of a snapshot.
 const MAX_BATCH_RECORDS: usize = 1_000;
@@ -42,31 +41,28 @@ impl StateMachine {
     }
 
     /// Applies a committed batch of the log, unless it was applied before.
-    pub(crate) fn apply(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn apply(&mut self, batch: &LogBatch) -> Result<(), BatchError> {
         if batch.base_offset >= self.next_offset {
-            self.store_records(batch)?;
+            // A value shares the buffer that was read, which can be far larger than the batch.
+            self.records.extend(batch.values()?.iter().map(|value| Bytes::copy_from_slice(value)));
             self.next_offset = batch.last_offset.saturating_add(1);
         }
         Ok(())
     }
 
     /// Replaces the state by a snapshot.
-    pub(crate) fn load(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
-        let mut loaded = Self { next_offset: id.offset, records: Vec::new() };
-        for batch in SnapshotReader::open(bytes)? {
-            loaded.store_records(&batch?)?;
+    pub(crate) fn load(
+        &mut self,
+        id: OffsetAndEpoch,
+        bytes: &Bytes,
+    ) -> Result<(), MetadataSnapshotError> {
+        // Only this reader checks that the snapshot is complete.
+        SnapshotReader::open(bytes)?.control_records()?;
+        let mut records = Vec::new();
+        for batch in decode_log_batches(bytes) {
+            records.extend(batch?.values()?);
         }
-        *self = loaded;
-        Ok(())
-    }
-
-    /// Stores the records of a data batch. Control records concern only the replica.
-    fn store_records(&mut self, batch: &MetadataBatch<'_>) -> Result<(), Box<dyn Error>> {
-        if batch.control_records.is_none() {
-            for record in RecordBatch::read(batch.bytes)?.records()? {
-                self.records.extend(record?.value.map(Bytes::copy_from_slice));
-            }
-        }
+        *self = Self { next_offset: id.offset, records };
         Ok(())
     }
 

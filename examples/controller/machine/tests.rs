@@ -3,7 +3,7 @@
 use super::{MAX_BATCH_BYTES, MAX_BATCH_RECORDS, StateMachine};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
-    ControlRecord, LeaderChange, MetadataBatches, OffsetAndEpoch, SnapshotHeader,
+    ControlRecord, LeaderChange, OffsetAndEpoch, SnapshotHeader, decode_log_batches,
     encode_control_batch, encode_data_batch,
 };
 use kafka_coordination::kraft::voters::KRaftVersion;
@@ -25,7 +25,7 @@ fn with_records(records: &[Vec<u8>]) -> StateMachine {
         encode_data_batch(offset, 1, NOW, [record], &mut log).unwrap();
     }
     let mut machine = StateMachine::default();
-    for batch in MetadataBatches::new(&log) {
+    for batch in decode_log_batches(&log.into()) {
         machine.apply(&batch.unwrap()).unwrap();
     }
     machine
@@ -43,7 +43,7 @@ fn a_repeated_batch_is_skipped() {
     let mut machine = with_records(&[b"one".to_vec()]);
     let mut duplicate = Vec::new();
     encode_data_batch(1, 1, NOW, ["one"], &mut duplicate).unwrap();
-    machine.apply(&MetadataBatches::new(&duplicate).next().unwrap().unwrap()).unwrap();
+    machine.apply(&decode_log_batches(&duplicate.into()).next().unwrap().unwrap()).unwrap();
     assert_eq!((machine.records().len(), machine.next_offset()), (1, 2));
 }
 
@@ -56,7 +56,7 @@ fn a_snapshot_restores_all_records() {
         let machine = with_records(&records);
         let bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();
         let mut loaded = with_records(&[b"stale record".to_vec()]);
-        loaded.load(OffsetAndEpoch::new(70_000, 4), &bytes).unwrap();
+        loaded.load(OffsetAndEpoch::new(70_000, 4), &bytes.into()).unwrap();
         assert!(loaded.records() == machine.records());
         assert_eq!(loaded.next_offset(), 70_000);
     }
@@ -69,6 +69,6 @@ fn an_invalid_snapshot_changes_nothing() {
     for byte in bytes.iter_mut().rev().take(70) {
         *byte ^= 1;
     }
-    assert!(machine.load(OffsetAndEpoch::new(9, 4), &bytes).is_err());
+    assert!(machine.load(OffsetAndEpoch::new(9, 4), &bytes.into()).is_err());
     assert_eq!((machine.records().len(), machine.next_offset()), (1, 2));
 }

@@ -8,7 +8,7 @@ use crate::print_line;
 use bytes::Bytes;
 use kafka_coordination::Clock;
 use kafka_coordination::kraft::ReplicaEffect;
-use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch, encode_log_batch};
+use kafka_coordination::kraft::log::{OffsetAndEpoch, decode_log_batches, encode_log_batch};
 use kafka_coordination::kraft::message::LogBatch;
 
 /// The maximum number of log bytes that are read for the state machine at a time.
@@ -77,7 +77,7 @@ impl Node {
     fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         if id != OffsetAndEpoch::BOOTSTRAP {
             let bytes = self.disk.snapshots.read(id)?;
-            self.state_machine.load(id, &bytes).map_err(|error| error.to_string())?;
+            self.state_machine.load(id, &bytes)?;
         }
         self.replica.applied(id.offset, &mut self.random, self.clock.monotonic());
         Ok(())
@@ -87,12 +87,12 @@ impl Node {
         let mut next = from;
         while next < to {
             let bytes: Bytes = self.disk.log.read(next, MAX_APPLY_BYTES)?;
-            for batch in MetadataBatches::new(&bytes) {
+            for batch in decode_log_batches(&bytes) {
                 let batch = batch?;
                 if batch.base_offset >= to {
                     break;
                 }
-                self.state_machine.apply(&batch).map_err(|error| error.to_string())?;
+                self.state_machine.apply(&batch)?;
                 next = batch.last_offset.saturating_add(1);
             }
             if bytes.is_empty() {

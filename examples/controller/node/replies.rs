@@ -23,34 +23,20 @@ pub(super) struct PendingRequest {
 impl Node {
     pub(super) fn reply(&mut self, request: RequestId, reply: &Reply) -> Result<(), Failure> {
         let Some(pending) = self.pending_requests.remove(&request) else { return Ok(()) };
-        let bytes = match reply {
-            Reply::Fetch(response) => {
-                let partition = response.partition.as_ref();
-                match partition.and_then(|partition| partition.body.records) {
-                    Some(ReadRecords { from, max_bytes, .. }) => {
-                        let limit = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ_BYTES);
-                        self.disk.log.read(from, limit)?
-                    }
-                    None => Bytes::new(),
-                }
-            }
-            Reply::FetchSnapshot(response) => {
-                let partition = response.partition.as_ref();
-                match partition.and_then(|partition| partition.body.bytes) {
-                    Some(ReadSnapshot { snapshot, position, length, .. }) => {
-                        let position = u64::try_from(position)?;
-                        let length = length.min(MAX_READ_BYTES);
-                        self.disk.snapshots.read_chunk(snapshot, position, length)?
-                    }
-                    None => Bytes::new(),
-                }
-            }
-            Reply::VoterChange { result: Err(error @ ChangeError::DuplicateId { .. }), .. } => {
-                print_line(&format!("warning: {error}"));
-                Bytes::new()
-            }
-            _ => Bytes::new(),
-        };
+        let mut bytes = Bytes::new();
+        if let Some(ReadRecords { from, max_bytes, .. }) = reply.records_to_read() {
+            let limit = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ_BYTES);
+            bytes = self.disk.log.read(from, limit)?;
+        }
+        if let Some(ReadSnapshot { snapshot, position, length, .. }) = reply.snapshot_to_read() {
+            let length = length.min(MAX_READ_BYTES);
+            bytes = self.disk.snapshots.read_chunk(snapshot, position.try_into()?, length)?;
+        }
+        if let Reply::VoterChange { result: Err(error @ ChangeError::DuplicateId { .. }), .. } =
+            reply
+        {
+            print_line(&format!("warning: {error}"));
+        }
         send_response(pending.reply, pending.reply_to.encode_reply(reply, bytes));
         Ok(())
     }

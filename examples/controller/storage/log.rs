@@ -9,7 +9,8 @@ use super::recovery_point::RecoveryPoint;
 use crate::torn_write::is_torn;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
-use kafka_coordination::kraft::log::{MetadataBatch, MetadataBatches};
+use kafka_coordination::kraft::log::{MetadataBatch, MetadataBatches, decode_log_batches};
+use kafka_coordination::kraft::message::LogBatch;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -66,7 +67,7 @@ impl Log {
 
     /// Reads the log of a data directory, if it has one, and changes no file. [`Self::repair`] must
     /// precede any write. `may_start_at` returns whether an offset is a valid log start offset. A
-    /// batch with an epoch above `max_epoch` is invalid.
+    /// batch with an epoch above `max_epoch` is invalid. `on_batch` gets each valid batch.
     ///
     /// # Errors
     /// The log starts at an invalid offset; the file has corruption other than a torn write; or a
@@ -75,6 +76,7 @@ impl Log {
         root: &Path,
         may_start_at: impl Fn(i64) -> bool,
         max_epoch: i32,
+        on_batch: impl FnMut(&LogBatch) -> io::Result<()>,
     ) -> io::Result<Option<Self>> {
         let directory = &root.join(METADATA_LOG_DIR);
         let names = disk::names(directory)?;
@@ -91,7 +93,7 @@ impl Log {
         }
         let mut log = Self::create(root, start_offset)?;
         let length = log.file.metadata()?.len();
-        log.read_index(length, max_epoch)?;
+        log.read_index(length, max_epoch, on_batch)?;
         log.check_tail(length)?;
         Ok(Some(log))
     }
@@ -141,8 +143,13 @@ impl Log {
     }
 
     /// Indexes the file up to the first batch that is incomplete, invalid or out of sequence.
-    fn read_index(&mut self, length: u64, max_epoch: i32) -> io::Result<()> {
-        while let Some(buffer) = self.read_next_batch(length)? {
+    fn read_index(
+        &mut self,
+        length: u64,
+        max_epoch: i32,
+        mut on_batch: impl FnMut(&LogBatch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        while let Some(buffer) = self.read_next_batch(length)?.map(Bytes::from) {
             let Some(Ok(batch)) = MetadataBatches::new(&buffer).next() else { break };
             // The checksum covers neither the base offset nor the epoch.
             let epochs = self.batches.last().map_or(0, |last| last.epoch)..=max_epoch;
@@ -150,6 +157,9 @@ impl Log {
                 break;
             }
             self.index_batch(&batch);
+            for batch in decode_log_batches(&buffer) {
+                on_batch(&batch.map_err(|error| disk::corrupt_file_error(&self.path(), error))?)?;
+            }
         }
         Ok(())
     }
@@ -207,10 +217,6 @@ impl Log {
 
     pub(crate) fn end_offset(&self) -> i64 {
         self.batches.last().map_or(self.start_offset, BatchEntry::end_offset)
-    }
-
-    pub(crate) fn batches(&self) -> &[BatchEntry] {
-        &self.batches
     }
 
     /// The batch that holds an offset.

@@ -3,25 +3,19 @@
 //! 1. `meta.properties` identifies the directory. A directory without that file is formatted.
 //! 2. The log is read batch by batch, up to a torn write at its end. If it has other corruption, or
 //!    there is an election state but no log, the disk has lost data.
-//! 3. If the latest snapshot is ahead of the log, the node crashed before it could replace the log.
-//!    The log then counts as empty, and starts at the snapshot's end offset.
-//! 4. [`ControlLog::next_read`] returns the snapshot and the batches to read control records from.
-//! 5. Only now are files changed. All that was read is made durable, since the replica acts on it.
+//! 3. A [`Recovery`] builds the replica's state from the snapshots and the batches.
+//! 4. Only now are files changed. All that was read is made durable, since the replica acts on it.
 
 use super::format::{self, Identity, InitialVoters};
 use super::log::Log;
 use super::meta::MetaProperties;
 use super::snapshots::Snapshots;
 use super::{Disk, METADATA_LOG_DIR, disk, lock, quorum_state};
-use kafka_coordination::kraft::log::{ControlLog, LogIndex, MetadataBatches, NextRead};
 use kafka_coordination::kraft::voters::VoterSet;
-use kafka_coordination::kraft::{ElectionState, Storage};
+use kafka_coordination::kraft::{Discard, ElectionState, Recovery, Storage};
 use kafka_coordination::{Random, Timestamp};
 use std::io;
 use std::path::Path;
-
-/// Bytes of the log that are read at a time.
-const MAX_READ_BYTES: usize = 1 << 20;
 
 /// The file that some versions of Kafka write when they format a node, instead of a log directory.
 const LEGACY_BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
@@ -90,10 +84,17 @@ impl Disk {
         let has_snapshot = |offset| snapshots.ids().iter().any(|id| id.offset == offset);
         // An epoch is persisted before a batch of it is appended.
         let max_epoch = election.as_ref().map_or(i32::MAX, ElectionState::epoch);
-        let log = Log::open(root, |start| start == 0 || has_snapshot(start), max_epoch)?;
-        let mut index = index(log.as_ref(), &snapshots);
-        let is_replaced = index.truncate_to_latest_snapshot();
-        let control = control_log(log.as_ref(), &snapshots, &index, static_voters)?;
+        let mut recovery = Recovery::new(static_voters);
+        let corrupt = |error| disk::corrupt_file_error(&directory, error);
+        for id in snapshots.ids() {
+            let is_latest = snapshots.ids().last() == Some(id);
+            let records = if is_latest { snapshots.control_records(*id)? } else { Vec::new() };
+            recovery.add_snapshot(*id, records).map_err(corrupt)?;
+        }
+        let may_start_at = |start| start == 0 || has_snapshot(start);
+        let add_batch = |batch: &_| recovery.add_batch(batch).map_err(corrupt);
+        let log = Log::open(root, may_start_at, max_epoch, add_batch)?;
+        let (storage, discard) = recovery.finish(election);
 
         // The last process may have ended between a rename and the fsync of its directory.
         disk::sync(root)?;
@@ -102,65 +103,12 @@ impl Disk {
         snapshots.delete_partial_files()?;
         let truncated_bytes = log.repair()?;
         let mut disk = Self { log, snapshots, directory, _lock: lock };
-        match index.snapshots().first() {
-            Some(&first) if is_replaced => disk.truncate_fully_and_start_at(first)?,
-            // Finishes an interrupted deletion of older snapshots.
-            Some(&first) => disk.snapshots.delete_before(first)?,
-            None => {}
+        match discard {
+            Discard::Nothing => {}
+            Discard::Before(snapshot) => disk.delete_before(snapshot)?,
+            Discard::WholeLog(snapshot) => disk.truncate_fully_and_start_at(snapshot)?,
         }
-        Ok(Recovered {
-            meta,
-            disk,
-            storage: Storage { election, log: index, control },
-            truncated_bytes,
-        })
-    }
-}
-
-/// Builds the index of the log's offsets and epochs, and of the snapshots from its start on.
-fn index(log: Option<&Log>, snapshots: &Snapshots) -> LogIndex {
-    let start = log.map_or(0, Log::start_offset);
-    let mut index = match snapshots.ids().iter().find(|id| id.offset == start) {
-        Some(snapshot) if start > 0 => LogIndex::after_snapshot(*snapshot),
-        _ => LogIndex::new(),
-    };
-    for batch in log.into_iter().flat_map(Log::batches) {
-        index.append(batch.last_offset, batch.epoch);
-    }
-    for snapshot in snapshots.ids().iter().filter(|id| id.offset >= start) {
-        index.add_snapshot(*snapshot);
-    }
-    index
-}
-
-/// Reads the control records of the latest snapshot and of the log.
-fn control_log(
-    log: Option<&Log>,
-    snapshots: &Snapshots,
-    index: &LogIndex,
-    static_voters: VoterSet,
-) -> io::Result<ControlLog> {
-    let mut control = ControlLog::new(static_voters);
-    let invalid_data = |error: &dyn std::error::Error| {
-        disk::corrupt_file_error(Path::new(METADATA_LOG_DIR), error)
-    };
-    loop {
-        let (latest, start, end) =
-            (index.latest_snapshot(), index.start_offset(), index.end_offset());
-        match control.next_read(latest, start, end) {
-            NextRead::Snapshot(id) => {
-                let records = snapshots.control_records(id)?;
-                control.load_snapshot(id.offset, records).map_err(|error| invalid_data(&error))?;
-            }
-            NextRead::Log { from } => {
-                let bytes = log.ok_or(io::ErrorKind::NotFound)?.read(from, MAX_READ_BYTES)?;
-                for batch in MetadataBatches::new(&bytes) {
-                    let batch = batch.map_err(|error| invalid_data(&error))?;
-                    control.on_batch(&batch).map_err(|error| invalid_data(&error))?;
-                }
-            }
-            NextRead::Nothing => return Ok(control),
-        }
+        Ok(Recovered { meta, disk, storage, truncated_bytes })
     }
 }
 
