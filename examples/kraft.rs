@@ -1,9 +1,9 @@
-//! A metadata quorum in one process: two voters elect a leader, and add a third voter (KIP-853).
-//! The leader is partitioned and replaced, and when it reconnects it truncates its uncommitted
-//! records.
+//! A host of a `Replica` that is safe to copy. It replicates a set of topic names.
 //!
-//! The clock and the network are simulated. `examples/controller` does the same with sockets and
-//! files.
+//! It keeps its log as bytes, acknowledges a write once it is committed, makes and installs
+//! snapshots, recovers from a crash, and changes the voters. `docs/modules/kraft.md` explains each
+//! step. You provide the [`Disk`], and a network that carries each [`Output`] to its receiver.
+//! `kraft/simulation.rs` simulates both, and runs three nodes.
 //!
 //! `cargo run -p kafka-coordination-tour --bin kraft`
 
@@ -13,364 +13,407 @@
     reason = "a program, which has the standard library"
 )]
 
-use kafka_coordination::RequestId;
+#[path = "kraft/simulation.rs"]
+pub(crate) mod simulation;
+
+use bytes::Bytes;
 use kafka_coordination::kraft::log::{
-    ControlLog, ControlRecord, LogIndex, NextRead, OffsetAndEpoch,
+    ControlRecord, OffsetAndEpoch, SnapshotHeader, SnapshotReader, decode_log_batches,
+    encode_data_batch, encode_log_batch, encode_snapshot_footer, encode_snapshot_header,
 };
 use kafka_coordination::kraft::message::{
-    self, Acknowledge, AddVoter, Answer, BatchContent, FetchedRecords, LogBatch, PartitionAnswer,
-    Request, RequestHeader, Response,
+    Acknowledge, AddVoter, LogBatch, Node, RemoveVoter, Request, Response,
 };
 use kafka_coordination::kraft::voters::{
-    Endpoint, Endpoints, KRaftVersion, ListenerName, ReplicaKey, SupportedVersions, VoterNode,
+    DirectoryId, Endpoint, Endpoints, KRaftVersion, ReplicaKey, SupportedVersions, VoterNode,
     VoterSet,
 };
 use kafka_coordination::kraft::{
-    Correlation, QuorumConfig, ReadRecords, Replica, ReplicaConfig, ReplicaEffect, ReplicaRole,
-    Reply, Storage,
+    ChangeError, Correlation, Discard, ElectionState, Persist, QuorumConfig, Recovery, Replica,
+    ReplicaConfig, ReplicaEffect, Reply,
 };
-use kafka_coordination::{ErrorCode, Monotonic, SeededRandom};
-use std::collections::{BTreeMap, VecDeque};
-use std::error::Error;
+use kafka_coordination::{Clock, Monotonic, Random, RequestId, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
-const LISTENER: &str = "CONTROLLER";
-/// Node 1 listens on port 9091, and so on.
-const BASE_PORT: u16 = 9090;
-/// The voters that the quorum is formatted with.
-const INITIAL_VOTERS: [i32; 2] = [1, 2];
+pub(crate) type Result<T, E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
-/// A replica, with the log and the state machine that its host program keeps for it.
-struct Node {
-    replica: Replica,
-    random: SeededRandom,
-    log: Vec<LogBatch>,
-    /// The records that its state machine has applied.
-    applied_records: Vec<String>,
-    is_partitioned: bool,
+/// The number of records between two snapshots. A real host takes many thousands.
+const RECORDS_PER_SNAPSHOT: i64 = 10;
+
+fn main() -> Result<()> {
+    simulation::run()
 }
 
-/// A message between two nodes: a request, or the response with its correlation id.
-struct Message {
-    from: i32,
-    to: i32,
-    correlation: Correlation,
-    content: Content,
+/// The storage of one node. Apart from `append`, each change is durable when its call returns.
+pub(crate) trait Disk {
+    fn directory_id(&self) -> io::Result<Option<DirectoryId>>;
+    fn store_directory_id(&mut self, id: DirectoryId) -> io::Result<()>;
+
+    fn election(&self) -> io::Result<Option<ElectionState>>;
+    /// Replaces the election state atomically. `ElectionState::to_file` gives its bytes.
+    fn store_election(&mut self, persist: &Persist) -> io::Result<()>;
+
+    /// Whole batches, from the first one that has an offset at or above `from`: at least one, and
+    /// as many more as you like. The result is empty at the end of the log.
+    fn read_log(&self, from: i64) -> io::Result<Bytes>;
+    fn append(&mut self, last_offset: i64, batch: &[u8]) -> io::Result<()>;
+    fn sync_log(&mut self) -> io::Result<()>;
+    /// Deletes the batches that have an offset at or above `end_offset`, the last one first.
+    /// Returns the last offset that is left.
+    fn truncate_log(&mut self, end_offset: i64) -> io::Result<Option<i64>>;
+    /// Deletes the batches that end below `offset`, in any order.
+    fn delete_log_before(&mut self, offset: i64) -> io::Result<()>;
+
+    /// The id and the size of each snapshot.
+    fn snapshots(&self) -> BTreeMap<OffsetAndEpoch, u64>;
+    /// At most `length` bytes of a snapshot, from `position` on.
+    fn read_snapshot(&self, id: OffsetAndEpoch, position: u64, length: usize) -> io::Result<Bytes>;
+    /// Stores a snapshot atomically, as by a rename.
+    fn store_snapshot(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()>;
+    fn delete_snapshots_before(&mut self, id: OffsetAndEpoch) -> io::Result<()>;
 }
 
-enum Content {
-    Request(Request),
-    Response(Response),
+/// What a node receives. The network gives each request an id that is unique on this node.
+#[derive(Debug)]
+pub(crate) enum Input {
+    /// A request of another node, with the cluster id of that node.
+    Request(RequestId, Box<str>, Request),
+    /// The response to an [`Output::Send`], or `Response::Failed` if its connection has failed.
+    Response(Correlation, Response),
+    /// The replica's `next_deadline` has come.
+    Timeout,
+    CreateTopic(RequestId, Bytes),
+    AddVoter(RequestId, VoterNode),
+    RemoveVoter(RequestId, ReplicaKey),
 }
 
-struct Quorum {
-    nodes: BTreeMap<i32, Node>,
-    messages: VecDeque<Message>,
-    /// The sender and correlation id of each request that awaits a replica's response.
-    pending_requests: BTreeMap<u64, (i32, Correlation)>,
-    request_count: u64,
-    now: Monotonic,
+/// What a node sends.
+#[derive(Debug)]
+pub(crate) enum Output {
+    /// A request for the node at this address. Send the own cluster id with it.
+    Send(Correlation, Node, Request),
+    Response(RequestId, Response),
+    TopicCreation(RequestId, Outcome),
+    VoterChange(RequestId, Result<(), ChangeError>),
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let mut quorum = Quorum::new()?;
-    println!(
-        "The leader's voters. Of each node: its role and epoch, the end of its log, and the records that are committed.\n"
-    );
-    println!("{:<30} {:<10} {:<25} {:<25} node 3", "what happens", "voters", "node 1", "node 2");
-    println!("{}", "-".repeat(118));
-    quorum.run(5_000, "an election; node 3 observes");
-    let first_leader = quorum.leader().ok_or("there is no leader")?;
-    quorum.append(first_leader, "a")?;
-    quorum.run(1_000, "a record: a");
-    quorum.add_voter(first_leader, 3)?;
-    quorum.run(1_000, "node 3 is added as a voter");
-
-    // Only with the third voter does a majority remain without the leader.
-    quorum.set_partitioned(first_leader, true);
-    quorum.append(first_leader, "b")?;
-    quorum.run(5_000, "the leader is cut off, takes b");
-    let second_leader = quorum.leader().ok_or("there is no leader")?;
-    quorum.append(second_leader, "c")?;
-    quorum.run(1_000, "the next one takes c");
-    quorum.set_partitioned(first_leader, false);
-    quorum.run(2_000, "the first one is back");
-    let is_equal = quorum.nodes.values().all(|node| node.applied_records == ["a", "c"]);
-    println!("{}\nall have a and c: {is_equal}", "-".repeat(118));
-    assert!(is_equal, "all nodes have the committed records, and no others");
-    Ok(())
+/// The response to [`Input::CreateTopic`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Created,
+    AlreadyExists,
+    /// Nothing was written. The client retries, at the leader.
+    Rejected,
+    /// The topic may still be created. A retry finds out.
+    Unknown,
 }
 
-/// A node as a voter: its id, the id of its metadata directory, and its address.
-fn voter(id: i32) -> VoterNode {
-    let port = BASE_PORT + u16::try_from(id).unwrap_or_default();
-    VoterNode {
-        key: ReplicaKey::from_wire(id, id.unsigned_abs().into()),
-        endpoints: Endpoints::new([Endpoint::new(LISTENER, "localhost", port)]),
-        supported_versions: SupportedVersions::ALL,
+/// One node. After an error of any method, drop it, and start a new one on the same disk.
+pub(crate) struct Host<D, R> {
+    pub(crate) replica: Replica,
+    /// The state machine. It can lag behind the quorum, also on a leader that is cut off.
+    pub(crate) topics: BTreeSet<Bytes>,
+    /// The messages to send, in order.
+    pub(crate) outputs: Vec<Output>,
+    disk: D,
+    random: R,
+    /// The end offset and the epoch of the last batch in `topics`.
+    applied: OffsetAndEpoch,
+    /// The epoch that this node leads, once `topics` has all records of earlier epochs.
+    leader_epoch: Option<i32>,
+    /// The open writes, by the offset and the epoch of their record.
+    writes: BTreeMap<OffsetAndEpoch, (RequestId, Bytes)>,
+    /// The requests of other nodes that await their reply.
+    requests: BTreeMap<RequestId, Request>,
+    /// The snapshot that is being downloaded.
+    download: Vec<u8>,
+}
+
+/// Gives a new disk its identity. A node that has lost its disk gets a new one, and is then no voter.
+pub(crate) fn format(disk: &mut impl Disk, random: &mut impl Random) -> Result<DirectoryId> {
+    if disk.directory_id()?.is_some() {
+        return Err("the disk is formatted already".into());
     }
+    let directory_id = DirectoryId::random(random);
+    disk.store_directory_id(directory_id)?;
+    Ok(directory_id)
 }
 
-impl Node {
-    fn start(id: i32, now: Monotonic) -> Result<Self, Box<dyn Error>> {
-        let local = voter(id);
+/// Stores the bootstrap checkpoint. Each first voter gets the same one, and no later node gets any.
+pub(crate) fn bootstrap(disk: &mut impl Disk, voters: VoterSet, now: Timestamp) -> Result<()> {
+    let header = SnapshotHeader {
+        last_contained_log_timestamp: now,
+        kraft_version: KRaftVersion::V1,
+        voters: Some(voters),
+    };
+    let id = OffsetAndEpoch::BOOTSTRAP;
+    Ok(disk.store_snapshot(id, &encode_snapshot(id, &header, &BTreeSet::new(), now)?)?)
+}
+
+impl<D: Disk, R: Random> Host<D, R> {
+    /// Starts a node, for the first time or after a crash. `nodes` has the address of each node.
+    pub(crate) fn start(
+        (cluster_id, node_id): (&str, i32),
+        endpoint: Endpoint,
+        nodes: &[Endpoint],
+        mut disk: D,
+        mut random: R,
+        clock: &impl Clock,
+    ) -> Result<Self> {
         let quorum = QuorumConfig {
-            local_id: Some(id),
-            local_directory_id: local.key.directory_id.ok_or("no id is 0")?,
-            local_endpoints: local.endpoints,
-            supported_versions: local.supported_versions,
+            local_id: Some(node_id),
+            local_directory_id: disk.directory_id()?.ok_or("the disk is not formatted")?,
+            local_endpoints: Endpoints::new([endpoint.clone()]),
+            supported_versions: SupportedVersions::ALL,
             election_timeout_ms: 1_000,
             fetch_timeout_ms: 2_000,
         };
-        let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
-        // A node that knows no voters finds the leader through a bootstrap server.
-        config.bootstrap =
-            vec![message::Node { id: -2, host: "localhost".into(), port: BASE_PORT + 1 }];
-        let (mut log, mut control) = (LogIndex::new(), ControlLog::new(VoterSet::empty()));
-        if INITIAL_VOTERS.contains(&id) {
-            // Formatting has written the bootstrap checkpoint, with these records.
-            let voters = ControlRecord::Voters(VoterSet::new(INITIAL_VOTERS.map(voter)));
-            log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
-            control.load_snapshot(0, [ControlRecord::KRaftVersion(KRaftVersion::V1), voters])?;
+        let mut config = ReplicaConfig::new(quorum, cluster_id, endpoint.listener);
+        config.bootstrap = (2..).zip(nodes).map(|(id, node)| Node::at(-id, node)).collect();
+        config.validate()?;
+
+        let mut recovery = Recovery::new(VoterSet::empty());
+        for id in disk.snapshots().into_keys() {
+            recovery.add_snapshot(id, control_records(&disk.read_snapshot(id, 0, usize::MAX)?)?)?;
         }
-        if control.next_read(log.latest_snapshot(), 0, 0) != NextRead::Nothing {
-            return Err("the log is empty, so there are no more control records to read".into());
+        let mut offset = 0;
+        while let batches @ [.., last] = &read_batches(&disk, offset)?[..] {
+            batches.iter().try_for_each(|batch| recovery.add_batch(batch))?;
+            offset = last.last_offset + 1;
         }
-        let storage = Storage { election: None, log, control };
-        let mut random = SeededRandom::new(id.unsigned_abs().into());
-        let replica = Replica::start(config, storage, &mut random, now)?;
-        Ok(Self {
+        let (storage, obsolete) = recovery.finish(disk.election()?);
+        discard(&mut disk, obsolete)?;
+        disk.sync_log()?;
+        let replica = Replica::start(config, storage, &mut random, clock.monotonic())?;
+
+        let mut host = Self {
             replica,
+            topics: BTreeSet::new(),
+            outputs: Vec::new(),
+            disk,
             random,
-            log: Vec::new(),
-            applied_records: Vec::new(),
-            is_partitioned: false,
-        })
+            applied: OffsetAndEpoch::BOOTSTRAP,
+            leader_epoch: None,
+            writes: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            download: Vec::new(),
+        };
+        host.handle(Input::Timeout, clock)?;
+        Ok(host)
     }
 
-    /// Executes an effect on the log or the state machine. `Quorum` executes `Send` and `Reply`.
-    fn execute_effect(&mut self, effect: ReplicaEffect, now: Monotonic) {
-        let Self { replica, random, log, applied_records, .. } = self;
+    /// Handles one input and all its effects. Afterwards, send the outputs, and set a timer to the
+    /// replica's `next_deadline`.
+    pub(crate) fn handle(&mut self, input: Input, clock: &impl Clock) -> Result<()> {
+        let (replica, random, now) = (&mut self.replica, &mut self.random, clock.monotonic());
+        match input {
+            Input::Request(id, cluster_id, request) => {
+                let size = |snapshot| self.disk.snapshots().get(&snapshot).copied();
+                replica.handle_request(id, &cluster_id, &request, size, random, now);
+                self.requests.insert(id, request);
+            }
+            Input::Response(correlation, response) => {
+                replica.handle_response(correlation, response, random, now);
+            }
+            Input::Timeout => replica.handle_timeout(random, now),
+            Input::CreateTopic(id, name) => {
+                if let Err(outcome) = self.create_topic(id, name, now) {
+                    self.outputs.push(Output::TopicCreation(id, outcome));
+                }
+            }
+            Input::AddVoter(id, VoterNode { key: voter, endpoints, .. }) => {
+                let acknowledge = Acknowledge::Committed;
+                let request = AddVoter { cluster_id: None, voter, endpoints, acknowledge };
+                replica.handle_add_voter(id, &request, random, now);
+            }
+            Input::RemoveVoter(id, voter) => {
+                let request = RemoveVoter { cluster_id: None, voter };
+                replica.handle_remove_voter(id, &request, random, now);
+            }
+        }
+        while let Some(effect) = self.replica.poll_effect() {
+            self.execute(effect, clock)?;
+        }
+        if let Some(fatal) = self.replica.fatal() {
+            return Err((*fatal).into());
+        }
+        self.make_snapshot_if_due(clock.timestamp())
+    }
+
+    /// Starts the write, or returns the response if there is nothing to wait for.
+    fn create_topic(&mut self, id: RequestId, name: Bytes, now: Monotonic) -> Result<(), Outcome> {
+        let epoch = self.leader_epoch.ok_or(Outcome::Rejected)?;
+        if self.topics.contains(&name) {
+            return Err(Outcome::AlreadyExists);
+        }
+        // `topics` has only committed names, so the open writes must be checked too.
+        if self.writes.values().any(|(_, open)| *open == name) {
+            return Err(Outcome::Rejected);
+        }
+        let prepared = self.replica.prepare_append(epoch, vec![name.clone()], now);
+        let offset = prepared.map_err(|_| Outcome::Rejected)?;
+        self.replica.schedule_append(now).map_err(|_| Outcome::Rejected)?;
+        self.writes.insert(OffsetAndEpoch::new(offset, epoch), (id, name));
+        Ok(())
+    }
+
+    fn execute(&mut self, effect: ReplicaEffect, clock: &impl Clock) -> Result<()> {
         match effect {
-            ReplicaEffect::Append(batch) => log.push(batch),
-            // A real host calls `flushed` after an fsync.
-            ReplicaEffect::Flush { end_offset } => replica.flushed(end_offset, random, now),
+            ReplicaEffect::Persist(persist) => self.disk.store_election(&persist)?,
+            ReplicaEffect::Send { correlation, to, request } => {
+                self.outputs.push(Output::Send(correlation, to, request));
+            }
+            ReplicaEffect::Reply { request, reply } => self.reply(request, reply)?,
+            ReplicaEffect::Append(batch) => {
+                let mut bytes = Vec::new();
+                encode_log_batch(&batch, clock.timestamp(), &mut bytes)?;
+                self.disk.append(batch.last_offset, &bytes)?;
+            }
+            ReplicaEffect::Flush { end_offset } => {
+                self.disk.sync_log()?;
+                self.replica.flushed(end_offset, &mut self.random, clock.monotonic());
+            }
             ReplicaEffect::Truncate { end_offset } => {
-                log.retain(|batch| batch.last_offset < end_offset);
-                let end_offset = log.last().map_or(0, |batch| batch.last_offset + 1);
-                replica.truncated(end_offset, random, now);
+                let last_offset = self.disk.truncate_log(end_offset)?;
+                let end = last_offset.map_or(self.replica.log().start_offset(), |last| last + 1);
+                self.replica.truncated(end, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.download.clear(),
+            ReplicaEffect::WriteSnapshot(bytes) => self.download.extend_from_slice(&bytes),
+            ReplicaEffect::InstallSnapshot(id) => {
+                let bytes = std::mem::take(&mut self.download);
+                // This also checks the whole snapshot: a corrupt one must not replace the log.
+                let records = control_records(&bytes)?;
+                self.disk.store_snapshot(id, &bytes)?;
+                discard(&mut self.disk, Discard::WholeLog(id))?;
+                self.replica.snapshot_installed(id, records, &mut self.random, clock.monotonic());
+            }
+            ReplicaEffect::LoadSnapshot(id) => {
+                self.topics.clear();
+                for batch in decode_log_batches(&self.disk.read_snapshot(id, 0, usize::MAX)?) {
+                    self.apply(&batch?)?;
+                }
+                self.applied = id;
+                self.replica.applied(id.offset, &mut self.random, clock.monotonic());
             }
             ReplicaEffect::Deliver { from, to } => {
-                for batch in log.iter().filter(|it| it.base_offset >= from && it.last_offset < to) {
-                    if let BatchContent::Records(records) = &batch.content {
-                        let string = |record| String::from_utf8_lossy(record).into_owned();
-                        applied_records.extend(records.iter().map(|record| string(record)));
-                    }
-                }
-                replica.applied(to, random, now);
+                self.deliver(from, to)?;
+                self.replica.applied(to, &mut self.random, clock.monotonic());
             }
-            // The bootstrap checkpoint has nothing for this state machine.
-            ReplicaEffect::LoadSnapshot(snapshot) => replica.applied(snapshot.offset, random, now),
-            // A real host persists the election state and the epochs. These nodes never restart.
-            ReplicaEffect::Persist(_)
-            | ReplicaEffect::StartEpoch { .. }
-            | ReplicaEffect::HighWatermark(_)
-            | ReplicaEffect::LeaderChanged { .. } => {}
-            // The other snapshot effects, which do not occur in this example.
-            other => println!("not carried out: {other:?}"),
+            ReplicaEffect::LeaderChanged { leader_id, epoch } => {
+                let is_local = leader_id == self.replica.config().quorum.local_id;
+                self.leader_epoch = is_local.then_some(epoch);
+                for (id, _) in std::mem::take(&mut self.writes).into_values() {
+                    self.outputs.push(Output::TopicCreation(id, Outcome::Unknown));
+                }
+            }
+            ReplicaEffect::StartEpoch { .. } | ReplicaEffect::HighWatermark(_) => {}
+            effect => return Err(format!("this host does not execute {effect:?}").into()),
         }
-    }
-
-    /// Reads the batches for a fetch response, starting with the batch that contains the offset.
-    fn read(&self, requested: ReadRecords) -> Vec<LogBatch> {
-        self.log.iter().filter(|batch| batch.last_offset >= requested.from).cloned().collect()
-    }
-}
-
-impl Quorum {
-    fn new() -> Result<Self, Box<dyn Error>> {
-        let now = Monotonic::from_millis(0);
-        let nodes: Result<_, _> = (1..=3).map(|id| Ok((id, Node::start(id, now)?))).collect();
-        let (messages, pending_requests) = (VecDeque::new(), BTreeMap::new());
-        nodes.map(|nodes| Self { nodes, messages, pending_requests, request_count: 0, now })
-    }
-
-    /// Returns the leader that the other nodes can reach.
-    fn leader(&self) -> Option<i32> {
-        let leads = |node: &Node| node.replica.role() == ReplicaRole::Leader;
-        let mut nodes = self.nodes.iter();
-        nodes.find(|(_, node)| leads(node) && !node.is_partitioned).map(|(&id, _)| id)
-    }
-
-    fn set_partitioned(&mut self, id: i32, is_partitioned: bool) {
-        if let Some(node) = self.nodes.get_mut(&id) {
-            node.is_partitioned = is_partitioned;
-        }
-    }
-
-    fn append(&mut self, id: i32, record: &'static str) -> Result<(), Box<dyn Error>> {
-        let replica = &mut self.nodes.get_mut(&id).ok_or("no such node")?.replica;
-        replica.prepare_append(replica.epoch(), vec![record.into()], self.now)?;
-        replica.schedule_append(self.now)?;
         Ok(())
     }
 
-    /// Sends `AddRaftVoter` to the leader, as `kafka-metadata-quorum add-controller` does.
-    fn add_voter(&mut self, leader: i32, id: i32) -> Result<(), Box<dyn Error>> {
-        let Node { replica, random, .. } = self.nodes.get_mut(&leader).ok_or("no such node")?;
-        let VoterNode { key: voter, endpoints, .. } = voter(id);
-        let add =
-            AddVoter { cluster_id: None, voter, endpoints, acknowledge: Acknowledge::Committed };
-        replica.handle_add_voter(RequestId(self.request_count), &add, random, self.now);
-        self.request_count += 1;
-        Ok(())
-    }
-
-    /// Advances the clock, and prints the state of each node.
-    fn run(&mut self, ms: i64, event: &str) {
-        let end = self.now.saturating_add(ms);
-        while self.now < end {
-            self.now = self.now.saturating_add(5);
-            for id in 1..=3 {
-                self.execute_effects(id);
+    fn reply(&mut self, id: RequestId, reply: Reply) -> Result<()> {
+        let Some(request) = self.requests.remove(&id) else {
+            // The request is not another node's, but an operator's.
+            if let Reply::VoterChange { result, .. } = reply {
+                self.outputs.push(Output::VoterChange(id, result));
             }
-            while let Some(message) = self.messages.pop_front() {
-                self.deliver(message);
-            }
-        }
-        let leader = self.leader().and_then(|id| self.nodes.get(&id));
-        let voters = leader.iter().flat_map(|node| node.replica.control_log().voters().ids());
-        print!("{event:<30} {:<10}", format!("{:?}", voters.collect::<Vec<_>>()));
-        for Node { replica, applied_records, .. } in self.nodes.values() {
-            let (role, epoch) = (replica.role(), replica.epoch());
-            let end = replica.log().end_offset();
-            print!(
-                " {:<25}",
-                format!("{role:?} {epoch}, log {end}: {}", applied_records.join(" "))
-            );
-        }
-        println!();
-    }
-
-    /// Executes a replica's effects until there are none before its next deadline.
-    fn execute_effects(&mut self, id: i32) {
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        loop {
-            while let Some(effect) = node.replica.poll_effect() {
-                match effect {
-                    ReplicaEffect::Send { correlation, to, request } => {
-                        let content = Content::Request(request);
-                        // Connect by address: the node id of a bootstrap server is not known.
-                        let to = i32::from(to.port - BASE_PORT);
-                        self.messages.push_back(Message { from: id, to, correlation, content });
-                    }
-                    ReplicaEffect::Reply { reply: Reply::VoterChange { result, .. }, .. } => {
-                        assert_eq!(result, Ok(()), "the response to `add_voter`");
-                    }
-                    ReplicaEffect::Reply { request, reply } => {
-                        if let Some((to, correlation)) = self.pending_requests.remove(&request.0) {
-                            let content = Content::Response(response(node, reply));
-                            self.messages.push_back(Message { from: id, to, correlation, content });
-                        }
-                    }
-                    effect => node.execute_effect(effect, self.now),
-                }
-            }
-            if node.replica.next_deadline().is_none_or(|deadline| deadline > self.now) {
-                return;
-            }
-            node.replica.handle_timeout(&mut node.random, self.now);
-        }
-    }
-
-    fn deliver(&mut self, message: Message) {
-        let Message { from, to, correlation, content } = message;
-        let is_reachable = |id| self.nodes.get(id).is_some_and(|node| !node.is_partitioned);
-        let is_lost = ![from, to].iter().all(is_reachable);
-        let connection_error = Response::Failed(ErrorCode::BrokerNotAvailable);
-        match content {
-            // The node that sent the request sees its connection break.
-            Content::Request(_) if is_lost => self.respond(from, correlation, connection_error),
-            Content::Response(_) if is_lost => self.respond(to, correlation, connection_error),
-            Content::Request(request) => self.deliver_request(from, to, correlation, &request),
-            Content::Response(response) => self.respond(to, correlation, response),
-        }
-    }
-
-    fn respond(&mut self, to: i32, correlation: Correlation, response: Response) {
-        if let Some(Node { replica, random, .. }) = self.nodes.get_mut(&to) {
-            replica.handle_response(correlation, response, random, self.now);
-            self.execute_effects(to);
-        }
-    }
-
-    /// Passes a request to a replica, which responds at once or later.
-    fn deliver_request(&mut self, from: i32, to: i32, correlation: Correlation, request: &Request) {
-        let Some(Node { replica, random, log, .. }) = self.nodes.get_mut(&to) else { return };
-        let (id, now) = (RequestId(self.request_count), self.now);
-        self.request_count += 1;
-        self.pending_requests.insert(id.0, (from, correlation));
-        // Use the latest API versions, which have all fields.
-        let header = |version| RequestHeader {
-            cluster_id: Some("cluster"),
-            is_metadata_partition: true,
-            version,
-            listener: ListenerName::new(LISTENER),
+            return Ok(());
         };
-        match request {
-            Request::Vote(vote) => replica.handle_vote(id, &header(2), vote, random, now),
-            Request::BeginQuorumEpoch(begin) => {
-                replica.handle_begin_quorum_epoch(id, &header(1), begin, random, now);
+        let mut bytes = Bytes::new();
+        if let Some(read) = reply.records_to_read() {
+            bytes = self.disk.read_log(read.from)?;
+        }
+        if let Some(read) = reply.snapshot_to_read() {
+            let length = read.length.min(1 << 20);
+            bytes = self.disk.read_snapshot(read.snapshot, read.position.try_into()?, length)?;
+        }
+        self.outputs.push(Output::Response(id, reply.into_response(&request, bytes)?));
+        Ok(())
+    }
+
+    fn deliver(&mut self, mut from: i64, to: i64) -> Result<()> {
+        while from < to {
+            let batches = read_batches(&self.disk, from)?;
+            if batches.first().is_none_or(|first| first.base_offset != from) {
+                return Err(format!("the log has no batch at offset {from}").into());
             }
-            Request::EndQuorumEpoch(end) => {
-                replica.handle_end_quorum_epoch(id, &header(1), end, random, now);
-            }
-            Request::Fetch(fetch) => {
-                let offset = fetch.log_end.offset;
-                let mut batches = log.iter();
-                let batch = batches.find(|it| (it.base_offset..=it.last_offset).contains(&offset));
-                let batch_base = batch.map_or(offset, |batch| batch.base_offset);
-                replica.handle_fetch(id, &header(18), fetch, batch_base, random, now);
-            }
-            // The host responds to the others itself. The leader sends `ApiVersions` to a new voter.
-            other => {
-                self.pending_requests.remove(&id.0);
-                let supported_versions = Some(SupportedVersions::ALL);
-                let response = match other {
-                    Request::ApiVersions => {
-                        Response::ApiVersions { error: ErrorCode::None, supported_versions }
+            for batch in batches.iter().take_while(|batch| batch.base_offset < to) {
+                self.apply(batch)?;
+                from = batch.last_offset + 1;
+                self.applied = OffsetAndEpoch::new(from, batch.epoch);
+                // The epoch tells an own record from one of another leader at the same offset.
+                let at = |offset| OffsetAndEpoch::new(offset, batch.epoch);
+                for record in (batch.base_offset..from).map(at) {
+                    if let Some((id, _)) = self.writes.remove(&record) {
+                        self.outputs.push(Output::TopicCreation(id, Outcome::Created));
                     }
-                    _ => Response::Failed(ErrorCode::UnsupportedVersion),
-                };
-                return self.respond(from, correlation, response);
+                }
             }
         }
-        self.execute_effects(to);
+        Ok(())
+    }
+
+    fn apply(&mut self, batch: &LogBatch) -> Result<()> {
+        for name in batch.values()? {
+            if !self.topics.insert(Bytes::copy_from_slice(&name)) {
+                return Err(format!("the topic {name:?} was created twice").into());
+            }
+        }
+        Ok(())
+    }
+
+    fn make_snapshot_if_due(&mut self, now: Timestamp) -> Result<()> {
+        let previous = self.replica.log().latest_snapshot().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
+        let id = self.applied;
+        let is_due = id.offset - previous.offset >= RECORDS_PER_SNAPSHOT;
+        if !is_due || !self.replica.may_make_snapshot(id) {
+            return Ok(());
+        }
+        let header = self.replica.control_log().snapshot_header(id.offset, now)?;
+        self.disk.store_snapshot(id, &encode_snapshot(id, &header, &self.topics, now)?)?;
+        self.replica.snapshot_made(id);
+        // The log stays from the previous snapshot on, for followers that are slightly behind.
+        if self.replica.delete_before(previous) {
+            discard(&mut self.disk, Discard::Before(previous))?;
+        }
+        Ok(())
     }
 }
 
-/// Converts a replica's reply into the response that its peer receives, and reads the records for a
-/// fetch.
-fn response(node: &Node, reply: Reply) -> Response {
-    match reply {
-        Reply::Vote(response) => Response::Vote(response),
-        Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
-        Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
-        Reply::Fetch(Answer { error, partition, nodes }) => {
-            let partition = partition.map(|PartitionAnswer { error, leader_id, epoch, body }| {
-                let body = FetchedRecords {
-                    high_watermark: body.high_watermark,
-                    log_start_offset: body.log_start_offset,
-                    diverging: body.diverging,
-                    snapshot: body.snapshot,
-                    records: body.records.map(|requested| node.read(requested)).unwrap_or_default(),
-                };
-                PartitionAnswer { error, leader_id, epoch, body }
-            });
-            Response::Fetch(Answer { error, partition, nodes })
-        }
-        other => {
-            println!("not sent: {other:?}");
-            Response::Failed(ErrorCode::UnsupportedVersion)
-        }
+fn discard(disk: &mut impl Disk, obsolete: Discard) -> io::Result<()> {
+    let (log_start_offset, snapshot) = match obsolete {
+        Discard::Nothing => return Ok(()),
+        Discard::Before(snapshot) => (snapshot.offset, snapshot),
+        Discard::WholeLog(snapshot) => (i64::MAX, snapshot),
+    };
+    disk.delete_log_before(log_start_offset)?;
+    disk.delete_snapshots_before(snapshot)
+}
+
+fn read_batches(disk: &impl Disk, from: i64) -> Result<Vec<LogBatch>> {
+    Ok(decode_log_batches(&disk.read_log(from)?).collect::<Result<_, _>>()?)
+}
+
+fn control_records(snapshot: &[u8]) -> Result<Vec<ControlRecord>> {
+    Ok(SnapshotReader::open(snapshot)?.control_records()?)
+}
+
+/// A snapshot is a header with the voters, the state as data batches, and a footer.
+fn encode_snapshot(
+    id: OffsetAndEpoch,
+    header: &SnapshotHeader,
+    topics: &BTreeSet<Bytes>,
+    now: Timestamp,
+) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut offset = encode_snapshot_header(header, id.epoch, now, &mut bytes)?;
+    for names in Vec::from_iter(topics).chunks(1_000) {
+        encode_data_batch(offset, id.epoch, now, names, &mut bytes)?;
+        offset += i64::try_from(names.len())?;
     }
+    encode_snapshot_footer(offset, id.epoch, now, &mut bytes)?;
+    Ok(bytes)
 }

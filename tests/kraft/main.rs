@@ -44,6 +44,7 @@ mod control_log;
 mod control_log_model;
 mod elections;
 mod epoch_limit;
+mod example_host;
 mod fetches;
 mod follower;
 mod format;
