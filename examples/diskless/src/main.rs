@@ -11,7 +11,8 @@
 //! | `store.rs`, `cache.rs` | the requests to the storage |
 //! | `bucket.rs`, `directory.rs` | the two kinds of storage |
 //! | `resources.rs` | the process's descriptors and address space |
-//! | `pattern.rs`, `throttle.rs` | regular expressions; the rate of log events |
+//! | `throttle.rs` | the rate of log events |
+//! | `pattern.rs` of the test broker | regular expressions |
 
 #![allow(clippy::std_instead_of_alloc, clippy::std_instead_of_core, reason = "a program")]
 
@@ -22,6 +23,8 @@ mod connection;
 mod directory;
 mod lease;
 mod memory;
+// The test broker can be vendored, so the file that both need is in its package.
+#[path = "../../test_broker/src/pattern.rs"]
 mod pattern;
 mod resources;
 mod store;

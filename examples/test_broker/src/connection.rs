@@ -1,10 +1,12 @@
 //! The sockets: a thread for each listener, and one for each connection.
 
 use crate::fault::Action;
-use crate::host::Server;
+use crate::host::{Arrival, Server};
 use crate::login::Login;
-use kafka_coordination::wire::bytes::Bytes;
+use kafka_coordination::wire::bytes::{Bytes, BytesMut};
+use kafka_coordination::wire::kafka_protocol::messages::ApiKey;
 use kafka_coordination::wire::standalone::{Broker, CallError, ConnectionId, Output};
+use kafka_coordination::wire::{Preamble, decode_fetch_response, encode_response};
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
@@ -91,7 +93,7 @@ fn serve(server: &Server, socket: Socket, peer: IpAddr, (name, port): &(String, 
     });
     let Some((id, outputs)) = opened else { return };
     let mut connection = Connection { server, id, socket, outputs, login: Login::Handshake };
-    while connection.exchange().is_some() && connection.login != Login::Failed {}
+    while connection.exchange().is_some() {}
     server.call(|host| host.disconnect(id));
 }
 
@@ -109,18 +111,51 @@ impl Connection<'_> {
     fn exchange(&mut self) -> Option<()> {
         let id = self.id;
         let frame = self.read_frame()?;
-        let action = self.server.begin_request(id, &frame);
-        match action {
+        let arrival = self.server.begin_request(id, &frame);
+        let request = frame.clone();
+        match arrival.action {
             Some(Action::LoseRequest) => return None,
-            Some(Action::Fail(error)) => self.call(|broker| broker.refuse(id, frame, error))?,
-            _ => self.call(|broker| broker.receive(id, frame))?,
+            Some(Action::Fail(error)) => self.call(|broker| broker.refuse(id, request, error))?,
+            _ => self.call(|broker| broker.receive(id, request))?,
         }
-        let response = self.await_response()?;
-        if action == Some(Action::LoseResponse) {
+        let response = self.await_response()?.concat().into();
+        if arrival.action == Some(Action::LoseResponse) {
             return None;
         }
-        (&*self.socket.0).write_all(&response.concat()).ok()?;
+        let response = self.without_records_after_new_fault(arrival, &frame, response)?;
+        (&*self.socket.0).write_all(&response).ok()?;
+        // `sent` would let the broker start the client's next guess.
+        if self.login == Login::Failed {
+            return None;
+        }
         self.call(|broker| broker.sent(id))
+    }
+
+    /// A fetch that has waited since before a fault must not carry records past it. The consumer fetches them
+    /// again, and then gets the fault itself. Closing the connection would show it another failure.
+    fn without_records_after_new_fault(
+        &self,
+        arrival: Arrival,
+        frame: &Bytes,
+        response: Bytes,
+    ) -> Option<Bytes> {
+        const LENGTH_BYTES: usize = 4;
+        let preamble = Preamble::read(frame).ok()?;
+        if preamble.api_key != ApiKey::Fetch as i16
+            || !self.server.lock().has_new_fault_for(arrival, preamble.api_key, frame)
+        {
+            return Some(response);
+        }
+        let decoded = decode_fetch_response(response.slice(LENGTH_BYTES..), preamble.api_version);
+        let (_, mut fetched) = decoded.expect("the response is malformed");
+        for partition in fetched.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.records = Some(Bytes::new());
+        }
+        let mut body = BytesMut::new();
+        encode_response(preamble, &fetched.into(), &mut body)
+            .expect("the response cannot be encoded");
+        let length = u32::try_from(body.len()).ok()?;
+        Some([&length.to_be_bytes(), &*body].concat().into())
     }
 
     fn read_frame(&self) -> Option<Bytes> {
@@ -140,9 +175,12 @@ impl Connection<'_> {
             match self.outputs.recv().ok()? {
                 Output::Send { response, .. } => return Some(response),
                 Output::Request { frame, .. } => {
+                    let was_logged_in = self.login == Login::Complete;
                     let response = self.login.respond(frame, &self.server.users)?;
-                    if self.login == Login::Complete {
-                        self.call(|broker| broker.set_authorizer(id, |_, _| true))?;
+                    // Any authorizer counts as a login, so only a client that had one gets a denying one.
+                    let is_logged_in = self.login == Login::Complete;
+                    if is_logged_in || was_logged_in {
+                        self.call(|broker| broker.set_authorizer(id, move |_, _| is_logged_in))?;
                     }
                     self.call(|broker| broker.respond(id, response))?;
                 }

@@ -21,6 +21,9 @@ pub(crate) enum Action {
 
 /// What happens to the next request of an API, once it is [injected](crate::TestBroker::inject).
 ///
+/// A consumer nearly always has a `Fetch` waiting in the broker. If a new fault would fire for that request,
+/// the request returns no records, and the consumer's next `Fetch` gets the fault.
+///
 /// A fault that has not fired when the broker is dropped fails the test:
 ///
 /// ```should_panic
@@ -65,7 +68,8 @@ impl Fault {
     }
 
     /// The request starts this much later, and the later requests of its connection wait for it. It
-    /// takes effect even if its client has given up by then.
+    /// takes effect even if its client has given up by then. [`clear_faults`](crate::TestBroker::clear_faults)
+    /// ends the delay.
     #[track_caller]
     pub fn delay(api: ApiKey, duration: Duration) -> Self {
         Self::new(api, Action::Delay(duration))
@@ -96,8 +100,11 @@ impl Fault {
     }
 
     /// Chooses only the requests that meet this condition, and any earlier ones. The condition runs
-    /// under the broker's lock, so it must not call the broker. Newer versions of `Produce` and
-    /// `Fetch` have the id of a topic in place of its name.
+    /// under the broker's lock, so it must not call the broker.
+    ///
+    /// From version 13 on, `Produce` and `Fetch` have the id of a topic and an empty name. A condition on the
+    /// name never matches these, and librdkafka sends such fetches. To choose the requests for one topic, give
+    /// its client an own [`client_id`](Self::client_id).
     pub fn when(
         mut self,
         condition: impl Fn(&RequestHeader, &RequestKind) -> bool + Send + 'static,
@@ -106,7 +113,8 @@ impl Fault {
         self
     }
 
-    /// Lets this many of the chosen requests pass first.
+    /// Lets this many of the chosen requests pass first. A request that an earlier fault takes does not count,
+    /// so two faults with `skip(1)` and `skip(3)` fire for the second and the fifth request.
     pub const fn skip(mut self, requests: usize) -> Self {
         self.skips = requests;
         self
@@ -135,8 +143,7 @@ impl Fault {
 
     /// Returns the action, if the fault fires for this request.
     pub(crate) fn fire(&mut self, api_key: i16, frame: &Bytes) -> Option<Action> {
-        let is_active = self.is_pending() || self.repeats;
-        if !is_active || self.api as i16 != api_key || !self.chooses(frame) {
+        if !self.chooses(api_key, frame) {
             return None;
         }
         if self.skips > 0 {
@@ -147,7 +154,15 @@ impl Fault {
         Some(self.action)
     }
 
-    fn chooses(&self, frame: &Bytes) -> bool {
+    pub(crate) fn would_fire(&self, api_key: i16, frame: &Bytes) -> bool {
+        self.skips == 0 && self.chooses(api_key, frame)
+    }
+
+    fn chooses(&self, api_key: i16, frame: &Bytes) -> bool {
+        let is_active = self.is_pending() || self.repeats;
+        if !is_active || self.api as i16 != api_key {
+            return false;
+        }
         self.conditions.is_empty()
             || decode_request(frame.clone()).is_ok_and(|(header, request)| {
                 self.conditions.iter().all(|condition| condition(&header, &request))

@@ -10,14 +10,24 @@ use kafka_coordination::wire::standalone::{
 use kafka_coordination::{Clock, Monotonic, SeededRandom, SystemClock, Timestamp};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
+use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
+/// What a request has found when it arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Arrival {
+    /// That of its fault.
+    pub(crate) action: Option<Action>,
+    /// How many faults had been injected, with those that were cleared.
+    injected_faults: usize,
+}
+
 /// What the threads share.
 pub(crate) struct Server {
     host: Mutex<Host>,
-    /// Signals that a deadline, the clock or the connections may have changed.
+    /// Signals that a deadline, the clock, the faults or the connections may have changed.
     changed: Condvar,
     pub(crate) users: Users,
 }
@@ -32,6 +42,7 @@ impl Server {
             clock: MovedClock::default(),
             clients: HashMap::new(),
             faults: Vec::new(),
+            cleared_faults: 0,
             request_counts: HashMap::new(),
             storage_failures: None,
             is_shut_down: false,
@@ -54,6 +65,13 @@ impl Server {
         result
     }
 
+    /// This is no [`call`](Self::call), through which a panic would lose the line of the test.
+    #[track_caller]
+    pub(crate) fn restart(&self) {
+        self.lock().restart();
+        self.changed.notify_all();
+    }
+
     /// Returns the response to a request of the test's own, which needs no login and gets no fault.
     #[track_caller]
     pub(crate) fn request(&self, frame: Bytes) -> Vec<u8> {
@@ -73,18 +91,24 @@ impl Server {
         response.concat()
     }
 
-    /// Returns the fault of a request. A delay waits on the broker's clock, unless the connection ends first.
-    pub(crate) fn begin_request(&self, connection: ConnectionId, frame: &Bytes) -> Option<Action> {
+    /// Finds the fault of a request. A delay waits on the broker's clock, unless the connection ends or the
+    /// fault is cleared first.
+    pub(crate) fn begin_request(&self, connection: ConnectionId, frame: &Bytes) -> Arrival {
         let mut host = self.lock();
         let action = host.fault_for(connection, frame);
+        let cleared_faults = host.cleared_faults;
+        let injected_faults = cleared_faults + host.faults.len();
         // The delay starts under the same lock, or a test that has seen the request could move the clock first.
         if let Some(Action::Delay(duration)) = action {
             let deadline = host.clock.monotonic().saturating_add(millis(duration));
-            while host.clock.monotonic() <= deadline && host.clients.contains_key(&connection) {
+            while host.clock.monotonic() <= deadline
+                && host.clients.contains_key(&connection)
+                && host.cleared_faults == cleared_faults
+            {
                 host = self.wait(host, deadline);
             }
         }
-        action
+        Arrival { action, injected_faults }
     }
 
     pub(crate) fn run_timer(&self) {
@@ -121,6 +145,8 @@ pub(crate) struct Host {
     /// Removing an entry ends the connection's thread, whether it waits for an output or for its socket.
     clients: HashMap<ConnectionId, (mpsc::Sender<Output>, Option<Socket>)>,
     pub(crate) faults: Vec<Fault>,
+    /// How many faults were injected before these.
+    cleared_faults: usize,
     pub(crate) request_counts: HashMap<i16, usize>,
     /// While the storage fails: how many requests it has failed.
     pub(crate) storage_failures: Option<usize>,
@@ -134,7 +160,7 @@ impl Host {
     }
 
     #[track_caller]
-    pub(crate) fn restart(&mut self) {
+    fn restart(&mut self) {
         assert!(self.storage_failures.is_none(), "a broker cannot start while its storage fails");
         self.stop();
         // A test's clients are trusted, but each broker on one store needs other numbers.
@@ -144,6 +170,17 @@ impl Host {
             Err(error) => panic!("the test broker cannot start: {error}"),
         }
         self.poll();
+    }
+
+    pub(crate) fn take_faults(&mut self) -> Vec<Fault> {
+        self.cleared_faults += self.faults.len();
+        mem::take(&mut self.faults)
+    }
+
+    /// Whether a fault that this request has not met would fire, if the request arrived now.
+    pub(crate) fn has_new_fault_for(&self, arrival: Arrival, api_key: i16, frame: &Bytes) -> bool {
+        let met = arrival.injected_faults.saturating_sub(self.cleared_faults);
+        self.faults.iter().skip(met).any(|fault| fault.would_fire(api_key, frame))
     }
 
     pub(crate) fn advance_clock(&mut self, duration: Duration) {

@@ -12,7 +12,6 @@ mod connection;
 mod fault;
 mod host;
 mod login;
-#[path = "../../diskless/src/pattern.rs"]
 mod pattern;
 
 pub use fault::Fault;
@@ -29,11 +28,11 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, RequestHeader};
 use kafka_protocol::protocol::{Decodable as _, StrBytes};
 use login::Users;
+use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use std::{fmt, mem};
 
 /// The settings of a [`TestBroker`] that has not started yet.
 #[derive(Debug)]
@@ -45,13 +44,18 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Adds a user. With any user, each client must log in with SASL/PLAIN, and may then do everything.
+    /// Adds a user. With any user, each client must log in with SASL/PLAIN, and may then do everything. That
+    /// holds for all listeners, so a test that also needs one without a login starts a second broker.
     pub fn user(mut self, name: &str, password: &str) -> Self {
         self.users.insert(name.into(), password.into());
         self
     }
 
     /// Changes the broker's config.
+    ///
+    /// A changed `advertised_port` sends clients to that port, and the broker does not listen there. For a
+    /// fixed port, call [`add_listener`](TestBroker::add_listener). Leave `requires_login` and `host_apis`
+    /// to [`user`](Self::user).
     ///
     /// ```
     /// use kafka_coordination_test_broker::TestBroker;
@@ -89,6 +93,10 @@ impl Builder {
 /// Dropping it closes its connections and joins its threads. The drop panics if a [`Fault`] has not
 /// fired, if the [storage fails](Self::fail_storage) and has failed no request, or if one of the threads
 /// has panicked. It does not if the test is panicking already.
+///
+/// A drop cannot see that a test returns an `Err`, so its panic hides that error. A broker in a `static` is
+/// never dropped, and the panic of a drop in a spawned task may not fail the test. A test with such a broker
+/// must end with [`clear_faults`](Self::clear_faults).
 #[must_use = "the broker stops when it is dropped"]
 pub struct TestBroker {
     server: Arc<Server>,
@@ -99,6 +107,7 @@ pub struct TestBroker {
 
 impl TestBroker {
     /// Starts a broker with the defaults of [`builder`](Self::builder).
+    #[track_caller]
     pub fn start() -> Self {
         Self::builder().start()
     }
@@ -108,12 +117,14 @@ impl TestBroker {
     ///
     /// - A group has no initial rebalance delay. With `group.protocol=consumer`, members send a
     ///   heartbeat every 100 ms, and the broker assigns partitions at once.
-    /// - Retention is applied every 100 ms, and topics are compacted if their policy asks for it.
+    /// - Retention is applied every 100 ms, and topics are compacted if their policy asks for it. With the
+    ///   default configs of a topic, that removes no record in the first minute.
     /// - Any replication factor is accepted, and idle connections stay open.
     /// - Regular expressions are served, and each fetch reads all partitions of its session.
     ///
     /// # Panics
     /// If no port is free.
+    #[track_caller]
     pub fn builder() -> Builder {
         let (socket, address) = bind((Ipv4Addr::LOCALHOST, 0));
         let mut config = BrokerConfig::new(address.ip().to_string(), address.port())
@@ -223,11 +234,14 @@ impl TestBroker {
     /// If the storage is failing.
     #[track_caller]
     pub fn restart(&self) {
-        self.server.call(host::Host::restart);
+        self.server.restart();
     }
 
     /// Moves the broker's clock forward, and runs the timeouts that are due: of sessions,
     /// transactions, retention and [delays](Fault::delay).
+    ///
+    /// A timeout that a step starts counts from the end of that step. So it takes one step to end a member's
+    /// session, and a second to expire the offsets of its group.
     ///
     /// A step that is longer than a group's session timeout removes its live members too, which then
     /// join again. After a step of over five seconds, the broker's log warns of a late poll.
@@ -243,19 +257,25 @@ impl TestBroker {
         self.server.lock().faults.push(fault);
     }
 
-    /// Removes all faults.
+    /// Removes all faults, and starts the requests that they have [delayed](Fault::delay).
     ///
     /// # Panics
     /// If one has not fired as often as it should.
     #[track_caller]
     pub fn clear_faults(&self) {
-        let faults = mem::take(&mut self.server.lock().faults);
+        self.remove_faults("");
+    }
+
+    #[track_caller]
+    fn remove_faults(&self, hint: &str) {
+        let faults = self.server.call(host::Host::take_faults);
         let unfired: Vec<_> = faults.iter().filter(|it| it.is_pending()).collect();
-        assert!(unfired.is_empty(), "these faults have not fired: {unfired:#?}");
+        assert!(unfired.is_empty(), "these faults have not fired: {unfired:#?}{hint}");
     }
 
     /// Fails each request to the storage, until [`restore_storage`](Self::restore_storage). Clients'
-    /// writes then wait or time out, and their fetches of stored records get an error.
+    /// writes then wait or time out. Their fetches of stored records return none, and get
+    /// `KAFKA_STORAGE_ERROR` only after 30 seconds of the broker's clock.
     pub fn fail_storage(&self) {
         self.server.lock().storage_failures.get_or_insert(0);
     }
@@ -267,14 +287,20 @@ impl TestBroker {
     }
 
     /// Ends [`fail_storage`](Self::fail_storage). The broker repeats its failed writes within three
-    /// seconds, also those for which a client has got a timeout.
+    /// seconds, also those for which a client has got a timeout. A consumer whose reads have failed waits for
+    /// up to five seconds. Move the clock to save that time.
     ///
     /// # Panics
     /// If no request to the storage has failed.
     #[track_caller]
     pub fn restore_storage(&self) {
+        self.end_storage_failure("");
+    }
+
+    #[track_caller]
+    fn end_storage_failure(&self, hint: &str) {
         let failures = self.server.lock().storage_failures.take();
-        assert!(failures > Some(0), "no request to the storage has failed");
+        assert!(failures > Some(0), "no request to the storage has failed{hint}");
     }
 
     /// How many requests of this API have arrived from clients, with those that got a fault.
@@ -285,6 +311,8 @@ impl TestBroker {
 
 impl Drop for TestBroker {
     fn drop(&mut self) {
+        const HINT: &str = "\nIf the test has returned early through `?`, this panic hides its error. \
+                            Use `unwrap` in place of `?` to see it.";
         self.server.shut_down();
         let listeners = self.listeners.drain(..).map(Listener::join);
         let panics = listeners.chain(self.timer.take().map(JoinHandle::join));
@@ -294,9 +322,9 @@ impl Drop for TestBroker {
             return;
         }
         assert!(panics == 0, "a thread of the test broker has panicked");
-        self.clear_faults();
+        self.remove_faults(HINT);
         if self.server.lock().storage_failures.is_some() {
-            self.restore_storage();
+            self.end_storage_failure(HINT);
         }
     }
 }

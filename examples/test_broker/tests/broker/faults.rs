@@ -1,12 +1,16 @@
 //! Which requests get a fault, and what takes effect.
 
 use crate::client::{Client, all_topics, creation, wait_until};
+use kafka_coordination::SeededRandom;
+use kafka_coordination::wire::standalone::Broker;
 use kafka_coordination_test_broker::kafka_protocol::messages::{
     CreateTopicsRequest, FetchRequest, FindCoordinatorRequest, MetadataRequest, RequestKind,
     TopicName,
     fetch_request::{FetchPartition, FetchTopic},
 };
-use kafka_coordination_test_broker::{ApiKey, ErrorCode, Fault, TestBroker};
+use kafka_coordination_test_broker::{ApiKey, BrokerConfig, ErrorCode, Fault, TestBroker};
+use std::net::Ipv4Addr;
+use std::panic;
 use std::time::{Duration, Instant};
 
 const FAILED: ErrorCode = ErrorCode::CoordinatorNotAvailable;
@@ -63,6 +67,32 @@ fn a_delayed_request_holds_up_only_its_connection_until_the_clock_moves() {
     broker.advance_clock(DAY);
     assert_eq!(client.receive::<CreateTopicsRequest>(4).unwrap().topics[0].error_code, 0);
     assert_eq!(client.receive::<MetadataRequest>(4).unwrap().topics.len(), 1);
+}
+
+#[test]
+fn a_delay_ends_when_its_fault_is_cleared() {
+    let broker = TestBroker::start();
+    let mut client = Client::new(broker.address());
+    broker.inject(Fault::delay(ApiKey::CreateTopics, DAY).repeat());
+    client.send(4, &creation("orders"));
+    wait_until(|| broker.request_count(ApiKey::CreateTopics) == 1);
+    broker.clear_faults();
+    assert_eq!(client.receive::<CreateTopicsRequest>(4).unwrap().topics[0].error_code, 0);
+}
+
+/// Otherwise a fault would close its connection and fail its test, or be refused though it could work.
+#[test]
+fn a_fault_can_fail_exactly_the_apis_that_the_broker_can_refuse() {
+    let mut broker =
+        Broker::new(BrokerConfig::new("localhost", 9092), SeededRandom::new(1)).unwrap();
+    for api in ApiKey::iter() {
+        let connection = broker.connect(Ipv4Addr::LOCALHOST.into()).unwrap();
+        // The API key, the version and the correlation id.
+        let frame = [&(api as i16).to_be_bytes()[..], &[0; 6]].concat();
+        let refusal = broker.refuse(connection, frame.into(), FAILED);
+        let can_fail = panic::catch_unwind(|| drop(Fault::fail(api, FAILED))).is_ok();
+        assert_eq!(can_fail, refusal.is_ok(), "{api:?}: {refusal:?}");
+    }
 }
 
 #[test]

@@ -69,6 +69,16 @@ fn nothing_that_is_sent_behind_a_wrong_password_takes_effect() {
 }
 
 #[test]
+fn nothing_that_is_sent_behind_a_second_login_takes_effect() {
+    let broker = start();
+    let mut client = logged_in(&broker, "\0alice\0secret");
+    let response = client.call(2, &token("\0bob\0other")).unwrap();
+    assert_eq!(response.error_code, ErrorCode::IllegalSaslState.code());
+    assert_eq!(client.call(4, &creation("intruder")), None);
+    assert_eq!(logged_in(&broker, "\0alice\0secret").topics().unwrap(), ["orders"]);
+}
+
+#[test]
 fn a_step_that_is_not_served_gets_its_error_and_ends_the_connection() {
     type Step = fn(&mut Client) -> i16;
     let broker = start();

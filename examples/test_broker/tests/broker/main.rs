@@ -12,6 +12,7 @@ mod faults;
 mod lifecycle;
 mod login;
 mod mistakes;
+mod records;
 #[allow(
     deprecated,
     unused,

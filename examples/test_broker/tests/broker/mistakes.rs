@@ -2,6 +2,8 @@
 
 use crate::client::Client;
 use kafka_coordination_test_broker::{ApiKey, ErrorCode, Fault, TestBroker};
+use std::cell::Cell;
+use std::panic;
 
 #[test]
 #[should_panic = "LoseRequest for 1 more Metadata, created at"]
@@ -25,6 +27,43 @@ fn a_fault_that_has_not_fired_does_not_hide_the_failure_of_its_test() {
     let broker = TestBroker::start();
     broker.inject(Fault::lose_response(ApiKey::Produce));
     panic!("the test's own failure");
+}
+
+#[test]
+#[should_panic = "If the test has returned early through `?`"]
+fn a_fault_that_has_not_fired_points_to_an_early_return() {
+    TestBroker::start().inject(Fault::lose_response(ApiKey::Produce));
+}
+
+#[test]
+#[should_panic = "If the test has returned early through `?`"]
+fn a_storage_failure_that_nothing_has_met_points_to_an_early_return() {
+    TestBroker::start().fail_storage();
+}
+
+#[test]
+fn a_panic_names_the_line_of_the_test() {
+    thread_local!(static FILE: Cell<String> = Cell::default());
+    let report = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        FILE.set(info.location().unwrap().file().into());
+        report(info);
+    }));
+    let mistakes: [fn(&mut TestBroker); 4] = [
+        |it| it.restart(),
+        |it| it.create_topic("orders", 1),
+        |it| it.restore_storage(),
+        |it| _ = it.add_listener("127.0.0.1:0", ("", 0)),
+    ];
+    for (index, mistake) in mistakes.into_iter().enumerate() {
+        let result = panic::catch_unwind(|| {
+            let mut broker = TestBroker::start();
+            broker.fail_storage();
+            mistake(&mut broker);
+        });
+        assert!(result.is_err());
+        assert_eq!(FILE.take(), file!(), "{index}");
+    }
 }
 
 #[test]
