@@ -8,7 +8,7 @@ use super::validation::ValidBatch;
 use crate::codec::BatchHeader;
 use crate::error_code::ErrorCode;
 #[cfg(feature = "wire")]
-use crate::producer::{Append, RefusedBatches};
+use crate::producer::Append;
 use crate::producer::{BatchSequence, ProducerAppendError};
 use crate::time::Timestamp;
 
@@ -27,13 +27,16 @@ impl LogError {
 
 /// What a batch's connection knows of the earlier batches of its producer in its partition.
 #[cfg(feature = "wire")]
-#[derive(Debug)]
-pub(crate) struct EarlierBatches {
-    /// Whether the client will send none of them again.
-    pub(crate) are_finished: bool,
-    pub(crate) refused: Option<RefusedBatches>,
-    /// Whether one was refused for an unknown topic id, which may have been that of this topic.
-    pub(crate) has_unknown_topic_id: bool,
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum EarlierBatches {
+    /// The client will send none of them again.
+    Finished,
+    /// This one has failed with an error that clients retry, or its request has not ended. Unless the log has
+    /// it, the batch gets this error.
+    Awaited(BatchSequence, ErrorCode),
+    /// The records of one may come again. A log that knows the producer rejects the gap by itself. In any
+    /// other log the batch gets this error.
+    Uncertain(ErrorCode),
 }
 
 impl PartitionLog {
@@ -47,52 +50,31 @@ impl PartitionLog {
         self.refused(batch.header(), LogError::Storage { code }, now)
     }
 
-    /// Fails if a produced batch would overtake one that was refused on its connection. `staged` has
-    /// the batches before it in a combined write.
+    /// Fails if a produced batch would overtake an earlier one of its connection. `staged` has the batches
+    /// before it in a combined write.
     #[cfg(feature = "wire")]
     pub(crate) fn check_order(
         &mut self,
         header: &BatchHeader,
-        earlier: &EarlierBatches,
+        earlier: EarlierBatches,
         staged: Option<&Append>,
         now: Timestamp,
     ) -> Result<(), LogError> {
         let Some(sequence) = BatchSequence::of_header(header) else { return Ok(()) };
-        if earlier.are_finished {
-            self.producers.forget_refusals_before(sequence);
-            return Ok(());
-        }
+        let entry = self.producers.producer_after(staged, sequence.producer_id);
+        let code = match earlier {
+            EarlierBatches::Finished => {
+                self.producers.forget_refusals_before(sequence);
+                return Ok(());
+            }
+            EarlierBatches::Awaited(previous, code) if !previous.is_settled_in(entry) => code,
+            EarlierBatches::Uncertain(code) if entry.is_none() => code,
+            _ => return Ok(()),
+        };
         // The log may have the same refusal. Its time must not begin only when the connection's ends.
         let batch = producer_batch(header, data_content(header));
         self.producers.check_order_in(staged, &batch, now)?;
-        let entry = self.producers.producer_after(staged, sequence.producer_id);
-        if let Some(refused) = &earlier.refused {
-            refused.check(sequence, entry)?;
-        }
-        // The refused batch may be of any topic. Only a log without the producer would store this
-        // one in its place.
-        if earlier.has_unknown_topic_id && entry.is_none() {
-            return Err(sequence.held_back(ErrorCode::UnknownTopicId).into());
-        }
-        Ok(())
-    }
-
-    /// Fails if a produced batch would overtake the one that its connection has begun before it.
-    #[cfg(feature = "wire")]
-    pub(crate) fn check_predecessor(
-        &mut self,
-        header: &BatchHeader,
-        predecessor: BatchSequence,
-        staged: Option<&Append>,
-        now: Timestamp,
-    ) -> Result<(), LogError> {
-        if predecessor.is_settled_in(self.producers.producer_after(staged, header.producer_id)) {
-            return Ok(());
-        }
-        // A batch that the log holds back anyway is no refusal of its own.
-        let batch = producer_batch(header, data_content(header));
-        self.producers.check_order_in(staged, &batch, now)?;
-        Err(LogError::Storage { code: ErrorCode::NotEnoughReplicas })
+        Err(sequence.held_back(code).into())
     }
 
     /// Remembers that a produced batch gets this error. Returns the error for the response.

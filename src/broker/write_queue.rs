@@ -99,7 +99,7 @@ struct OpenLog {
     /// are discarded, the next log takes them for refused.
     uncommitted: VecDeque<(i64, BatchSequence, Timestamp)>,
     /// The batches that the full queue has refused, by producer id. The next log takes them over.
-    refused: Refusals<i64>,
+    refused: Refusals,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl OpenLog {
             && let Some(refusal) = Refusal::new(sequence, code, batch.now)
         {
             // Without room here the log has none either, and closes the connection.
-            self.refused.try_insert(sequence.producer_id, refusal, batch.now);
+            self.refused.try_insert(refusal, batch.now);
         }
         code
     }
@@ -343,7 +343,7 @@ impl WriteQueue {
             return Err(open.refuse(batch));
         }
         if let Some(sequence) = BatchSequence::of_header(batch.header()) {
-            open.refused.settle(&sequence.producer_id, sequence);
+            open.refused.settle(sequence);
             open.uncommitted.push_back((offsets.end, sequence, batch.now));
         }
         let batch = OwnedBatch::new(batch);

@@ -225,7 +225,8 @@
 //!
 //! It never holds back a batch of another epoch. `CORRUPT_MESSAGE` and `MESSAGE_TOO_LARGE` are no
 //! refusals of a log, since librdkafka gives such a batch up. Java's client splits a batch that is too
-//! large, and a `ProduceOrder` keeps later batches from overtaking the parts.
+//! large, and renumbers the batches in flight for a new epoch. Only a `ProduceOrder` keeps later
+//! batches from overtaking those records.
 //!
 //! A log remembers the refusals of 1,024 producers, or of [as many as it may
 //! have](ProducerConfig::with_producers_max). Beyond that the error is
@@ -473,8 +474,6 @@ pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };
-#[cfg(feature = "wire")]
-pub(crate) use refusals::RefusedBatches;
 pub(crate) use refusals::{BatchSequence, Refusal, Refusals};
 pub use snapshot::{
     ProducerSnapshotError, Snapshot, SnapshotEntry, deleted_snapshot_file_name, encode_snapshot,

@@ -21,7 +21,7 @@ use crate::time::Timestamp;
 const HOLD_MS: i64 = 60_000;
 /// When a refusal ends at the latest. Its time may be that of the start of a slow write.
 const MAX_AGE_MS: i64 = 300_000;
-/// For how many producers a log or a connection remembers refusals.
+/// For how many producers a log remembers refusals.
 const MAX_REFUSALS: usize = 1024;
 /// The key of the refusals that a log had no room for. No producer has this id.
 const ANY_PRODUCER: i64 = -1;
@@ -50,16 +50,24 @@ impl BatchSequence {
         Self::new(batch.producer_id, batch.producer_epoch, base_sequence)
     }
 
-    /// A batch of a later epoch does not wait: its producer has given up the earlier epoch.
-    pub(crate) fn precedes(self, other: Self) -> bool {
+    /// Whether it comes earlier in the same epoch.
+    fn precedes(self, other: Self) -> bool {
         self.epoch == other.epoch && compare(self.sequence, other.sequence) == Ordering::Less
     }
 
     /// Whether this batch is the oldest that its client still sends, if it comes directly after
     /// `previous` on one connection. It is then a retry, and clients retry from their oldest batch.
     #[cfg(any(feature = "wire", test))]
-    fn goes_back_from(self, previous: Self) -> bool {
+    pub(crate) fn goes_back_from(self, previous: Self) -> bool {
         self == previous || self.precedes(previous)
+    }
+
+    /// Whether the client may send records again that belong before this batch, if `previous` has failed
+    /// directly before it on one connection. Java's client renumbers the batches in flight for a new
+    /// epoch, so only the first batch of that epoch has none before it.
+    #[cfg(any(feature = "wire", test))]
+    pub(crate) fn follows(self, previous: Self) -> bool {
+        previous.precedes(self) || (self.epoch > previous.epoch && self.sequence > 0)
     }
 
     /// Whether a log that has `stored` has this batch too, or will never take it.
@@ -83,37 +91,33 @@ impl BatchSequence {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusal {
-    batch: BatchSequence,
-    code: ErrorCode,
-    deadline: Timestamp,
+    pub(crate) batch: BatchSequence,
+    pub(crate) code: ErrorCode,
+    pub(crate) deadline: Timestamp,
     /// Whether the batch has only waited for an earlier one.
     is_held_back: bool,
 }
 
 impl Refusal {
-    /// `None` unless clients send the batch again after this error. librdkafka gives up a corrupt
-    /// batch, and would also give up the later ones if they got that error.
+    /// `None` unless it [is retried](Self::is_retried).
     pub(crate) fn new(batch: BatchSequence, code: ErrorCode, now: Timestamp) -> Option<Self> {
-        let is_retried = code.is_retriable() && code != ErrorCode::CorruptMessage;
-        let deadline = now.saturating_add(MAX_AGE_MS);
-        is_retried.then_some(Self { batch, code, deadline, is_held_back: false })
+        Some(Self::of_any_error(batch, code, now)).filter(Self::is_retried)
     }
 
-    /// A batch whose error is not retriable, but whose records some clients send again. Others give
-    /// it up, so only a connection may remember it: a log cannot tell that from their retries.
-    #[cfg(any(feature = "wire", test))]
-    pub(crate) const fn of_rejected(batch: BatchSequence, code: ErrorCode, now: Timestamp) -> Self {
+    /// Only a connection may remember an error after which some clients give the batch up: a log cannot
+    /// tell that from their retries.
+    pub(crate) const fn of_any_error(
+        batch: BatchSequence,
+        code: ErrorCode,
+        now: Timestamp,
+    ) -> Self {
         Self { batch, code, deadline: now.saturating_add(MAX_AGE_MS), is_held_back: false }
     }
 
-    /// The error for the later batches, if they have to wait in a log that has `entry`.
-    fn error_in(&self, entry: Option<&ProducerEntry>) -> Option<ErrorCode> {
-        if self.code.is_retriable() {
-            return (!self.batch.is_settled_in(entry)).then_some(self.code);
-        }
-        // A log that knows the producer rejects the gap by itself. Otherwise the error must be one
-        // that all clients retry, also those that go on in the same epoch.
-        entry.is_none().then_some(ErrorCode::NotEnoughReplicas)
+    /// Whether clients send the batch again after its error. librdkafka gives up a corrupt batch, and
+    /// would also give up the later ones if they got that error.
+    pub(crate) fn is_retried(&self) -> bool {
+        self.code.is_retriable() && self.code != ErrorCode::CorruptMessage
     }
 
     /// Starts the time for which it holds back later batches, and returns whether any is left. A
@@ -125,11 +129,11 @@ impl Refusal {
 
     /// Whether it still counts once `next` has come. A client that has gone back sends the batches
     /// that were held back in order, so any gap among them is its own.
-    pub(crate) fn outlasts(&self, next: BatchSequence) -> bool {
+    fn outlasts(&self, next: BatchSequence) -> bool {
         !self.is_held_back || self.batch.precedes(next) || next.epoch < self.batch.epoch
     }
 
-    pub(crate) fn precedes(&self, next: BatchSequence) -> bool {
+    fn precedes(&self, next: BatchSequence) -> bool {
         self.batch.precedes(next)
     }
 
@@ -145,12 +149,8 @@ impl Refusal {
 /// The first of a producer's refused batches in one partition, and of the others the one that was
 /// refused or held back last. That one matters if another broker has stored the first meanwhile.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RefusedBatches {
+struct RefusedBatches {
     refusals: ArrayVec<Refusal, 2>,
-    /// The batch that has come last, whatever became of it. Only a connection has one, since a log
-    /// also gets late copies from connections that their client has closed.
-    #[cfg(any(feature = "wire", test))]
-    latest: Option<BatchSequence>,
 }
 
 impl RefusedBatches {
@@ -168,124 +168,78 @@ impl RefusedBatches {
         }
     }
 
-    /// Fails if `batch` would overtake one of these in a log that has `entry` for the producer.
-    pub(crate) fn check(
-        &self,
-        batch: BatchSequence,
-        entry: Option<&ProducerEntry>,
-    ) -> Result<(), ProducerAppendError> {
-        self.error_for(batch, entry).map_or(Ok(()), |code| Err(batch.held_back(code)))
-    }
-
+    /// The error for `batch`, if it would overtake one of these in a log that has `entry` for the producer.
     fn error_for(&self, batch: BatchSequence, entry: Option<&ProducerEntry>) -> Option<ErrorCode> {
-        self.refusals.iter().filter(|it| it.precedes(batch)).find_map(|it| it.error_in(entry))
+        let is_missing = |it: &&Refusal| it.precedes(batch) && !it.batch.is_settled_in(entry);
+        self.refusals.iter().find(is_missing).map(|it| it.code)
     }
 }
 
-/// Refused batches, by a key that names their producer.
-#[derive(Debug)]
-pub(crate) struct Refusals<K>(BTreeMap<K, RefusedBatches>);
+/// The refused batches of a partition, by producer id.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(BTreeMap<i64, RefusedBatches>);
 
-impl<K> Default for Refusals<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<K: Ord> Refusals<K> {
+impl Refusals {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Inserts a refusal if `key` fits among `max` keys, and returns whether it did. If it does not
-    /// fit at once, only the live refusals are kept.
+    /// Inserts a refusal if its producer fits among `max` producers, and returns whether it did. If it does
+    /// not fit at once, only the live refusals are kept.
     fn try_insert_within(
         &mut self,
         max: usize,
-        key: K,
         refusal: Refusal,
         is_live: impl Fn(&Refusal) -> bool,
     ) -> bool {
-        if self.0.len() >= max && !self.0.contains_key(&key) {
+        if self.0.len() >= max && !self.0.contains_key(&refusal.batch.producer_id) {
             self.retain(is_live);
             if self.0.len() >= max {
                 return false;
             }
         }
-        self.insert(key, refusal);
+        self.insert(refusal);
         true
     }
 
-    fn insert(&mut self, key: K, refusal: Refusal) {
-        self.0.entry(key).or_default().insert(refusal);
+    fn insert(&mut self, refusal: Refusal) {
+        self.0.entry(refusal.batch.producer_id).or_default().insert(refusal);
     }
 
     /// Remembers a batch that was held back, since the next one must not overtake it either once the
     /// refused batch has come by replication. It ends with that refusal, so it renews nothing.
-    /// Returns whether there is such a refusal.
-    pub(crate) fn insert_held_back(&mut self, key: &K, batch: BatchSequence) -> bool {
-        let Some(batches) = self.0.get_mut(key) else { return false };
+    fn insert_held_back(&mut self, batch: BatchSequence) {
+        let Some(batches) = self.0.get_mut(&batch.producer_id) else { return };
         let earlier = batches.refusals.iter().filter(|it| it.precedes(batch));
-        let Some(&cause) = earlier.max_by_key(|it| it.deadline) else { return false };
-        batches.insert(Refusal { batch, is_held_back: true, ..cause });
-        true
+        if let Some(&cause) = earlier.max_by_key(|it| it.deadline) {
+            batches.insert(Refusal { batch, is_held_back: true, ..cause });
+        }
     }
 
-    /// Keeps the refusals of one key for which `keep` is true, and returns them.
-    pub(crate) fn retain_of(
+    /// Keeps the refusals of one producer for which `keep` is true, and returns them.
+    fn retain_of(
         &mut self,
-        key: &K,
+        producer_id: i64,
         keep: impl FnMut(&mut Refusal) -> bool,
     ) -> Option<RefusedBatches> {
-        let batches = self.0.get_mut(key)?;
+        let batches = self.0.get_mut(&producer_id)?;
         batches.refusals.retain(keep);
         if !batches.refusals.is_empty() {
             return Some(batches.clone());
         }
-        self.0.remove(key);
+        self.0.remove(&producer_id);
         self.release_if_empty();
         None
     }
 
-    /// The refusals of these keys.
-    #[cfg(any(feature = "wire", test))]
-    pub(crate) fn range(
-        &self,
-        keys: impl core::ops::RangeBounds<K>,
-    ) -> impl Iterator<Item = (&K, &Refusal)> {
-        self.0.range(keys).flat_map(|(key, it)| it.refusals.iter().map(move |it| (key, it)))
-    }
-
-    /// Notes the batch that has come last on a connection, if its key has refusals.
-    #[cfg(any(feature = "wire", test))]
-    pub(crate) fn set_latest(&mut self, key: &K, batch: BatchSequence) {
-        if let Some(batches) = self.0.get_mut(key) {
-            batches.latest = Some(batch);
-        }
-    }
-
-    /// Whether the client will send no batch before `next`, which follows the
-    /// [latest](Self::set_latest) on its connection.
-    #[cfg(any(feature = "wire", test))]
-    pub(crate) fn is_oldest(&self, key: &K, next: BatchSequence) -> bool {
-        self.0.get(key).and_then(|it| it.latest).is_some_and(|it| next.goes_back_from(it))
-    }
-
-    /// Forgets the refusals before a client's [oldest](Self::is_oldest) batch. It has given those
-    /// batches up, or another broker has stored them.
-    #[cfg(any(feature = "wire", test))]
-    pub(crate) fn forget_before(&mut self, key: &K, oldest: BatchSequence) {
-        self.retain_of(key, |it| !it.precedes(oldest));
-    }
-
     /// Forgets the refusals that an appended batch has settled.
-    pub(crate) fn settle(&mut self, key: &K, appended: BatchSequence) {
-        self.retain_of(key, |it| !it.batch.is_settled_by(appended));
+    pub(crate) fn settle(&mut self, appended: BatchSequence) {
+        self.retain_of(appended.producer_id, |it| !it.batch.is_settled_by(appended));
     }
 
     /// Inserts a refusal if there is room, and returns whether there was.
-    pub(crate) fn try_insert(&mut self, key: K, refusal: Refusal, now: Timestamp) -> bool {
-        self.try_insert_within(MAX_REFUSALS, key, refusal, |it| !it.has_ended(now))
+    pub(crate) fn try_insert(&mut self, refusal: Refusal, now: Timestamp) -> bool {
+        self.try_insert_within(MAX_REFUSALS, refusal, |it| !it.has_ended(now))
     }
 
     fn retain(&mut self, keep: impl Fn(&Refusal) -> bool) {
@@ -344,14 +298,13 @@ impl ProducerStates {
     ) -> Result<(), ProducerAppendError> {
         let Some(sequence) = BatchSequence::of_batch(batch) else { return Ok(()) };
         let holds = |it: &mut Refusal| it.holds_at(now) && it.outlasts(sequence);
-        if let Some(refused) = self.refusals.retain_of(&batch.producer_id, holds) {
-            let order = refused.check(sequence, self.producer_after(append, batch.producer_id));
-            if order.is_err() {
-                self.refusals.insert_held_back(&batch.producer_id, sequence);
-            }
-            return order;
+        if let Some(refused) = self.refusals.retain_of(batch.producer_id, holds) {
+            let entry = self.producer_after(append, batch.producer_id);
+            let Some(code) = refused.error_for(sequence, entry) else { return Ok(()) };
+            self.refusals.insert_held_back(sequence);
+            return Err(sequence.held_back(code));
         }
-        let unremembered = self.refusals.retain_of(&ANY_PRODUCER, |it| it.holds_at(now));
+        let unremembered = self.refusals.retain_of(ANY_PRODUCER, |it| it.holds_at(now));
         let entry = self.producer_after(append, batch.producer_id);
         match unremembered.as_ref().and_then(|it| it.refusals.first()) {
             // Any gap may be a batch that was refused beyond the limit.
@@ -387,15 +340,15 @@ impl ProducerStates {
     }
 
     #[cfg(any(feature = "cluster", test))]
-    pub(crate) fn take_refusals(&mut self) -> Refusals<i64> {
+    pub(crate) fn take_refusals(&mut self) -> Refusals {
         core::mem::take(&mut self.refusals)
     }
 
     /// Takes over the refusals of a log that this one replaces.
-    pub(crate) fn inherit_refusals(&mut self, refusals: Refusals<i64>) {
+    pub(crate) fn inherit_refusals(&mut self, refusals: Refusals) {
         for refusal in refusals.0.into_values().flat_map(|it| it.refusals) {
             if !refusal.batch.is_settled_in(self.table.get(refusal.batch.producer_id)) {
-                self.refusals.insert(refusal.batch.producer_id, refusal);
+                self.refusals.insert(refusal);
             }
         }
     }
@@ -414,14 +367,14 @@ impl ProducerStates {
         }
         let max = MAX_REFUSALS.min(self.config.producers_max as usize);
         let is_live = |it: &Refusal| it.is_live(&self.table, now);
-        if self.refusals.try_insert_within(max, producer_id, refusal, is_live) {
+        if self.refusals.try_insert_within(max, refusal, is_live) {
             return Ok(());
         }
         if !self.refusals.0.contains_key(&ANY_PRODUCER) {
             warn!(max, "batches of too many producers are refused");
         }
         let batch = BatchSequence { producer_id: ANY_PRODUCER, epoch: 0, sequence: 0 };
-        self.refusals.insert(ANY_PRODUCER, Refusal { batch, ..refusal });
+        self.refusals.insert(Refusal { batch, ..refusal });
         Err(ProducerAppendError::TooManyRefusals { code })
     }
 
@@ -431,7 +384,7 @@ impl ProducerStates {
     pub(super) fn forget_settled_refusals(&mut self, producer_id: i64) {
         if !self.refusals.is_empty() {
             let entry = self.table.get(producer_id);
-            self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
+            self.refusals.retain_of(producer_id, |it| !it.batch.is_settled_in(entry));
         }
     }
 
@@ -439,13 +392,14 @@ impl ProducerStates {
     /// of later ones. If its write is refused, the caller reports each batch again.
     pub(crate) fn forget_staged_refusals(&mut self, append: &Append, producer_id: i64) {
         let entry = append.staged_entry(producer_id);
-        self.refusals.retain_of(&producer_id, |it| !it.batch.is_settled_in(entry));
+        self.refusals.retain_of(producer_id, |it| !it.batch.is_settled_in(entry));
     }
 
-    /// Forgets the refusals before the [oldest](Refusals::is_oldest) batch of a client.
+    /// Forgets the refusals before the [oldest](BatchSequence::goes_back_from) batch of a client. It has
+    /// given those batches up, or another broker has stored them.
     #[cfg(any(feature = "wire", test))]
     pub(crate) fn forget_refusals_before(&mut self, oldest: BatchSequence) {
-        self.refusals.forget_before(&oldest.producer_id, oldest);
+        self.refusals.retain_of(oldest.producer_id, |it| !it.precedes(oldest));
     }
 
     pub(super) fn expire_refusals(&mut self, now: Timestamp) {
@@ -475,9 +429,9 @@ mod tests {
         BatchSequence::new(producer_id, 0, sequence).unwrap()
     }
 
-    fn try_refuse(refusals: &mut Refusals<i64>, producer_id: i64, now: Timestamp) -> bool {
+    fn try_refuse(refusals: &mut Refusals, producer_id: i64, now: Timestamp) -> bool {
         let refusal = Refusal::new(sequence(producer_id, 5), CODE, now).unwrap();
-        refusals.try_insert(producer_id, refusal, now)
+        refusals.try_insert(refusal, now)
     }
 
     #[test]
@@ -494,7 +448,7 @@ mod tests {
         for (appended, is_settled) in [(4, false), (5, true), (6, true)] {
             let mut refusals = Refusals::default();
             assert!(try_refuse(&mut refusals, 7, NOW));
-            refusals.settle(&7, sequence(7, appended));
+            refusals.settle(sequence(7, appended));
             assert_eq!(refusals.is_empty(), is_settled, "{appended}");
         }
     }
@@ -505,39 +459,37 @@ mod tests {
             let mut refusals = Refusals::default();
             assert!(try_refuse(&mut refusals, 7, NOW));
             let batch = sequence(producer_id, next);
-            assert_eq!(refusals.insert_held_back(&producer_id, batch), has_cause, "{batch:?}");
-            refusals.settle(&7, sequence(7, 5));
+            refusals.insert_held_back(batch);
+            refusals.settle(sequence(7, 5));
             assert_eq!(refusals.is_empty(), !has_cause, "{batch:?}");
         }
     }
 
     #[test]
-    fn a_batch_that_goes_back_is_the_oldest_and_ends_the_refusals_before_it() {
-        let mut refusals = Refusals::default();
-        assert!(try_refuse(&mut refusals, 7, NOW));
-        assert!(!refusals.is_oldest(&7, sequence(7, 5)), "no batch is the latest");
-        refusals.set_latest(&7, sequence(7, 7));
-        assert_eq!(
-            [6, 7, 8].map(|it| refusals.is_oldest(&7, sequence(7, it))),
-            [true, true, false]
-        );
-        assert!(!refusals.is_oldest(&7, BatchSequence { epoch: 1, ..sequence(7, 6) }));
-
-        let mut states = ProducerStates::default();
-        states.inherit_refusals(refusals);
-        for (oldest, remaining) in [(5, 1), (6, 0)] {
-            states.forget_refusals_before(sequence(7, oldest));
-            assert_eq!(states.refusals.range(..).count(), remaining);
+    fn a_batch_goes_back_within_its_epoch_and_follows_also_in_a_later_one() {
+        let previous = BatchSequence { epoch: 1, ..sequence(7, 5) };
+        for (epoch, next, goes_back, follows) in [
+            (1, 4, true, false),
+            (1, 5, true, false),
+            (1, 6, false, true),
+            (2, 0, false, false),
+            (2, 1, false, true),
+            (0, 6, false, false),
+        ] {
+            let next = BatchSequence { epoch, ..sequence(7, next) };
+            let found = (next.goes_back_from(previous), next.follows(previous));
+            assert_eq!(found, (goes_back, follows), "{next:?}");
         }
     }
 
     #[test]
-    fn a_batch_that_is_too_large_holds_back_only_those_of_an_unknown_producer() {
-        let mut refused = RefusedBatches::default();
-        refused.insert(Refusal::of_rejected(sequence(7, 5), ErrorCode::MessageTooLarge, NOW));
-        let known = replicated(&[batch(7, 0, 0)]);
-        let check = |entry| refused.check(sequence(7, 8), entry).map_err(|error| error.code());
-        assert_eq!([None, known.producer(7)].map(check), [Err(CODE), Ok(())]);
+    fn the_oldest_batch_of_a_client_ends_the_refusals_before_it() {
+        let mut states = ProducerStates::default();
+        states.remember_refusal(sequence(7, 5), CODE, NOW).unwrap();
+        for (oldest, has_ended) in [(5, false), (6, true)] {
+            states.forget_refusals_before(sequence(7, oldest));
+            assert_eq!(states.refusals.is_empty(), has_ended);
+        }
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub struct ProducerStates {
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
     /// By producer id.
-    pub(super) refusals: Refusals<i64>,
+    pub(super) refusals: Refusals,
     pub(super) snapshots: Snapshots,
     /// The value that `map_end_offset` takes when the host has called `confirm_completed` for
     /// every completed transaction.

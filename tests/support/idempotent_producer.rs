@@ -12,6 +12,8 @@
 //! | a batch expires | not in flight; starts a new epoch too | at any time; starts a new epoch if it was a retry |
 //! | the application purges | gives up all that is not in flight, and keeps the epoch | |
 //! | a batch is too large | gives it up, and starts a new epoch | splits it, and the parts keep their sequences |
+//! | a single record is too large | the same | gives it up, and starts a new epoch at once |
+//! | a new epoch renumbers | the queued batches | also those in flight, and sends new ones behind them before their responses |
 //! | a request names its topic | by its name | by the id that its metadata has at that time |
 //!
 //! A new epoch gives new sequences to batches that may be stored already, so a broker must not
@@ -106,6 +108,10 @@ struct Batch {
     sequence: Option<i32>,
     /// The error after which it is retried.
     retried_after: Option<ErrorCode>,
+    /// Whether its one record is above the topic's limit.
+    is_oversized: bool,
+    /// Whether it got a new sequence in flight, after a gap of the client's own.
+    is_renumbered: bool,
     /// Whether an attempt has ended with an unknown outcome.
     may_be_stored: bool,
     /// Whether this is the producer's first batch, and a later one went to another broker while it
@@ -166,7 +172,8 @@ impl Partition {
     fn start_epoch(&mut self, epoch: i16, has_own_gap: bool) {
         let mut next_sequence = 0;
         for batch in self.pending().filter(|it| it.sequence.is_some()) {
-            batch.may_repeat |= has_own_gap && (batch.may_be_stored || batch.broker().is_some());
+            batch.may_repeat |= has_own_gap && batch.may_be_stored;
+            batch.is_renumbered |= has_own_gap && batch.broker().is_some();
             batch.sequence = Some(next_sequence);
             next_sequence = sequence_after(next_sequence, &batch.records);
         }
@@ -284,6 +291,7 @@ impl Partition {
     fn complete(&mut self, library: Library, attempt: &Attempt, error: ErrorCode, now: i64) {
         use ErrorCode as E;
         let index = self.batches.iter().position(|it| it.records == attempt.records).unwrap();
+        let is_renumbered = std::mem::take(&mut self.batches[index].is_renumbered);
         let is_retried = match error {
             E::None => return self.succeed(library, index, attempt),
             _ if !self.batches[index].is_pending() => return,
@@ -301,6 +309,8 @@ impl Partition {
                 | E::UnknownTopicId
                 | E::UnknownTopicOrPartition
         );
+        // An attempt that was certainly not stored is no excuse for a repeat, or for another order.
+        batch.may_repeat |= is_renumbered && batch.may_be_stored;
         if is_retried {
             batch.state = State::Queued(now + RETRY_BACKOFF_MS);
             batch.retried_after = Some(error);
@@ -341,11 +351,25 @@ impl IdempotentProducer {
             deadline,
             sequence: None,
             retried_after: None,
+            is_oversized: false,
+            is_renumbered: false,
             may_be_stored: false,
             is_overtaken: false,
             may_fail: may_expire,
             may_repeat: false,
         });
+    }
+
+    /// Queues a batch of one record that is too large, and so fails.
+    pub(crate) fn send_oversized(&mut self, partition: usize, deadline: i64) {
+        self.send(partition, 1, deadline, true);
+        self.partitions[partition].batches.last_mut().unwrap().is_oversized = true;
+    }
+
+    /// Whether the simulation has to encode this batch above the topic's limit.
+    pub(crate) fn is_oversized(&self, attempt: &Attempt) -> bool {
+        let mut batches = self.partitions[attempt.partition].batches.iter();
+        batches.any(|it| it.is_oversized && it.records == attempt.records)
     }
 
     /// Gives up the oldest batch of a partition, as if its time had come.

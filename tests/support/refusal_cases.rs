@@ -66,7 +66,9 @@ impl<B: Broker> Run<B> {
         header.producer_epoch = attempt.epoch;
         header.base_sequence = attempt.sequence;
         let values: Vec<_> = attempt.records.clone().map(|it| format!("{it:090}")).collect();
-        let records = values.iter().map(|it| (&b"key"[..], Some(it.as_bytes())));
+        let is_oversized = self.producer.is_oversized(attempt);
+        let key: &[u8] = if is_oversized { &[0; MAX_MESSAGE_BYTES] } else { b"key" };
+        let records = values.iter().map(|it| (key, Some(it.as_bytes())));
         let records = encode_records(header, records).unwrap();
         let data = PartitionProduceData::default().with_records(Some(records.into()));
         let topic = TopicProduceData::default().with_partition_data(vec![data]);
@@ -165,6 +167,37 @@ pub(crate) fn first_batch_too_large<B: Broker>() {
         run.queue(6, library == Library::Librdkafka);
         (0..2).for_each(|_| run.queue(1, false));
         run.assert_goes_on(&[], &(first_stored..8).collect::<Vec<_>>());
+    }
+}
+
+/// Java gives up its first record and starts an epoch, while a second batch that has failed too is in flight.
+/// It renumbers that one, and sends a third behind it.
+pub(crate) fn renumbered_batch<B: Broker>() {
+    for (second_records, version) in [(6, BY_ID), (1, BY_NAME), (1, BY_ID)] {
+        let mut run = Run::<B>::new(Library::Java);
+        run.version = version;
+        run.producer.send_oversized(0, DELIVERY_TIMEOUT_MS);
+        run.send();
+        run.queue(second_records, false);
+        match (second_records, version) {
+            (1, BY_NAME) => {
+                run.broker.pause();
+                run.send();
+                run.broker.resume();
+            }
+            (1, _) => {
+                run.broker.delete_topic();
+                run.send();
+                run.topic_id = run.broker.create_topic();
+            }
+            _ => run.send(),
+        }
+        let first = run.responses.pop_front().unwrap();
+        run.producer.handle_response(BROKER, |_| first, run.now);
+        run.queue(1, false);
+        run.send();
+        assert_eq!(run.producer.new_epochs(), 1);
+        run.assert_goes_on(&[], &(1..second_records + 2).collect::<Vec<_>>());
     }
 }
 

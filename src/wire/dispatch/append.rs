@@ -14,7 +14,7 @@ use crate::broker::{
 use crate::codec::RecordBatch;
 use crate::error_code::ErrorCode;
 use crate::events::error;
-use crate::producer::{Append, BatchSequence};
+use crate::producer::Append;
 use crate::time::Timestamp;
 use crate::topic::{TopicId, TopicPartition};
 #[cfg(feature = "cluster")]
@@ -42,10 +42,8 @@ pub struct AppendCall {
     pub(super) timeout_ms: i32,
     /// `Some` if an earlier call for these records has started a transaction verification.
     pub(super) verification: Option<Box<Verification>>,
-    /// `Some` if batches of the producer were refused on the same connection.
-    pub(super) earlier: Option<Box<EarlierBatches>>,
-    /// The latest of its earlier batches whose requests had not ended when this one began.
-    pub(super) predecessor: Option<BatchSequence>,
+    /// `Some` if the producer's previous batch on the same connection has failed, or has not ended.
+    pub(super) earlier: Option<EarlierBatches>,
 }
 
 /// What a batch keeps while its transaction coordinator is asked.
@@ -430,10 +428,6 @@ impl PreparedAppend {
             }
         };
         let header = batch.header();
-        if let Some(earlier) = call.earlier.as_ref().filter(|_| leader_check.is_ok()) {
-            let order = log.check_order(header, earlier, staged, now);
-            order.map_err(|error| call.reject(error, log))?;
-        }
         // The log does not have the transaction yet if its first batch is in the same write.
         let entry = staged.and_then(|it| it.staged_entry(header.producer_id));
         if admitted.is_none()
@@ -443,9 +437,9 @@ impl PreparedAppend {
             return Ok(Clearance::Unverified(admission));
         }
         leader_check.map_err(|error| call.reject(error, log))?;
-        // This comes after the verification, since the predecessor may be waiting for its own.
-        if let Some(predecessor) = call.predecessor {
-            let order = log.check_predecessor(header, predecessor, staged, now);
+        // This comes after the verification, since an earlier batch may be waiting for its own.
+        if let Some(earlier) = call.earlier {
+            let order = log.check_order(header, earlier, staged, now);
             order.map_err(|error| call.reject(error, log))?;
         }
         Ok(Clearance::Cleared(admitted))

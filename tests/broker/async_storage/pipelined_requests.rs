@@ -382,10 +382,11 @@ fn a_batch_that_has_overtaken_a_retry_holds_back_the_next_when_both_have_ended()
         host.receive(7, record(7, 0, is_transactional));
         assert_eq!(host.write_all(7, Outcome::Refused), [KafkaStorageError]);
         (0..2).for_each(|sequence| host.receive(7, record(7, sequence, is_transactional)));
-        // The first batch of a transaction is overtaken during its verification.
-        if !is_transactional {
-            host.waiting.reverse();
+        // The batches of a transaction first pass their verifications.
+        if is_transactional {
+            host.begin_write(usize::MAX);
         }
+        host.waiting.reverse();
         assert_eq!(host.write_all(7, Outcome::Stored), [ErrorCode::None, KafkaStorageError]);
         // The client has sent this one before it got those responses.
         host.receive(7, record(7, 2, is_transactional));
@@ -457,7 +458,9 @@ impl Client {
             ..BatchHeader::new(NOW)
         };
         let values: Vec<_> = attempt.records.clone().map(|it| (it as i64).to_be_bytes()).collect();
-        encode_records(header, values.iter().map(|it| (&b"key"[..], Some(&it[..])))).unwrap()
+        let is_oversized = self.producer.is_oversized(attempt);
+        let key: &[u8] = if is_oversized { &[0; MAX_MESSAGE_BYTES] } else { b"key" };
+        encode_records(header, values.iter().map(|it| (key, Some(&it[..])))).unwrap()
     }
 }
 
@@ -482,6 +485,7 @@ enum Event {
     Stall,
     /// The application adds a batch of this many records.
     Queue(usize, usize),
+    QueueOversized(usize),
     ExpireOldest(usize),
     Purge(usize),
     RecreateTopic,
@@ -515,6 +519,7 @@ fn event_with_changes(busy: usize) -> impl Strategy<Value = Event> {
         71 => event(busy),
         6 => Just(Event::Queue(busy, 1)),
         1 => (2..6_usize).prop_map(move |count| Event::Queue(busy, count)),
+        1 => Just(Event::QueueOversized(busy)),
         1 => Just(Event::ExpireOldest(busy)),
         1 => Just(Event::Purge(busy)),
         2 => Just(Event::RecreateTopic),
@@ -569,6 +574,7 @@ fn apply(event: Event, host: &mut Host, clients: &mut [Client]) {
             let is_given_up = count > 2 && producer.library() == Library::Librdkafka;
             producer.send(0, count, i64::MAX, is_given_up);
         }
+        Event::QueueOversized(index) => clients[index].producer.send_oversized(0, i64::MAX),
         Event::ExpireOldest(index) => clients[index].producer.expire_oldest(0, now),
         Event::Purge(index) => clients[index].producer.purge(),
         // A new topic cannot recognize the retry of a batch that the deleted one has stored.
@@ -629,12 +635,17 @@ proptest! {
     /// The model has no transactions that could end with a batch that is given up.
     #[test]
     fn a_client_that_gives_up_splits_or_readdresses_batches_loses_none_and_goes_on(
+        starts_oversized in any::<bool>(),
         (busy, events) in prop::sample::select(&[0, 2][..]).prop_flat_map(|busy| {
             (Just(busy), prop::collection::vec(event_with_changes(busy), 0..300))
         }),
     ) {
         let mut host = Host::new();
         let mut clients = KINDS.map(Client::new);
+        // A log that does not know the producer yet is most at risk from its new epoch.
+        if starts_oversized {
+            apply(Event::QueueOversized(busy), &mut host, &mut clients);
+        }
         for event in events.into_iter().chain([Event::RefreshMetadata(busy), Event::Queue(busy, 1)]) {
             apply(event, &mut host, &mut clients);
         }

@@ -108,6 +108,11 @@ fn no_batch_overtakes_a_first_one_that_is_split() {
 }
 
 #[test]
+fn no_batch_of_a_new_epoch_overtakes_one_that_java_has_renumbered() {
+    refusal_cases::renumbered_batch::<Host>();
+}
+
+#[test]
 fn no_batch_with_a_new_topic_id_overtakes_one_with_the_old() {
     refusal_cases::new_topic_id::<Host>();
 }

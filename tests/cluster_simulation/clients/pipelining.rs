@@ -7,7 +7,9 @@ use crate::controller::Controller;
 use crate::coverage::RareState;
 use crate::idempotent_producer::{Attempt, IdempotentProducer, Library, Violation};
 use crate::network::{Context, Event, Node, Request, Response, START_TIME};
-use crate::scenario::{ORDERS_MAX_RECORDS, ORDERS_PARTITIONS, ORDERS_TOPIC};
+use crate::scenario::{
+    ORDERS_MAX_MESSAGE_BYTES, ORDERS_MAX_RECORDS, ORDERS_PARTITIONS, ORDERS_TOPIC,
+};
 use crate::storage::first_value;
 use bytes::Bytes;
 use kafka_coordination::producer::RecordBatch;
@@ -104,7 +106,11 @@ impl PipeliningClient {
                 cx.rng.below(ORDERS_MAX_RECORDS)
             };
             let deadline = cx.now.as_millis() + timeout_ms;
-            producer.model.send(partition, count, deadline, producer.is_impatient);
+            if is_too_large && cx.rng.percent(50) {
+                producer.model.send_oversized(partition, deadline);
+            } else {
+                producer.model.send(partition, count, deadline, producer.is_impatient);
+            }
             producer.remaining_batches -= 1;
         }
     }
@@ -152,8 +158,10 @@ impl Producer {
     fn encode(&self, attempt: &Attempt) -> (TopicIdPartition, Bytes) {
         let Attempt { partition, ref records, epoch, sequence } = *attempt;
         let (producer, value) = (ProducerKey::new(self.id, epoch), records.start.to_be_bytes());
+        let is_oversized = self.model.is_oversized(attempt);
+        let key: &[u8] = if is_oversized { &[0; ORDERS_MAX_MESSAGE_BYTES] } else { &[] };
         let bytes =
-            batch((producer, sequence), false, START_TIME, (&[], Some(&value)), records.len());
+            batch((producer, sequence), false, START_TIME, (key, Some(&value)), records.len());
         (partition_id(partition), bytes)
     }
 

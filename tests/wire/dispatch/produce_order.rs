@@ -5,8 +5,9 @@ use super::data_host::{DataHost, NOW, batch, batch_with, idempotent, request, re
 use super::host::log;
 use super::produce::next_append;
 use kafka_coordination::ErrorCode::{
-    self, MessageTooLarge, NotEnoughReplicas, NotLeaderOrFollower, OutOfOrderSequenceNumber,
-    RequestTimedOut, UnknownTopicId, UnknownTopicOrPartition,
+    self, CorruptMessage, InvalidProducerEpoch, MessageTooLarge, NotEnoughReplicas,
+    NotLeaderOrFollower, OutOfOrderSequenceNumber, RequestTimedOut, UnknownTopicId,
+    UnknownTopicOrPartition,
 };
 use kafka_coordination::broker::PartitionLog;
 use kafka_coordination::metadata::{ImageDelta, MetadataImage as _};
@@ -53,6 +54,19 @@ impl Connection {
 
     fn produce(&mut self, topic: &str, sequence: i32) -> ErrorCode {
         results(self.send(write(topic, 7, sequence)))[0].0
+    }
+
+    /// Returns the error and the offset.
+    fn produce_in_epoch(&mut self, epoch: i16, sequence: i32) -> (ErrorCode, i64) {
+        let records = batch_with(idempotent(ProducerKey::new(7, epoch), sequence), 1);
+        results(self.send(request([("orders", 0, records)])))[0]
+    }
+
+    /// Sends a batch of `orders-0` with a wrong checksum.
+    fn produce_corrupt(&mut self, sequence: i32) -> ErrorCode {
+        let mut corrupt = batch_with(idempotent(ProducerKey::new(7, 0), sequence), 1).to_vec();
+        *corrupt.last_mut().unwrap() ^= 1;
+        results(self.send(request([("orders", 0, corrupt.into())])))[0].0
     }
 
     fn produce_by_id(&mut self, id: TopicId, sequence: i32) -> ErrorCode {
@@ -226,7 +240,7 @@ fn a_batch_that_comes_on_two_connections_is_no_retry() {
 #[test]
 fn a_client_that_keeps_its_epoch_after_a_batch_that_is_too_large_loses_one_retry_at_most() {
     for (is_known, count, expected) in [
-        (false, 1, [OK, OK]),
+        (false, 1, [NotEnoughReplicas, OK]),
         (false, 2, [NotEnoughReplicas, OK]),
         (true, 2, [OutOfOrderSequenceNumber; 2]),
     ] {
@@ -240,6 +254,50 @@ fn a_client_that_keeps_its_epoch_after_a_batch_that_is_too_large_loses_one_retry
         connection.host.validator.max_message_bytes = max_message_bytes;
         assert_eq!([3, 3].map(|it| connection.produce("orders", it)), expected);
     }
+}
+
+/// Java's client retries such a batch.
+#[test]
+fn no_batch_overtakes_a_first_one_that_was_corrupt() {
+    let mut connection = Connection::new();
+    assert_eq!(connection.produce_corrupt(0), CorruptMessage);
+    assert_eq!([1, 0, 1].map(|it| connection.produce("orders", it)), [NotEnoughReplicas, OK, OK]);
+}
+
+#[test]
+fn only_the_first_batch_of_a_new_epoch_passes_a_refused_one() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    let results = [1, 0, 1].map(|it| connection.produce_in_epoch(1, it));
+    assert_eq!(results, [(NotLeaderOrFollower, -1), (OK, 0), (OK, 1)]);
+}
+
+#[test]
+fn the_retry_of_a_stored_batch_gets_its_offset_behind_any_failure() {
+    let failures: [fn(&mut Connection); 2] =
+        [|it| it.refuse_without_log(0), |it| assert_eq!(it.produce_corrupt(0), CorruptMessage)];
+    for fail in failures {
+        let mut connection = Connection::new();
+        assert_eq!([0, 1].map(|it| connection.produce("orders", it)), [OK; 2]);
+        fail(&mut connection);
+        assert_eq!(connection.produce_in_epoch(0, 1), (OK, 1));
+        assert_eq!(connection.host.stored.len(), 2);
+    }
+}
+
+#[test]
+fn a_batch_that_the_log_rejects_keeps_its_error_behind_a_failure() {
+    let mut connection = Connection::new();
+    connection.refuse_without_log(0);
+    assert_eq!(connection.produce_corrupt(1), CorruptMessage);
+
+    assert_eq!(connection.produce_in_epoch(1, 0), (OK, 0));
+    connection.refuse_without_log(1);
+    let errors = [2, 3].map(|it| connection.produce("orders", it));
+    assert_eq!(errors, [InvalidProducerEpoch; 2]);
+    let errors =
+        [(1, 2), (1, 3), (2, 1)].map(|(epoch, it)| connection.produce_in_epoch(epoch, it).0);
+    assert_eq!(errors, [OutOfOrderSequenceNumber; 3]);
 }
 
 #[test]

@@ -151,8 +151,6 @@ pub struct ProduceExchange {
     /// Whether a producer's batch may be missing, and nothing remembers that. Only a closed connection
     /// then keeps its next batch from being stored, or from making it start a new epoch.
     must_close: bool,
-    /// Whether the host has refused the request, with an error of its choice.
-    is_refused: bool,
 }
 
 /// One partition of the request.
@@ -264,7 +262,6 @@ impl ProduceExchange {
             },
             record_errors_left: MAX_RECORD_ERRORS,
             must_close: false,
-            is_refused: false,
         };
         let (mut producer, mut has_two_producers) = (None, false);
         for data in topic_data {
@@ -316,7 +313,6 @@ impl ProduceExchange {
                         timeout_ms,
                         verification: None,
                         earlier: None,
-                        predecessor: None,
                     };
                     let (position, state) =
                         ((self.topics.len(), responses.len()), State::New(call));

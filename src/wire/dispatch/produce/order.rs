@@ -1,7 +1,6 @@
 //! The order of the batches on one connection, also where no log remembers a refusal.
 
-use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::hash::BuildHasher as _;
 use core::ops::RangeInclusive;
@@ -14,9 +13,12 @@ use crate::broker::EarlierBatches;
 use crate::error_code::ErrorCode;
 use crate::events::{error, info};
 use crate::metadata::TopicView;
-use crate::producer::{BatchSequence, Refusal, Refusals};
+use crate::producer::{BatchSequence, Refusal};
 use crate::time::Timestamp;
 use crate::wire::dispatch::Context;
+
+/// For how many partitions and producers a connection remembers a failed batch.
+const MAX_FAILURES: usize = 1024;
 
 /// Keeps the batches of a connection's `Produce` requests in order. A host has one for each
 /// connection.
@@ -24,17 +26,21 @@ use crate::wire::dispatch::Context;
 /// A client has up to five batches of a partition in flight. If the first gets a retriable error and
 /// the second is stored, librdkafka reports both as delivered. A log [remembers its
 /// refusals](crate::producer#refusals), but the broker may not know the topic yet, or have no log
-/// for it, or replace the log. This value remembers all retriable errors of the connection, by the
-/// same rules. A batch that its log has held back for a refusal on another connection counts as refused.
+/// for it, or replace the log. So for each producer and partition, this value remembers the last batch
+/// of the connection if it has failed, with any error.
 ///
-/// A client may never send a refused batch again: it can give the batch up, or have it stored by
-/// another broker. Clients retry from their oldest batch, so a batch whose sequence is not after the
-/// previous one of the connection ends all refusals before it, also those that its log remembers.
+/// Clients retry from their oldest batch. The next batch therefore passes if it has the same epoch and no
+/// higher sequence, and then also ends the earlier refusals that its log remembers. The first batch of a
+/// new epoch passes too. Any other batch is held back, and is remembered in place of the failed one:
 ///
-/// A topic has one order under its name and under each id that it has had. Clients also send records
-/// again after `OUT_OF_ORDER_SEQUENCE_NUMBER`, and after `MESSAGE_TOO_LARGE` for a batch of several. Such
-/// a batch, and one with an unknown topic id, hold back later ones only in a log that does not know their
-/// producer: any other log rejects the gap.
+/// | the failed batch had | the next batch gets |
+/// | --- | --- |
+/// | an error that clients retry | the same error, unless the log has got the failed batch meanwhile |
+/// | any other error | `NOT_ENOUGH_REPLICAS`, if the log does not know the producer. Any other log rejects a gap by itself |
+/// | a topic id that was unknown | `UNKNOWN_TOPIC_ID` in such a log, whichever topic the batch is for |
+///
+/// That costs one retry to a client that has given the failed batch up. A topic has one order under its name
+/// and under each id that it has had.
 ///
 /// [`begin`](Self::begin) a request, run its calls, and [`end`](Self::end) it before the next
 /// begins. A wait for a [commit](crate::wire::dispatch::Call::Commit) or for replication may come
@@ -42,12 +48,13 @@ use crate::wire::dispatch::Context;
 /// remember a batch that is truncated before the next one is read. [`ProduceExchange`] has an example.
 /// With storage that assigns the offsets, a [pipelined](Self::pipelined) value runs several requests.
 ///
-/// It holds the refusals of 1,024 partitions and producers. After one more, the next request stores
+/// It holds the failed batches of 1,024 partitions and producers. After one more, the next request stores
 /// nothing, and [closes](super::ProduceOutcome::Close) the connection. So does a batch that follows a
 /// missing one when the time of that refusal has ended, since the request may have waited to be read.
 #[derive(Debug, Default)]
 pub struct ProduceOrder {
-    refusals: Refusals<Key>,
+    /// The last batch of each producer and partition whose request has ended, if it has failed.
+    failures: BTreeMap<Key, Refusal>,
     /// The requests that have begun and not ended, oldest first.
     requests: VecDeque<Request>,
     /// How many of these there may be when a further one begins.
@@ -99,9 +106,6 @@ struct Batch {
     /// The key that the batch would have had before this broker knew the topic id in its request.
     unknown_id_key: Key,
     sequence: BatchSequence,
-    has_several_records: bool,
-    /// Whether the time of one of its producer's refusals has ended.
-    has_old_refusal: bool,
 }
 
 impl ProduceOrder {
@@ -144,47 +148,38 @@ impl ProduceOrder {
         });
         if self.is_closed {
             exchange.close();
-        } else if !self.refusals.is_empty() || !self.requests.is_empty() {
-            self.attach_earlier_batches(&mut batches, &mut exchange, now);
+        } else if !self.failures.is_empty() || !self.requests.is_empty() {
+            for batch in &batches {
+                if let Some(write) = exchange.write_at(batch.position)
+                    && let State::New(call) = &mut write.state
+                {
+                    call.earlier = self.earlier_batches(batch, now);
+                }
+            }
         }
         self.requests.push_back(Request { fingerprint: exchange.request_fingerprint, batches });
         exchange
     }
 
-    /// Only the log can tell whether a refused batch is still missing: it may have come by
-    /// replication, or on another connection. The same holds for one whose request has not ended.
-    fn attach_earlier_batches(
-        &mut self,
-        batches: &mut [Batch],
-        exchange: &mut ProduceExchange,
-        now: Timestamp,
-    ) {
-        for batch in batches {
-            let Batch { key, sequence, .. } = *batch;
-            // A request that has not ended has a batch that came after the latest.
-            let is_oldest =
-                self.refusals.is_oldest(&key, sequence) && self.unended(key..=key).next().is_none();
-            if is_oldest {
-                self.refusals.forget_before(&key, sequence);
+    /// Only the log can tell whether a failed batch is still missing: it may have come by replication, or on
+    /// another connection. The same holds for one whose request has not ended.
+    fn earlier_batches(&self, batch: &Batch, now: Timestamp) -> Option<EarlierBatches> {
+        /// An error that all clients retry.
+        const RETRY: ErrorCode = ErrorCode::NotEnoughReplicas;
+        let Batch { key, sequence, .. } = *batch;
+        let unended = self.unended(key..=key).last().and_then(|it| Refusal::new(it, RETRY, now));
+        match unended.as_ref().or_else(|| self.failures.get(&key)) {
+            Some(previous) if sequence.goes_back_from(previous.batch) => {
+                Some(EarlierBatches::Finished)
             }
-            let refused = self.refusals.retain_of(&key, |it| {
-                batch.has_old_refusal |= !it.holds_at(now);
-                it.outlasts(sequence)
-            });
-            if let Some(write) = exchange.write_at(batch.position)
-                && let State::New(call) = &mut write.state
-            {
-                let has_unknown_topic_id = self.follows_unknown_id(batch, now);
-                call.earlier =
-                    (is_oldest || refused.is_some() || has_unknown_topic_id).then(|| {
-                        Box::new(EarlierBatches {
-                            are_finished: is_oldest,
-                            refused,
-                            has_unknown_topic_id,
-                        })
-                    });
-                call.predecessor = self.predecessor(key, sequence);
-            }
+            Some(previous) if sequence.follows(previous.batch) => Some(if previous.is_retried() {
+                EarlierBatches::Awaited(previous.batch, previous.code)
+            } else {
+                EarlierBatches::Uncertain(RETRY)
+            }),
+            _ => self
+                .follows_unknown_id(batch, now)
+                .then_some(EarlierBatches::Uncertain(ErrorCode::UnknownTopicId)),
         }
     }
 
@@ -202,17 +197,11 @@ impl ProduceOrder {
         let keys = batch.key.with_unknown_ids();
         // Nothing settles the refusal for a deleted topic, so it counts only for its time.
         let counts = |key: &Key, it: &Refusal| *key == batch.unknown_id_key || !it.has_ended(now);
-        self.refusals
-            .range(keys.clone())
-            .any(|(key, it)| it.precedes(batch.sequence) && counts(key, it))
-            || self.unended(keys).any(|it| it.precedes(batch.sequence))
-    }
-
-    /// The latest batch before `sequence` in the requests that have not ended. It is not stored
-    /// before those that precede it.
-    fn predecessor(&self, key: Key, sequence: BatchSequence) -> Option<BatchSequence> {
-        let earlier = self.unended(key..=key).filter(|it| it.precedes(sequence));
-        earlier.reduce(|latest, it| if latest.precedes(it) { it } else { latest })
+        let failed = self.failures.range(keys.clone()).filter(|(key, it)| counts(key, it));
+        failed
+            .map(|(_, it)| it.batch)
+            .chain(self.unended(keys))
+            .any(|it| batch.sequence.follows(it))
     }
 
     /// Ends the oldest request, whose batches are appended or refused, and remembers its errors. A
@@ -233,7 +222,10 @@ impl ProduceOrder {
                 break;
             }
             self.remember(&batch, exchange, now);
-            self.refusals.set_latest(&batch.key, batch.sequence);
+        }
+        // An emptied map keeps its root node.
+        if self.failures.is_empty() {
+            self.failures = BTreeMap::new();
         }
         batches.shrink_to(MAX_RETAINED_BATCHES);
         self.spare_batches = batches;
@@ -242,41 +234,28 @@ impl ProduceOrder {
     }
 
     fn remember(&mut self, batch: &Batch, exchange: &mut ProduceExchange, now: Timestamp) {
-        let Batch { position, key, sequence, has_old_refusal, .. } = *batch;
-        // Only the log may have the refusal that has held a batch back, or an earlier request may
-        // have settled it since. The batch then needs its own, or the next one could overtake it.
+        let Batch { position, key, unknown_id_key, sequence } = *batch;
+        let previous = self.failures.remove(&key);
+        self.failures.remove(&unknown_id_key);
+        let error = exchange.append_result(position).filter(|it| *it != ErrorCode::None);
+        let Some(code) = error else { return };
+        let mut failure = Refusal::of_any_error(sequence, code, now);
+        // A batch that has only waited does not extend the wait of a client that never retries.
         if exchange.write_at(position).is_some_and(|it| it.is_after_refusal)
-            && self.refusals.insert_held_back(&key, sequence)
+            && let Some(mut cause) = previous.filter(|it| sequence.follows(it.batch))
         {
             // The client has given the earlier batch up, or this request has waited that long to
             // be read. In both cases it gets on with a new connection, and loses nothing.
-            self.is_closed = has_old_refusal;
-            exchange.must_close |= has_old_refusal;
-            return;
+            self.is_closed = !cause.holds_at(now);
+            exchange.must_close |= self.is_closed;
+            failure.deadline = cause.deadline;
         }
-        let refusal = match exchange.append_result(position) {
-            Some(ErrorCode::None) => {
-                self.refusals.settle(&key, sequence);
-                self.refusals.settle(&batch.unknown_id_key, sequence);
-                None
-            }
-            // Java's client splits it, and the parts keep their sequences.
-            Some(code @ ErrorCode::MessageTooLarge) if batch.has_several_records => {
-                Some(Refusal::of_rejected(sequence, code, now))
-            }
-            // The log may lose the producer before the next batch. If it then stored that one,
-            // librdkafka would report both as delivered.
-            Some(code @ ErrorCode::OutOfOrderSequenceNumber) => {
-                Some(Refusal::of_rejected(sequence, code, now))
-            }
-            // Some client may send the records again after any error of the host's, so one that is not
-            // remembered as retriable counts like the case above.
-            Some(code) if exchange.is_refused => Refusal::new(sequence, code, now).or_else(|| {
-                Some(Refusal::of_rejected(sequence, ErrorCode::OutOfOrderSequenceNumber, now))
-            }),
-            code => code.and_then(|code| Refusal::new(sequence, code, now)),
-        };
-        if refusal.is_some_and(|it| !self.refusals.try_insert(key, it, now)) {
+        if self.failures.len() >= MAX_FAILURES {
+            self.failures.retain(|_, it| !it.has_ended(now));
+        }
+        if self.failures.len() < MAX_FAILURES {
+            self.failures.insert(key, failure);
+        } else {
             info!("too many batches are refused: the connection is closed");
             self.is_closed = true;
         }
@@ -302,8 +281,6 @@ fn list_batches(topics: &[TopicProduceData], context: &Context<'_>, batches: &mu
                 key,
                 unknown_id_key: Key { topic: unknown_id, ..key },
                 sequence,
-                has_several_records: header.count > 1,
-                has_old_refusal: false,
             });
         }
     }
@@ -331,7 +308,6 @@ impl ProduceExchange {
 
     /// Stores none of the batches, and fails each with `code`. No call may have been taken.
     pub(in crate::wire) fn refuse(&mut self, code: ErrorCode) {
-        self.is_refused = true;
         while let Some((id, _)) = self.next_call() {
             self.complete(id, code.into());
         }
