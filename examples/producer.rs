@@ -25,6 +25,8 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 struct Disk {
     /// Batches by the segment's base offset.
     segments: BTreeMap<i64, Vec<ProducerBatch>>,
+    /// The log start offset. `DeleteRecords` can move it into the middle of a batch.
+    start_offset: i64,
     /// Producer snapshot files by offset.
     /// [`snapshot_file_name`](kafka_coordination::producer::snapshot_file_name) returns their
     /// names.
@@ -62,11 +64,15 @@ fn main() -> Result<(), Box<dyn Error>> {
 impl Log {
     /// Rebuilds the producer state.
     fn open(disk: Disk) -> Result<Self, Box<dyn Error>> {
+        // A log that retention has emptied ends where it starts.
+        let start_offset = disk.start_offset;
         let batches = disk.segments.values().flatten();
-        let end_offset = batches.map(|batch| batch.last_offset + 1).max().unwrap_or(0);
+        let end_offset = batches.map(|batch| batch.last_offset + 1).fold(start_offset, i64::max);
         let producer_states = ProducerStates::new(ProducerConfig::recommended());
         let mut log = Self { disk, producer_states, end_offset };
-        log.disk.segments.entry(0).or_default();
+        if log.disk.segments.is_empty() {
+            log.disk.segments.insert(start_offset, Vec::new());
+        }
 
         let segments: Vec<i64> = log.disk.segments.keys().copied().collect();
         log.producer_states.list_snapshots(log.disk.snapshots.keys().copied());
@@ -76,8 +82,13 @@ impl Log {
         // A snapshot has only the last batch of each producer. Loading the second newest snapshot
         // and replaying the log from there restores more batches.
         let (missing_snapshots, from) = (MissingSnapshots::Scan, ReloadFrom::OneBefore);
-        let mut rebuild =
-            log.producer_states.rebuild(segments, 0, end_offset, missing_snapshots, from);
+        let mut rebuild = log.producer_states.rebuild(
+            segments,
+            start_offset,
+            end_offset,
+            missing_snapshots,
+            from,
+        );
         while let Some(step) = rebuild.next_step(&mut log.producer_states) {
             println!("{step:?}");
             log.execute_step(step)?;
@@ -99,7 +110,8 @@ impl Log {
             RebuildStep::Write(offset) => self.write_snapshot(offset),
             RebuildStep::Replay { segment, from, until } => {
                 let batches = self.disk.segments.get(&segment).into_iter().flatten();
-                for batch in batches.filter(|it| it.base_offset >= from && it.last_offset < until) {
+                // The first of these may begin below `from`.
+                for batch in batches.filter(|it| (from..until).contains(&it.last_offset)) {
                     self.producer_states.replay(batch, NOW)?;
                 }
             }

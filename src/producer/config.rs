@@ -19,7 +19,8 @@ pub enum ExpiryTime {
     /// The host's time when the producer's last batch or marker was appended. Neither snapshots
     /// nor logs store this time. So a loaded or replayed producer is as old as its record's
     /// timestamp says, but at most half of the expiration. That outlasts its retries. Idle
-    /// producers never expire if the state is rebuilt more often than that.
+    /// producers never expire if the state is rebuilt more often than that. A replayed producer is
+    /// also no older than the batches before its own.
     Append,
 }
 

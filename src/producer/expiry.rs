@@ -3,9 +3,10 @@
 use alloc::collections::BinaryHeap;
 use core::cmp::Reverse;
 
-use super::states::ProducerStates;
+use super::states::{MIN_CAPACITY, ProducerStates};
 use super::table::{NEVER_EXPIRES, ProducerTable};
 use crate::events::debug;
+use crate::heap;
 use crate::time::Timestamp;
 
 /// The number of producers evicted at once is the limit divided by this value.
@@ -15,7 +16,8 @@ const EVICTION_DIVISOR: usize = 16;
 impl ProducerStates {
     /// Removes expired producers, pending verifications and refusals. Returns the number of removed
     /// producers; [`next_forgotten`](Self::next_forgotten) returns their ids. Kafka does this every
-    /// 10 minutes (`producer.id.expiration.check.interval.ms`).
+    /// 10 minutes (`producer.id.expiration.check.interval.ms`). The call also frees what a burst of
+    /// transactions or verifications has left unused.
     ///
     /// A producer with an open transaction never expires. After a producer is removed, its next
     /// batch is accepted with any epoch and sequence, and old duplicates are not detected.
@@ -25,6 +27,7 @@ impl ProducerStates {
     pub fn expire(&mut self, now: Timestamp) -> usize {
         self.verifications.expire(self.config.expiration_ms, now);
         self.expire_refusals(now);
+        self.transactions.trim();
         self.warn_if_unconfirmed(now);
         let Some(cutoff) = self.expiry_cutoff(now) else {
             return 0;
@@ -60,6 +63,7 @@ impl ProducerStates {
                 return Some(producer_id);
             }
         }
+        heap::trim_to(&mut self.removed_ids, MIN_CAPACITY);
         None
     }
 

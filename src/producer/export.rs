@@ -187,6 +187,7 @@ impl ProducerStates {
         }
         states.pending_map_end_offset = state.end_offset;
         states.map_end_offset = state.map_end_offset;
+        states.seen_end_offset = state.end_offset;
         states.mark_restored();
         states.snapshots.set_offsets(state.snapshots.iter().copied());
         states.snapshots.set_last_taken(state.last_snapshot_offset);

@@ -8,6 +8,8 @@ use core::mem;
 
 use foldhash::fast::FixedState;
 
+use crate::heap;
+
 /// A hash table from the hashes of keys to slots, which are indexes into a separate array. The keys
 /// themselves are in the slots.
 ///
@@ -36,6 +38,11 @@ impl SlotIndex {
     pub(super) fn with_capacity(slots: usize) -> Self {
         let buckets = if slots == 0 { 0 } else { (slots + slots / 2).max(MIN_BUCKETS) };
         Self { buckets: vec![EMPTY_BUCKET; buckets], len: 0 }
+    }
+
+    /// Whether less than an eighth of the buckets is in use. After a growth, half of them are.
+    pub(super) const fn is_mostly_empty(&self) -> bool {
+        self.buckets.len() / 8 > self.len
     }
 
     /// The 32 bits of a key's hash that an index uses.
@@ -162,6 +169,9 @@ impl SlotIndex {
 /// The number of elements per page. A power of two.
 const PAGE_LEN: usize = 4096;
 
+/// The capacity that a page keeps when it becomes mostly empty.
+const MIN_PAGE_CAPACITY: usize = 16;
+
 /// A vector in pages, which grows without copying its elements.
 ///
 /// A `Vec` that doubles its capacity wastes up to half of its memory. `PagedVec` wastes at most an
@@ -211,6 +221,7 @@ impl<T: Copy> PagedVec<T> {
         self.pages.truncate(len.div_ceil(PAGE_LEN));
         if let Some(page) = self.pages.get_mut(len / PAGE_LEN) {
             page.truncate(len % PAGE_LEN);
+            heap::trim_to(page, MIN_PAGE_CAPACITY);
         }
     }
 }
@@ -269,6 +280,14 @@ mod properties {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_index_is_mostly_empty_below_an_eighth() {
+        for (len, is_mostly_empty) in [(10, false), (9, true)] {
+            let index = SlotIndex { buckets: vec![EMPTY_BUCKET; 80], len };
+            assert_eq!(index.is_mostly_empty(), is_mostly_empty);
+        }
+    }
 
     fn hash(key: u32) -> u32 {
         SlotIndex::hash(&FixedState::with_seed(7), key)

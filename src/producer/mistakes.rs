@@ -80,7 +80,7 @@ impl ProducerStates {
                 host_must = "ProducerStates::replay",
                 base_offset,
                 "The producer state has seen none of the log's batches, so their retries are stored \
-                 twice. Replay them, or skip those without a producer with set_map_end_offset."
+                 twice. Replay them, and then pass the log end offset to set_map_end_offset."
             );
         } else {
             warn!(

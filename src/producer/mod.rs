@@ -56,6 +56,7 @@
 //! // The broker restarts, and replays its log into a new state.
 //! let states = &mut ProducerStates::new(ProducerConfig::recommended());
 //! states.replay(&batch(0, 0), now)?;
+//! states.set_map_end_offset(10);
 //!
 //! // A retry is not written again. Its response has the offset of the original.
 //! assert_eq!(produce(states, batch(0, 10), Ok(()), now), Ok(0));
@@ -69,8 +70,9 @@
 //! # The calls of a host
 //!
 //! 1. Create the state with [`ProducerConfig::recommended`].
-//! 2. At startup, [`replay`](ProducerStates::replay) each batch of the log. After a truncation, do
-//!    the same with a new state, and [close the producers' connections](#refusals). A log with
+//! 2. At startup, [`replay`](ProducerStates::replay) each batch of the log, and then pass the log
+//!    end offset to [`set_map_end_offset`](ProducerStates::set_map_end_offset). After a truncation,
+//!    do the same with a new state, and [close the producers' connections](#refusals). A log with
 //!    [snapshots](#snapshots) replays less.
 //! 3. For each batch of a client, call [`check_order`](ProducerStates::check_order) and
 //!    [`push`](HeldAppend::push). Unless the batch is a duplicate, write it and
@@ -81,7 +83,7 @@
 //! 5. Every ten minutes, call [`expire`](ProducerStates::expire). It only frees memory.
 //!
 //! A host with transactions also makes the calls of [an append](#an-append). It reports each move
-//! of the [high watermark](ProducerStates::on_high_watermark) and of the
+//! of the [high watermark](ProducerStates::on_high_watermark), also during a replay, and of the
 //! [log start offset](ProducerStates::on_log_start). When it no longer leads the partition, it
 //! calls [`clear_verifications`](ProducerStates::clear_verifications).
 //!
@@ -98,6 +100,8 @@
 //! | A batch gets a retriable error, and `refuse` is not called. | The next batch of a new producer is stored in its place, and librdkafka reports both as delivered. The recommended config prevents that only in a log that has never had a record. |
 //! | The connection stays open after a retriable error that no state remembers, as [Refusals](#refusals) lists. | The same. |
 //! | Only some batches are not committed, as when a task is cancelled after its write, or a replay stops early. | Their retries are stored twice. |
+//! | A replay does not end with `set_map_end_offset`, and the host [checks batches at the map end offset](#storage-that-assigns-offsets). | A log that retention has emptied counts as new. A producer that goes on gets `OUT_OF_ORDER_SEQUENCE_NUMBER`, and librdkafka fails. |
+//! | A replay skips the batch that contains the log start offset. | Its transaction is forgotten, and `read_committed` consumers get its records even if it is aborted. |
 //! | A duplicate is written. | Its records are stored twice. |
 //! | The log joins or splits the batches of clients, also on a follower. | After a replay, a retry matches no batch. It gets `OUT_OF_ORDER_SEQUENCE_NUMBER`, and the client fails or stores it twice. |
 //! | The state is kept after a truncation, before it has committed any append with [`Origin::Client`]. | The retry of a removed batch is acknowledged and lost. The warning comes only with the next commit. |

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use thiserror::Error;
 
 use super::entry::ProducerEntry;
+use super::replay::{NOTHING_REPLAYED, time_after};
 use super::snapshot::SnapshotEntry;
 use super::states::{ProducerStates, expiry_timestamp};
 use super::table::ProducerTable;
@@ -181,6 +182,8 @@ impl ProducerStates {
         self.eviction_heap = None;
         self.transactions.clear();
         self.mistakes.expect_replay();
+        self.seen_end_offset = 0;
+        self.replayed_time = NOTHING_REPLAYED;
         self.pending_map_end_offset = end_offset;
         self.advance_map_end_offset();
         self.revision += 1;
@@ -209,6 +212,10 @@ impl ProducerStates {
     /// Expired producers are skipped, unless they have an open transaction. Returns the number of
     /// skipped producers. With [`ExpiryTime::Append`](super::ExpiryTime::Append) none has expired.
     ///
+    /// A snapshot has only the timestamps of the records. So at the [limit on
+    /// producers](super::ProducerConfig::with_producers_max), a loaded producer of old records is
+    /// evicted before idle ones, and its retry is then stored twice.
+    ///
     /// Then [`replay`](Self::replay) the log from [`map_end_offset`](Self::map_end_offset) on.
     ///
     /// # Errors
@@ -222,6 +229,7 @@ impl ProducerStates {
         let entries = entries.into_iter();
         let mut table = ProducerTable::with_capacity(entries.size_hint().0, self.config.hash_seed);
         let mut ongoing = Vec::new();
+        let mut replayed_time = NOTHING_REPLAYED;
         for snapshot_entry in entries {
             check_entry(&snapshot_entry, offset)?;
             let producer_id = snapshot_entry.producer_id;
@@ -229,6 +237,7 @@ impl ProducerStates {
             if let Some(first_offset) = entry.current_transaction() {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
+            replayed_time = time_after(replayed_time, entry.last_timestamp(), now);
             let last_seen = self.config.estimate_append_time(entry.last_timestamp(), now);
             let timestamp = expiry_timestamp(&self.config, &entry, last_seen);
             if !table.insert(producer_id, &entry, timestamp) {
@@ -254,6 +263,8 @@ impl ProducerStates {
         }
         table.remove_where(is_expired, expired);
         self.table = table;
+        self.seen_end_offset = offset;
+        self.replayed_time = replayed_time;
         for transaction in ongoing {
             self.transactions.start(transaction);
         }
@@ -301,12 +312,14 @@ pub enum RebuildStep {
     Load(i64),
     /// Write the snapshot of this offset and call [`ProducerStates::snapshot_written`].
     Write(i64),
-    /// Read the batches of this segment that lie between these offsets, and pass each to
-    /// [`ProducerStates::replay`].
+    /// Read the batches of this segment whose last offset lies between these offsets, and pass
+    /// each to [`ProducerStates::replay`].
     Replay {
         /// The base offset of the segment.
         segment: i64,
-        /// The inclusive start: every batch to replay has its base offset at or above it.
+        /// The inclusive start: every batch to replay has its last offset at or above it. The log
+        /// start offset can lie within a batch. If that batch is skipped, its transaction is lost,
+        /// and `read_committed` consumers get aborted records.
         from: i64,
         /// The exclusive end: every batch to replay has its last offset below it.
         until: i64,

@@ -6,6 +6,15 @@ use super::transactions::CompletedTransaction;
 use super::validation::ProducerAppendError;
 use crate::time::Timestamp;
 
+/// The `replayed_time` of a state that has replayed no batch.
+pub(super) const NOTHING_REPLAYED: Timestamp = Timestamp::from_millis(i64::MIN);
+
+/// The `replayed_time` after a stored batch with this timestamp.
+pub(super) fn time_after(before: Timestamp, timestamp: Timestamp, now: Timestamp) -> Timestamp {
+    // A timestamp in the future is no append time, and would keep all later producers alive.
+    if timestamp <= now { before.max(timestamp) } else { before }
+}
+
 /// Replay.
 impl ProducerStates {
     /// Applies a batch that the log already has. O(1), and O(log n) in the ongoing transactions for
@@ -13,12 +22,19 @@ impl ProducerStates {
     ///
     /// A state that lacks the log's batches stores their retries a second time. So at startup, and
     /// after a truncation, create a [new](Self::new) state and replay each batch of the log in
-    /// order. A log with snapshots replays only the batches that a [rebuild](Self::rebuild) names.
-    /// A host with transactions then calls [`on_high_watermark`](Self::on_high_watermark).
+    /// order, from the one that contains the log start offset. Then pass the log end offset to
+    /// [`set_map_end_offset`](Self::set_map_end_offset): otherwise a log that retention has emptied
+    /// looks like a new one. A log with snapshots replays only the batches that a
+    /// [rebuild](Self::rebuild) names, and the rebuild sets that offset.
+    ///
+    /// Each replayed transaction takes memory until the high watermark passes its marker. So a host
+    /// with transactions calls [`on_high_watermark`](Self::on_high_watermark) after each batch, with
+    /// the high watermark that it has stored.
     ///
     /// `now` is the current time, not that of the batch. With
     /// [`ExpiryTime::Append`](super::ExpiryTime::Append), the producer is kept for at least half of
-    /// the expiration from `now` on, however old its records are.
+    /// the expiration from `now` on, however old its records are. A log is in the order of its
+    /// appends, so the batch also counts as at least as young as each batch before it.
     ///
     /// If the batch ends a transaction, the result is that of
     /// [`next_completed`](Self::next_completed), for a host that rebuilds its transaction index.
@@ -46,6 +62,7 @@ impl ProducerStates {
     /// for batch in &log {
     ///     states.replay(batch, now)?;
     /// }
+    /// states.set_map_end_offset(10);
     ///
     /// // The producer of these old records has not expired, so its retry is detected.
     /// assert_eq!(states.expire(now), 0);
@@ -58,8 +75,8 @@ impl ProducerStates {
     ///
     /// # Errors
     /// [`ProducerAppendError`], if the batch is malformed. The error is
-    /// [`Offsets`](ProducerAppendError::Offsets) if the state already covers the batch's base
-    /// offset. Nothing changed.
+    /// [`Offsets`](ProducerAppendError::Offsets) if the batch overlaps one that the state has seen,
+    /// or ends below the map end offset. Nothing changed.
     pub fn replay(
         &mut self,
         batch: &ProducerBatch,
@@ -67,8 +84,10 @@ impl ProducerStates {
     ) -> Result<Option<(CompletedTransaction, i64)>, ProducerAppendError> {
         let &ProducerBatch { base_offset, last_offset, content, .. } = batch;
         // The state may have batches that a truncation has removed. It would acknowledge their
-        // retries without storing them.
-        if base_offset < self.pending_map_end_offset {
+        // retries without storing them. But the batch that contains the log start offset begins
+        // below the map end offset, and may open a transaction.
+        let end_offset = self.pending_map_end_offset;
+        if last_offset < end_offset || base_offset < self.seen_end_offset.min(end_offset) {
             return Err(ProducerAppendError::Offsets { base_offset, last_offset });
         }
         let timestamp = match content {
@@ -77,10 +96,11 @@ impl ProducerStates {
             }
             Content::Marker(marker) => marker.timestamp,
         };
-        let appended_at = self.config.estimate_append_time(timestamp, now);
+        let appended_at = self.config.estimate_append_time(timestamp.max(self.replayed_time), now);
         let mut append = self.append(Origin::Replication);
         let _never_a_duplicate = append.push(batch)?;
         append.commit(appended_at);
+        self.replayed_time = time_after(self.replayed_time, timestamp, now);
         let completed = self.next_completed();
         self.confirm_completed();
         Ok(completed)

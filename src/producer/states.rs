@@ -15,6 +15,7 @@ use super::expiry::EvictionHeap;
 use super::mistakes::Mistakes;
 use super::recovery::Snapshots;
 use super::refusals::Refusals;
+use super::replay::NOTHING_REPLAYED;
 use super::table::{NEVER_EXPIRES, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
 use super::validation::{
@@ -23,6 +24,10 @@ use super::validation::{
 use super::verification::{Verification, Verifications};
 use crate::events::info;
 use crate::time::Timestamp;
+
+/// The capacity that a queue or a set of a state keeps after a burst. A steady load below it
+/// allocates nothing. It is small, since a broker has a state for each partition.
+pub(super) const MIN_CAPACITY: usize = 256;
 
 /// The producer state of a partition's log: Kafka's `ProducerStateManager`.
 ///
@@ -46,6 +51,11 @@ pub struct ProducerStates {
     pub(super) pending_map_end_offset: i64,
     /// The current map end offset: the exclusive end of the log prefix that this state covers.
     pub(super) map_end_offset: i64,
+    /// The end of the batches that the state has applied or loaded. The log start offset can move
+    /// the map end offset beyond it, into the middle of a batch.
+    pub(super) seen_end_offset: i64,
+    /// A time at or before the append of the next batch that is replayed.
+    pub(super) replayed_time: Timestamp,
     /// Incremented whenever a producer changes, to detect an outdated append.
     pub(super) revision: u64,
     /// The buffer of the last append of several batches. Reused to avoid allocations.
@@ -85,6 +95,8 @@ impl ProducerStates {
             snapshots: Snapshots::new(),
             pending_map_end_offset: 0,
             map_end_offset: 0,
+            seen_end_offset: 0,
+            replayed_time: NOTHING_REPLAYED,
             revision: 0,
             spare_buffer: None,
             mistakes: Mistakes::default(),
@@ -353,6 +365,7 @@ impl ProducerStates {
             }
             self.mistakes.has_real_offsets |= append.origin == Origin::Client;
             self.pending_map_end_offset = append.end_offset;
+            self.seen_end_offset = append.end_offset;
         }
         if self.transactions.has_unconfirmed() {
             self.warn_if_unconfirmed(now);
@@ -505,8 +518,8 @@ impl ProducerStates {
     }
 
     /// Extends the covered log prefix to `offset`, exclusive. Use it when no batch in the added
-    /// range has a producer id. When a segment is rolled, pass the new segment's base offset before
-    /// taking the snapshot.
+    /// range has a producer id. After a [replay](Self::replay), pass the log end offset. When a
+    /// segment is rolled, pass the new segment's base offset before taking the snapshot.
     pub fn set_map_end_offset(&mut self, offset: i64) {
         self.pending_map_end_offset = offset;
         self.advance_map_end_offset();

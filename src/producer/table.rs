@@ -150,7 +150,8 @@ impl ProducerTable {
         if count == 0 {
             return;
         }
-        if count <= self.len() / 8 {
+        // Only a compaction shrinks the index.
+        if count <= self.len() / 8 && !self.index.is_mostly_empty() {
             // In reverse, so that a producer that moves into a gap has already been checked.
             for slot in (0..as_slot(self.len())).rev() {
                 if self.timestamp(slot).is_some_and(&predicate) {

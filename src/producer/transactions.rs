@@ -9,7 +9,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 
 use super::batch::{Position, ProducerBatch};
-use super::states::ProducerStates;
+use super::states::{MIN_CAPACITY, ProducerStates};
+use crate::heap;
 use crate::time::Timestamp;
 
 /// The margin beyond `transaction.max.timeout.ms` after which a transaction is late, in ms.
@@ -105,7 +106,7 @@ impl ProducerStates {
     }
 
     /// Removes the unreplicated transactions whose marker is below the high watermark, so that the
-    /// last stable offset can advance past them. O(removed transactions).
+    /// last stable offset can advance past them. Amortised O(removed transactions).
     #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.mistakes.has_high_watermark = true;
@@ -178,6 +179,13 @@ impl Transactions {
         self.ongoing.clear();
         self.unreplicated.clear();
         self.unconfirmed.clear();
+        self.trim();
+    }
+
+    /// Releases the memory of a burst of ongoing transactions.
+    pub(super) fn trim(&mut self) {
+        heap::trim_to(&mut self.ongoing.slots, MIN_CAPACITY);
+        heap::trim_to(&mut self.unconfirmed, MIN_CAPACITY);
     }
 
     /// Whether a transaction starts at this offset.
@@ -386,7 +394,7 @@ impl<T> OffsetMap<T> {
 
 /// Completed transactions in marker order, which is the order in which they arrive and in which the
 /// high watermark passes them. Each operation is amortised O(1), except adding a marker out of
-/// order, which is O(n). Nothing is allocated unless it grows.
+/// order, which is O(n). Nothing is allocated unless it grows or becomes mostly empty.
 #[derive(Clone, Debug)]
 struct UnreplicatedQueue {
     by_marker_offset: VecDeque<UnreplicatedTransaction>,
@@ -413,6 +421,14 @@ impl UnreplicatedQueue {
         self.by_marker_offset.clear();
         self.min_queue.clear();
         self.first_offsets.clear();
+        self.trim();
+    }
+
+    /// Releases the memory of a backlog, such as all transactions of a replayed log.
+    fn trim(&mut self) {
+        heap::trim_to(&mut self.by_marker_offset, MIN_CAPACITY);
+        heap::trim_to(&mut self.min_queue, MIN_CAPACITY);
+        heap::trim_to(&mut self.first_offsets, MIN_CAPACITY);
     }
 
     /// Whether a transaction starts at this offset.
@@ -461,6 +477,7 @@ impl UnreplicatedQueue {
                 self.min_queue.pop_front();
             }
         }
+        self.trim();
     }
 
     /// The transaction with the lowest first offset.

@@ -13,6 +13,7 @@ use super::entry::ProducerEntry;
 use super::states::ProducerStates;
 use crate::error_code::ErrorCode;
 use crate::events::debug;
+use crate::heap;
 use crate::time::Timestamp;
 
 /// A verification guard, which ties an append to one verification. Each verification of a partition
@@ -236,6 +237,9 @@ impl ProducerStates {
     }
 }
 
+/// The capacity that the table of verifications keeps after a burst. Few are pending at a time.
+const MIN_PENDING_CAPACITY: usize = 64;
+
 /// The pending verifications of a partition.
 #[derive(Clone, Debug)]
 pub(super) struct Verifications {
@@ -334,6 +338,7 @@ impl Verifications {
     pub(super) fn expire(&mut self, age_ms: i64, now: Timestamp) {
         let now = now.as_millis();
         self.pending.retain(|_, it| now.saturating_sub(it.created.as_millis()) < age_ms);
+        heap::trim_to(&mut self.pending, MIN_PENDING_CAPACITY);
     }
 
     fn clear(&mut self) {

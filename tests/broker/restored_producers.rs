@@ -6,7 +6,8 @@ use crate::events::without_host_mistakes;
 use crate::replica::{NOW, validated};
 use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog};
 use kafka_coordination::producer::{
-    BatchHeader, MAX_SEQUENCE, ProducerConfig, RecordBatch, encode_records, increment,
+    BatchHeader, EndMarker, MAX_SEQUENCE, MarkerKind, ProducerConfig, RecordBatch, encode_marker,
+    encode_records, increment,
 };
 use kafka_coordination::{ErrorCode, TopicPartition};
 
@@ -165,4 +166,27 @@ fn a_recovered_log_without_batches_to_replay_reports_no_missing_replay() {
     let appended =
         without_host_mistakes(|| log.append(&validated(&bytes, 12), None, NOW, |_| Ok(())));
     assert_eq!(appended.unwrap().offsets, 50..51);
+}
+
+#[test]
+fn a_recovery_takes_memory_only_for_the_transactions_above_the_high_watermark() {
+    let marker = EndMarker { kind: MarkerKind::Commit, coordinator_epoch: 0, timestamp: NOW };
+    let batches = (0..5_000).flat_map(|base_sequence| {
+        let header = BatchHeader {
+            base_offset: 2 * i64::from(base_sequence),
+            producer_id: 1,
+            producer_epoch: 0,
+            base_sequence,
+            is_transactional: true,
+            ..BatchHeader::new(NOW)
+        };
+        let data = encode_records(header, [(&b"key"[..], None)]).unwrap();
+        [data, encode_marker(header.base_offset + 1, 0, 1, 0, marker).to_vec()]
+    });
+    let mut storage = Storage { batches: batches.collect(), checkpoint: None, end_offset: None };
+    let [uncommitted, committed] = [0, 10_000].map(|high_watermark| {
+        let recover = || new_log().recover(&mut storage, 0, high_watermark, NOW).unwrap();
+        allocation_counter::measure(recover).bytes_max
+    });
+    assert!(uncommitted > 500_000 && committed < 64_000, "{uncommitted} and {committed} bytes");
 }

@@ -28,6 +28,8 @@ pub(crate) enum Fault {
     Truncation,
     /// Before the request, retention deletes all records and the producer expires.
     Expiry,
+    /// Before the request, retention deletes all records and the host restarts.
+    EmptyRestart,
     /// Before the request, the topic is deleted and created again.
     NewTopic,
 }
@@ -35,6 +37,8 @@ pub(crate) enum Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mistake {
     NoReplay,
+    /// The replay does not end with the log end offset.
+    NoEndOffset,
     NoCheckOrder,
     NoCommit,
     NoRefuse,
@@ -164,6 +168,10 @@ impl Host<'_> {
                 self.states.on_log_start(self.end);
                 assert_eq!(self.states.expire(TODAY.saturating_add(86_400_000)), 1);
             }
+            Some(Fault::EmptyRestart) => {
+                self.log.clear();
+                self.replay();
+            }
             Some(Fault::NewTopic) => {
                 self.log.clear();
                 self.end = 0;
@@ -249,6 +257,9 @@ impl Host<'_> {
         self.states = ProducerStates::new(self.setup.config.clone());
         for batch in &self.log {
             assert_eq!(self.states.replay(batch, now), Ok(None));
+        }
+        if !self.makes(Mistake::NoEndOffset) {
+            self.states.set_map_end_offset(self.end);
         }
     }
 }

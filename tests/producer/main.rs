@@ -19,6 +19,8 @@ mod events;
 mod expiry;
 mod export;
 #[cfg(feature = "std")]
+mod guide;
+#[cfg(feature = "std")]
 mod host;
 #[cfg(feature = "std")]
 #[allow(dead_code, reason = "other simulations use the rest")]
@@ -27,6 +29,7 @@ mod host;
 mod idempotent_producer;
 mod ids;
 mod log;
+mod memory;
 #[cfg(feature = "std")]
 mod mistakes;
 #[cfg(feature = "std")]

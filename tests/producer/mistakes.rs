@@ -58,6 +58,20 @@ fn a_missing_call_that_loses_or_repeats_records_is_named_once() {
 }
 
 #[test]
+fn a_producer_goes_on_after_the_restart_of_an_emptied_log_if_the_state_has_its_end_offset() {
+    let run = |mistake, checked_offset| {
+        let setup = Setup { mistake, checked_offset, ..Setup::default() };
+        setup.run(Librdkafka, Fault::EmptyRestart, 5)
+    };
+    for checked_offset in [CheckedOffset::Real, CheckedOffset::MapEnd] {
+        assert_eq!(run(None, checked_offset), (Outcome::EachOnce, vec![]));
+    }
+    let (mistake, warning) = (Some(Mistake::NoEndOffset), "ProducerStates::replay".into());
+    assert_eq!(run(mistake, CheckedOffset::Real), (Outcome::EachOnce, vec![warning]));
+    assert_eq!(run(mistake, CheckedOffset::MapEnd), (Outcome::NotDelivered, vec![]));
+}
+
+#[test]
 fn a_missing_check_of_the_order_is_named_also_if_the_push_rejects_the_batch() {
     for at in [0, 3] {
         let (_, calls) = making(Mistake::NoCheckOrder).run(Java, Fault::DiskFull, at);

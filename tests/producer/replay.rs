@@ -1,10 +1,12 @@
 //! The replay of a log without snapshots, and the recommended config.
 
-use crate::log::{AppendOutcome, Log, data_batch, marker, transactional, with_timestamp};
+use crate::log::{
+    AppendOutcome, Log, data_batch, marker, snapshot_entries, transactional, with_timestamp,
+};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
-    Content, MAX_SEQUENCE, MarkerKind, ProducerAppendError, ProducerBatch, ProducerConfig,
-    ProducerStates, increment,
+    Content, MAX_SEQUENCE, MarkerKind, MissingSnapshots, ProducerAppendError, ProducerBatch,
+    ProducerConfig, ProducerStates, RebuildStep, ReloadFrom, increment,
 };
 
 const DAY_MS: i64 = 86_400_000;
@@ -39,6 +41,81 @@ fn a_batch_that_the_state_covers_is_not_replayed() {
     let error = ProducerAppendError::Offsets { base_offset: 9, last_offset: 18 };
     assert_eq!(states.replay(&data_batch(1, 0, 10, 19, 9), NOW), Err(error));
     assert_eq!(states.export(), before);
+}
+
+#[test]
+fn a_rebuild_restores_the_transaction_of_the_batch_that_contains_the_log_start_offset() {
+    let log = [transactional(data_batch(1, 0, 0, 9, 10)), data_batch(2, 0, 0, 9, 20)];
+    for log_start in 10..=20 {
+        let mut states = ProducerStates::new(ProducerConfig::recommended());
+        let (missing, from) = (MissingSnapshots::Scan, ReloadFrom::Newest);
+        let mut rebuild = states.rebuild([0], log_start, 30, missing, from);
+        while let Some(step) = rebuild.next_step(&mut states) {
+            let RebuildStep::Replay { from, until, .. } = step else { continue };
+            for batch in log.iter().filter(|it| (from..until).contains(&it.last_offset)) {
+                states.replay(batch, NOW).unwrap();
+            }
+        }
+        let has_records = log_start < 20;
+        let last_stable_offset = if has_records { log_start } else { 30 };
+        assert_eq!(states.last_stable_offset(30, log_start), last_stable_offset);
+        let completed = states.replay(&marker(1, 0, MarkerKind::Abort, 0, 30), NOW).unwrap();
+        assert_eq!(completed.map(|it| it.0.first_offset), has_records.then_some(10));
+    }
+}
+
+#[test]
+fn a_batch_may_begin_below_the_map_end_offset_only_where_the_state_has_seen_nothing() {
+    let mut replayed = ProducerStates::new(ProducerConfig::recommended());
+    replayed.replay(&data_batch(1, 0, 0, 9, 0), NOW).unwrap();
+    let mut loaded = ProducerStates::new(ProducerConfig::recommended());
+    loaded.load_snapshot(10, snapshot_entries(&replayed), NOW).unwrap();
+    let imported = ProducerStates::import(ProducerConfig::recommended(), &replayed.export());
+    for mut states in [replayed, loaded, imported.unwrap()] {
+        states.on_log_start(15);
+        assert!(states.replay(&data_batch(2, 0, 0, 9, 9), NOW).is_err());
+        assert!(states.replay(&data_batch(2, 0, 0, 4, 10), NOW).is_err());
+        assert_eq!(states.replay(&data_batch(2, 0, 0, 5, 10), NOW), Ok(None));
+        // After a truncation the log has other batches.
+        states.truncate_fully(5);
+        assert_eq!(states.replay(&data_batch(2, 0, 0, 9, 0), NOW), Ok(None));
+    }
+}
+
+#[test]
+fn at_the_limit_a_replay_evicts_an_idle_producer_before_one_of_old_records() {
+    let config = ProducerConfig::recommended().with_producers_max(3).unwrap();
+    let written = |producer, offset, age_ms: i64| {
+        with_timestamp(data_batch(producer, 0, 0, 0, offset), NOW.as_millis() - age_ms)
+    };
+    for has_snapshot in [false, true] {
+        let mut states = ProducerStates::new(config.clone());
+        states.replay(&written(2, 0, 3_601_000), NOW).unwrap();
+        states.replay(&written(3, 1, 3_600_000), NOW).unwrap();
+        if has_snapshot {
+            states.load_snapshot(2, snapshot_entries(&states), NOW).unwrap();
+        }
+        states.replay(&written(1, 2, 30 * DAY_MS), NOW).unwrap();
+        states.replay(&written(4, 3, 0), NOW).unwrap();
+        assert_eq!(states.producers().map(|it| it.0).collect::<Vec<_>>(), [1, 3, 4]);
+    }
+}
+
+#[test]
+fn a_replayed_producer_is_as_young_as_an_earlier_batch_whose_timestamp_has_passed() {
+    let now = NOW.as_millis();
+    for (earlier, is_truncated, kept_ms) in
+        [(now, false, DAY_MS), (now + 1, false, DAY_MS / 2), (now, true, DAY_MS / 2)]
+    {
+        let mut states = ProducerStates::new(ProducerConfig::recommended());
+        states.replay(&with_timestamp(data_batch(-1, -1, -1, -1, 0), earlier), NOW).unwrap();
+        if is_truncated {
+            states.truncate_fully(0);
+        }
+        states.replay(&data_batch(1, 0, 0, 0, 1), NOW).unwrap();
+        let expired = [kept_ms - 1, kept_ms].map(|it| states.expire(NOW.saturating_add(it)));
+        assert_eq!(expired, [0, 1], "{earlier}");
+    }
 }
 
 #[test]

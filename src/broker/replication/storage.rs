@@ -168,7 +168,10 @@ impl PartitionLog {
             if log.end_offset() > checkpoint_offset
                 || batch.header().last_offset() >= checkpoint_offset
             {
-                return log.replay(batch, now);
+                log.replay(batch, now)?;
+                // Each replayed transaction takes memory until the high watermark passes it.
+                log.raise_high_watermark(high_watermark);
+                return Ok(());
             }
             batch.check_checksum()?;
             earlier.push(&batch.producer_batch()?, &mut log.producers, now);

@@ -50,7 +50,7 @@ impl Checked {
                 }
                 self.expect(rebuild, RebuildStep::Replay { segment, from, until });
                 let mut batches = call.log.clone();
-                batches.retain(|it| from <= it.base_offset && it.last_offset < until);
+                batches.retain(|it| (from..until).contains(&it.last_offset));
                 self.append(AppendContext::new(Origin::Replication), &batches, true);
                 while !self.reference.unconfirmed.is_empty() {
                     self.call(&Call::ConfirmCompleted);

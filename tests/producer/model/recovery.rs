@@ -181,7 +181,7 @@ fn rebuild(
             }
             RebuildStep::Replay { segment, from, until } => {
                 assert!(segments.contains(&segment) && segment <= from);
-                let batches = log.iter().filter(|it| (from..until).contains(&it.base_offset));
+                let batches = log.iter().filter(|it| (from..until).contains(&it.last_offset));
                 let batches: Vec<_> = batches.copied().collect();
                 replicate(states, &batches);
             }

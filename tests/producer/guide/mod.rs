@@ -1,0 +1,229 @@
+//! Runs the code of `docs/modules/producer.md` for simulated clients, on slow storage that fails,
+//! with retention, slow loads and crashes.
+
+include!("host.rs");
+
+use crate::events::host_mistakes;
+use crate::host::{LIBRARIES, TODAY, YEARS_AGO};
+use crate::idempotent_producer::{Attempt, IdempotentProducer};
+use crate::seed::seeds;
+use core::num::NonZeroU32;
+use kafka_coordination::producer::{BatchHeader, encode_records};
+use kafka_coordination::{Random, SeededRandom};
+
+const BROKER: i32 = 1;
+const STEPS: usize = 300;
+const DAY_MS: i64 = 86_400_000;
+
+#[derive(Default)]
+struct Disk {
+    /// All batches that were ever stored, also those that retention has deleted.
+    batches: Vec<Vec<u8>>,
+    /// How many of them are deleted, and how many no crash can remove.
+    deleted: usize,
+    flushed: usize,
+    is_follower: bool,
+    is_failing: bool,
+}
+
+impl Disk {
+    /// The offset, the producer and the number of each record.
+    fn records(&self) -> Vec<(i64, i64, usize)> {
+        let mut all = Vec::new();
+        for batch in self.batches.iter().map(|it| RecordBatch::read(it).unwrap()) {
+            let &BatchHeader { base_offset, producer_id, .. } = batch.header();
+            for record in batch.records().unwrap().map(Result::unwrap) {
+                let number = usize::from_be_bytes(record.key.unwrap().try_into().unwrap());
+                all.push((base_offset + i64::from(record.offset_delta), producer_id, number));
+            }
+        }
+        all
+    }
+}
+
+impl Log for Disk {
+    fn is_leader(&self) -> bool {
+        !self.is_follower
+    }
+
+    fn end_offset(&self) -> i64 {
+        self.batches
+            .last()
+            .map_or(0, |it| RecordBatch::read(it).unwrap().header().last_offset() + 1)
+    }
+
+    fn batches(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.batches[self.deleted..].iter().cloned()
+    }
+
+    fn write(&mut self, batch: &[u8]) -> Result<(), ErrorCode> {
+        if self.is_failing {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        self.batches.push(batch.to_vec());
+        Ok(())
+    }
+}
+
+struct Client {
+    id: i64,
+    producer: IdempotentProducer,
+    /// The responses that wait for the next flush.
+    responses: Vec<Result<i64, ErrorCode>>,
+}
+
+struct Broker {
+    disk: Disk,
+    /// `None` while the log loads.
+    states: Option<ProducerStates>,
+    clients: Vec<Client>,
+    /// The offset in each response without an error, with the producer and its first record.
+    acknowledged: Vec<(i64, i64, usize)>,
+    record_time: Timestamp,
+    random: SeededRandom,
+    ms: i64,
+}
+
+impl Broker {
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(NonZeroU32::new(bound.try_into().unwrap()).unwrap()) as usize
+    }
+
+    const fn now(&self) -> Timestamp {
+        TODAY.saturating_add(self.ms)
+    }
+
+    fn step(&mut self) {
+        let client = self.below(self.clients.len());
+        match self.below(40) {
+            0..6 => {
+                let records = 1 + self.below(3);
+                self.clients[client].producer.send(0, records, i64::MAX, false);
+            }
+            6..12 => self.flush(),
+            12 | 13 => self.disk.is_failing = self.below(3) == 0,
+            14 => self.disk.is_follower = self.below(3) == 0,
+            15 => self.disconnect(client),
+            16 => self.crash(),
+            17..21 => self.load(),
+            21 => {
+                // Retention deletes only records that no client will retry.
+                self.drain();
+                let deletable = self.disk.batches.len() - self.disk.deleted;
+                self.disk.deleted += self.below(2 * deletable + 1).min(deletable);
+                self.ms += [0, DAY_MS][self.below(2)];
+            }
+            22 => {
+                let now = self.now();
+                _ = self.states.as_mut().map(|it| it.expire(now));
+            }
+            _ => self.serve(client),
+        }
+        self.ms += 50;
+    }
+
+    fn load(&mut self) {
+        if self.states.is_none() {
+            self.states = Some(load(&self.disk, self.now()).unwrap());
+        }
+    }
+
+    /// The log loses some of the batches that are not flushed.
+    fn crash(&mut self) {
+        self.disk.flushed += self.below(self.disk.batches.len() - self.disk.flushed + 1);
+        self.disk.batches.truncate(self.disk.flushed);
+        self.states = None;
+        (0..self.clients.len()).for_each(|client| self.disconnect(client));
+    }
+
+    fn disconnect(&mut self, client: usize) {
+        self.clients[client].responses.clear();
+        self.clients[client].producer.handle_disconnect(BROKER, self.ms);
+    }
+
+    fn serve(&mut self, index: usize) {
+        let (now, client) = (self.now(), &mut self.clients[index]);
+        let Some((_, attempts)) = client.producer.next_request(&[Some(BROKER)], self.ms) else {
+            return;
+        };
+        let Some(states) = &mut self.states else { return self.disconnect(index) };
+        let bytes = encode(client.id, &attempts[0], self.record_time);
+        match produce(&mut self.disk, states, &bytes, now) {
+            Ok(offset) => client.responses.push(Ok(offset)),
+            Err(Failure::Respond(code)) => client.responses.push(Err(code)),
+            Err(Failure::CloseConnection) => self.disconnect(index),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.disk.flushed = self.disk.batches.len();
+        for Client { id, producer, responses } in &mut self.clients {
+            for response in responses.drain(..) {
+                let result = |attempt: &Attempt| {
+                    self.acknowledged.extend(response.map(|it| (it, *id, attempt.records.start)));
+                    response.err().unwrap_or(ErrorCode::None)
+                };
+                producer.handle_response(BROKER, result, self.ms);
+            }
+        }
+    }
+
+    /// Serves the clients without a fault, until each batch has its report.
+    fn drain(&mut self) {
+        self.disk.is_failing = false;
+        self.disk.is_follower = false;
+        self.load();
+        for _ in 0..1_000 {
+            self.flush();
+            if self.clients.iter().all(|it| it.producer.is_flushed()) {
+                return;
+            }
+            (0..self.clients.len()).for_each(|client| self.serve(client));
+            self.ms += 50;
+        }
+        panic!("the clients make no progress");
+    }
+}
+
+fn encode(producer_id: i64, attempt: &Attempt, time: Timestamp) -> Vec<u8> {
+    let &Attempt { epoch: producer_epoch, sequence: base_sequence, .. } = attempt;
+    let header =
+        BatchHeader { producer_id, producer_epoch, base_sequence, ..BatchHeader::new(time) };
+    let keys: Vec<_> = attempt.records.clone().map(usize::to_be_bytes).collect();
+    encode_records(header, keys.iter().map(|key| (&key[..], None))).unwrap()
+}
+
+#[test]
+fn the_guides_host_stores_each_record_once_and_gets_no_warning() {
+    for seed in seeds(200) {
+        let clients = (0..).zip(LIBRARIES).map(|(id, library)| Client {
+            id,
+            producer: IdempotentProducer::new(library, 1),
+            responses: Vec::new(),
+        });
+        let mut broker = Broker {
+            disk: Disk::default(),
+            states: None,
+            clients: clients.collect(),
+            acknowledged: Vec::new(),
+            record_time: if seed % 2 == 0 { TODAY } else { YEARS_AGO },
+            random: SeededRandom::new(seed),
+            ms: 0,
+        };
+        let ((), warnings) = host_mistakes(|| {
+            (0..STEPS).for_each(|_| broker.step());
+            broker.drain();
+        });
+        assert_eq!(warnings, [""; 0], "seed {seed}");
+        let records = broker.disk.records();
+        for Client { id, producer, .. } in &broker.clients {
+            let stored: Vec<_> = records.iter().filter(|it| it.1 == *id).map(|it| it.2).collect();
+            assert_eq!(producer.check(0, &stored), Ok(()), "seed {seed}");
+        }
+        assert_eq!(
+            broker.acknowledged.iter().find(|it| !records.contains(it)),
+            None,
+            "seed {seed}"
+        );
+    }
+}
