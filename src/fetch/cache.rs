@@ -41,6 +41,9 @@ const SPARE_TABLE_BYTES: usize = 16 << 10;
 /// No call blocks, so a host with several threads keeps the cache behind a mutex. If that lock is
 /// contended, use a cache for each shard ([`of_shard`](Self::of_shard)) and a
 /// [`ShardRouter`](super::ShardRouter).
+///
+/// A session frees its memory when it shrinks or ends. The tables that all sessions share keep the
+/// size of their peak, which the limits of the config bound, until the cache is empty.
 #[derive(Debug)]
 #[doc(alias("FetchManager", "FetchSessionCache"))]
 pub struct FetchCache {

@@ -82,7 +82,8 @@ impl Mistakes {
                 session_id = session.id,
                 partition,
                 "No read has had records, though a consumer has a backlog. Responses omit the \
-                 partition, so the consumer stalls."
+                 partition, so the consumer stalls. A read that withholds its records needs \
+                 with_revisit."
             );
         }
     }

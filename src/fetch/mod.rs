@@ -68,7 +68,8 @@
 //! 2. Pass each request to [`begin`](FetchCache::begin), with its requested and its forgotten
 //!    partitions. A host with transactions also sets [`Profile::read_committed`].
 //! 3. Read the partitions that [`visit`](FetchCache::visit) returns, in place of those in the
-//!    request. Give each read the size of its records: [`PartitionRead::with_records`].
+//!    request. Give each read the size of its records: [`PartitionRead::with_records`]. If it
+//!    withholds records, as while they load from slow storage, call [`PartitionRead::with_revisit`].
 //! 4. Call [`finish`](FetchCache::finish). Respond with its error and its session id, and with the
 //!    partitions whose reads are [included](PartitionRead::is_included).
 //!

@@ -122,9 +122,10 @@ impl PartitionRead {
     /// Makes the session's next request read the partition even if the host does not mark it as
     /// changed.
     ///
-    /// Only a cache with [change tracking](super::ChangeTracking) needs it: if the read withheld
-    /// data (because of a size limit, a quota or tiered storage), and for a follower that is not in
-    /// the ISR.
+    /// Call it whenever a read withholds data, as for a size limit, a quota or slow storage. A cache
+    /// with [change tracking](super::ChangeTracking) would skip the partition until its next change.
+    /// Any other cache cannot tell such a read from one that lacks [`with_records`](Self::with_records),
+    /// and may warn of that. With change tracking, also call it for a follower that is not in the ISR.
     #[must_use]
     pub const fn with_revisit(self) -> Self {
         self.with_flag(REVISIT)

@@ -212,6 +212,9 @@ impl Session {
     }
 }
 
+/// How many sessions an empty table keeps capacity for.
+const RETAINED_SESSIONS: usize = 1024;
+
 /// Sessions, found by id or by key.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
@@ -279,6 +282,11 @@ impl Sessions {
     pub(super) fn remove(&mut self, key: u32) -> Option<Session> {
         let session = self.slab.remove(key)?;
         self.ids.remove(session.id);
+        // Keys must stay, so only an empty table can shrink.
+        if self.ids.len == 0 && self.slab.slot_count() > RETAINED_SESSIONS {
+            self.slab = Slab::default();
+            self.ids = SessionIds::default();
+        }
         Some(session)
     }
 }

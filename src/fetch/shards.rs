@@ -17,6 +17,7 @@ use super::session::Session;
 use super::table::PartitionTable;
 use crate::error_code::ErrorCode;
 use crate::events::debug;
+use crate::heap;
 use crate::random::Random;
 use crate::time::Monotonic;
 
@@ -302,6 +303,7 @@ impl FetchCache {
             *count -= 1;
             if *count == 0 {
                 self.principal_session_counts.remove(&session.principal);
+                heap::trim(&mut self.principal_session_counts);
             }
         }
         Some(session)

@@ -13,6 +13,7 @@
 //! | `sizes` | the size of a response with large counts and lengths |
 //! | `monitoring` | `tracing` events |
 //! | `mistakes` | the warnings for calls that a host leaves out |
+//! | `guide` | the code of the guide, through faults |
 //! | `allocations` | no allocations in a steady state, and always bounded memory |
 //! | `memory` | the bytes that a session counts against the limit, and when it releases them |
 //! | `fetcher` | the fetcher's side |
@@ -50,6 +51,7 @@ mod delayed;
 #[path = "../support/events.rs"]
 mod events;
 mod fetcher;
+mod guide;
 mod host;
 mod limits;
 mod memory;

@@ -5,8 +5,9 @@ use allocation_counter::measure;
 use core::ops::Range;
 use kafka_coordination::fetch::{
     ChangeTracking, FetchCache, FetchMetadata, FetchRequest, PartitionRead, PartitionRequest,
+    RequestTopic,
 };
-use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicName};
+use kafka_coordination::{ErrorCode, Monotonic, SeededRandom, TopicId, TopicName};
 
 /// A topic's number, and a partition index.
 type Partition = (u32, i32);
@@ -192,6 +193,29 @@ fn a_session_is_compacted_when_it_uses_less_than_a_quarter_of_its_capacity_beyon
     // The first topic has enough partitions that only the topics become sparse.
     let all = [partitions(0..1, 0..20), partitions(1..capacity as u32, [0])].concat();
     assert_eq!(partitions_left_at_first_release(all), 20 + 8);
+}
+
+#[test]
+fn a_cache_releases_its_shared_tables_when_a_burst_of_sessions_has_closed() {
+    let config = one_shard(40_000, 1000).with_principal_sessions_max(1);
+    let mut cache = FetchCache::new(config.with_change_tracking(ChangeTracking::On));
+    let (random, now) = (&mut SeededRandom::new(1), Monotonic::from_millis(0));
+    let partitions = &[PartitionRequest { partition: 0, params: DEFAULT_FETCH_PARAMS }];
+    let sessions = (0..10_000).map(|principal| {
+        let name = &format!("topic-{principal}");
+        let topics = &[RequestTopic { id: TopicId::ZERO, name, partitions }];
+        let request = FetchRequest::new(12, FetchMetadata::INITIAL);
+        let context = cache.begin(&FetchRequest { principal, topics, ..request }, &(), now);
+        let reads = cache.visit(&context).map(|it| PartitionRead::new(it.slot, 100, 0));
+        let mut reads: Vec<_> = reads.collect();
+        cache.finish(context, &mut reads, random, now).session_id
+    });
+    for session_id in sessions.collect::<Vec<_>>() {
+        cache.close(session_id);
+    }
+    assert_eq!(cache.stats().closed, 10_000);
+    let bytes = -measure(|| drop(cache)).bytes_current;
+    assert!(bytes < 64_000, "{bytes} bytes");
 }
 
 #[test]

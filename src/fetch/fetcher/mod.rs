@@ -83,6 +83,8 @@ use topics::{TopicIdMap, Topics};
 /// assert_eq!(plan.to_send().len(), 0);
 /// ```
 ///
+/// A session reuses its tables, so they keep the size of its largest request until it is dropped.
+///
 /// # How a request treats a partition
 ///
 /// The session is keyed by topic *name* and partition, even if requests use topic ids.
